@@ -32,9 +32,16 @@ pub struct Grants {
     /// Partial revokes of global privileges, by database name.
     revoked: Vec<(String, Privileges)>,
     has_roles: bool,
+    names: NameMatching,
+}
+
+/// How a server matches the names in grants.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+pub struct NameMatching {
     /// With `partial_revokes`, `%` and `_` in database names are ordinary characters.
-    literal_names: bool,
-    folds_names: bool,
+    pub literal_names: bool,
+    /// With `lower_case_table_names`, letter case is ignored.
+    pub folds_names: bool,
 }
 
 impl Grants {
@@ -49,8 +56,8 @@ impl Grants {
         for (name, value) in variables {
             match name.as_str() {
                 "version" => grants.version = value,
-                "partial_revokes" => grants.literal_names = value == "ON",
-                _ => grants.folds_names = value != "0",
+                "partial_revokes" => grants.names.literal_names = value == "ON",
+                _ => grants.names.folds_names = value != "0",
             }
         }
         Ok(grants)
@@ -122,7 +129,7 @@ impl Grants {
         let is_revoked = |name: &str| {
             self.revoked
                 .iter()
-                .any(|(from, privileges)| self.names_equal(from, schema) && includes_any(privileges, &[name]))
+                .any(|(from, privileges)| self.names.equal(from, schema) && includes_any(privileges, &[name]))
         };
         if names.iter().any(|name| self.has_global(&[name]) && !is_revoked(name)) {
             return true;
@@ -130,7 +137,7 @@ impl Grants {
         let matching: Vec<(usize, &Privileges)> = self
             .databases
             .iter()
-            .filter_map(|(pattern, privileges)| Some((self.specificity(pattern, schema)?, privileges)))
+            .filter_map(|(pattern, privileges)| Some((self.names.specificity(pattern, schema)?, privileges)))
             .collect();
         // The server uses only the most specific grant of each grantee. The output does not always say which grants
         // come from a role, so with roles all of them count.
@@ -144,8 +151,8 @@ impl Grants {
     pub fn has_on_table(&self, table: &TableName, names: &[&str]) -> bool {
         self.has_on_schema(&table.schema, names)
             || self.tables.iter().any(|(name, privileges)| {
-                self.names_equal(&name.table, &table.table)
-                    && self.names_equal(&name.schema, &table.schema)
+                self.names.equal(&name.table, &table.table)
+                    && self.names.equal(&name.schema, &table.schema)
                     && includes_any(privileges, names)
             })
     }
@@ -199,17 +206,19 @@ impl Grants {
     pub fn has_roles(&self) -> bool {
         self.has_roles
     }
+}
 
+impl NameMatching {
     /// Compares two database or table names with the server's case sensitivity.
-    fn names_equal(&self, a: &str, b: &str) -> bool {
+    pub fn equal(&self, a: &str, b: &str) -> bool {
         a == b || (self.folds_names && a.to_lowercase() == b.to_lowercase())
     }
 
     /// Ranks how closely a grant's database pattern matches `schema`: returns the length before the first
     /// wildcard, or `usize::MAX` without a wildcard. Returns `None` if the pattern does not match.
-    fn specificity(&self, pattern: &str, schema: &str) -> Option<usize> {
+    pub fn specificity(&self, pattern: &str, schema: &str) -> Option<usize> {
         if self.literal_names {
-            return self.names_equal(pattern, schema).then_some(usize::MAX);
+            return self.equal(pattern, schema).then_some(usize::MAX);
         }
         let chars = |text: &str| -> Vec<char> {
             if self.folds_names { text.to_lowercase().chars().collect() } else { text.chars().collect() }

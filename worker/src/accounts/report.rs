@@ -1,0 +1,289 @@
+//! Describes the differences of accounts, as lines of the checklist and as results of the diff.
+use std::collections::BTreeSet;
+
+use dm_proto::pb::{CutoverCheck, DiffObject, DiffObjectState};
+use mysql_async::ServerError;
+
+use super::{
+    Account,
+    apply::Refusals,
+    plan::{AccountPlan, PasswordState, Step},
+    requirements::{grant_statements, missing_rights},
+    right::Right,
+    settings::TLS,
+    snapshot::AccountSnapshot,
+};
+
+const CHECK_NAME: &str = "accounts";
+const MAX_LISTED_DIFFERENCES: usize = 5;
+/// The errors of a GRANT on a missing database, column, table or routine.
+const MISSING_OBJECT: [u16; 4] = [1049, 1054, 1146, 1305];
+const FILL_IN_PASSWORD: &str = "Replace <password> with the account's password.";
+
+/// Whether the task has attempted the steps that remain.
+#[derive(Clone, Copy)]
+pub enum Progress<'a> {
+    Planned,
+    Applied(&'a Refusals),
+}
+
+/// Builds the checklist.
+pub struct Reporter<'a> {
+    pub snapshot: &'a AccountSnapshot,
+    pub progress: Progress<'a>,
+    /// The source's accounts that can change migrated tables.
+    pub writers: BTreeSet<Account>,
+}
+
+impl Reporter<'_> {
+    pub fn checklist(&self, plans: &[AccountPlan]) -> Vec<CutoverCheck> {
+        let mut lines = Vec::from_iter(self.privileges_line(plans));
+        for plan in plans {
+            lines.extend(self.password_line(plan));
+            lines.extend(self.rejected_line(plan));
+            lines.extend(self.manual_line(plan));
+            lines.extend(self.unsupported_line(&plan.account));
+            lines.extend(self.secondary_password_line(&plan.account));
+        }
+        lines
+    }
+
+    /// Returns whether an application may depend on the account for its writes.
+    fn is_writer(&self, account: &Account) -> bool {
+        self.snapshot.wanted.get(account).is_some_and(|wanted| match wanted.definition.is_role {
+            // The host of a role differs between MySQL and MariaDB.
+            true => self.writers.iter().any(|writer| writer.user == account.user),
+            false => self.writers.contains(account),
+        })
+    }
+
+    fn refusal(&self, account: &Account, step: &Step) -> Option<&ServerError> {
+        let Progress::Applied(refusals) = self.progress else { return None };
+        refusals.get(&(account.clone(), step.clone()))
+    }
+
+    fn lacks_privilege(&self, step: &Step) -> bool {
+        !missing_rights(step, &self.snapshot.target).is_empty()
+    }
+
+    fn line(
+        &self,
+        is_blocker: bool,
+        message: String,
+        advice: &str,
+        account: &Account,
+        steps: &[&Step],
+    ) -> CutoverCheck {
+        let advice = match steps.iter().any(|step| matches!(step, Step::CreateUser | Step::Password)) {
+            true => format!("{advice} {FILL_IN_PASSWORD}"),
+            false => advice.to_owned(),
+        };
+        let line = match is_blocker {
+            true => CutoverCheck::blocker(CHECK_NAME, message, advice),
+            false => CutoverCheck::warning(CHECK_NAME, message, advice),
+        };
+        line.with_statements(steps.iter().map(|step| step.sql(account, &self.snapshot.target)))
+    }
+
+    /// Returns the advice for statements that complete an account which the task creates.
+    fn run_advice(&self, account: &Account) -> &'static str {
+        match self.snapshot.target.accounts.contains_key(account) {
+            true => "Run the SQL on the target as an administrator.",
+            false => "After the task has created the account, run the SQL on the target as an administrator.",
+        }
+    }
+
+    fn privileges_line(&self, plans: &[AccountPlan]) -> Option<CutoverCheck> {
+        let target = &self.snapshot.target;
+        let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_essential(step));
+        let missing: BTreeSet<Right> = steps.flat_map(|step| missing_rights(step, target)).collect();
+        let message = format!("Account {} lacks privileges to copy accounts to the target.", target.own);
+        let line =
+            CutoverCheck::blocker("privileges", message, "Run the SQL on the target as an administrator.");
+        (!missing.is_empty()).then(|| line.with_statements(grant_statements(&missing, target)))
+    }
+
+    fn password_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+        let account = &plan.account;
+        let definition = &self.snapshot.wanted.get(account)?.definition;
+        let plugins = definition.credential.plugins();
+        let cause = match (plan.password, self.progress) {
+            (PasswordState::Unset, _) => format!("its hash for {plugins} cannot be copied there"),
+            (PasswordState::Outdated, _) => {
+                format!("its password has changed on the source, and the hash for {plugins} cannot be copied")
+            }
+            (PasswordState::Unknown, Progress::Planned) => {
+                let message = format!(
+                    "The passwords of account {account} on the source and the target cannot be compared."
+                );
+                return Some(CutoverCheck::warning(
+                    CHECK_NAME,
+                    message,
+                    "Check that the account has the same password on both servers.",
+                ));
+            }
+            _ => {
+                let actual = self.snapshot.target.accounts.get(account)?;
+                let error = self
+                    .refusal(account, &Step::Password)
+                    .filter(|_| actual.credential.is_placeholder() || plan.is_password_outdated)?;
+                format!("the target rejects its hash ({})", describe_error(error))
+            }
+        };
+        let message = format!("Account {account} cannot log in on the target: {cause}.");
+        Some(self.line(
+            self.is_writer(account) && !definition.locked,
+            message,
+            self.run_advice(account),
+            account,
+            &[&Step::Password],
+        ))
+    }
+
+    /// Reports the steps that the target has rejected or will reject, unless another line covers them.
+    fn rejected_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+        let account = &plan.account;
+        let is_missing = plan.steps.first()?.is_create();
+        let was_attempted = matches!(self.progress, Progress::Applied(_))
+            && !(is_missing && self.lacks_privilege(&plan.steps[0]));
+        let needs_create = is_missing && was_attempted;
+        let steps = plan.steps.iter().filter(|step| match step {
+            Step::Password => was_attempted && !is_missing && self.refusal(account, step).is_none(),
+            _ if self.lacks_privilege(step) => needs_create || !is_essential(step),
+            _ => was_attempted,
+        });
+        let steps: Vec<&Step> = steps.collect();
+        let blocking = steps.iter().find(|step| {
+            let lacks_object =
+                self.refusal(account, step).is_some_and(|error| MISSING_OBJECT.contains(&error.code));
+            (restricts_access(step) && !is_missing)
+                || (is_essential(step) && !lacks_object && self.is_writer(account))
+        });
+        let (cause, advice) = match self.refusal(account, blocking.or(steps.first())?) {
+            Some(error) if MISSING_OBJECT.contains(&error.code) => {
+                (describe_error(error), "The task grants the privilege when the object exists on the target.")
+            }
+            Some(error) if needs_create => {
+                (describe_error(error), "Fix the cause, or create the account on the target yourself.")
+            }
+            Some(error) => (describe_error(error), self.run_advice(account)),
+            None if was_attempted => ("The statement had no effect".to_owned(), self.run_advice(account)),
+            None => ("The task's account may not grant that".to_owned(), self.run_advice(account)),
+        };
+        let message = format!("On the target, account {account} {}. {cause}.", summarize(&steps));
+        Some(self.line(blocking.is_some(), message, advice, account, &steps))
+    }
+
+    fn manual_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+        let account = &plan.account;
+        let steps: Vec<&Step> = plan.manual_steps.iter().collect();
+        let message = match &plan.shadows {
+            _ if steps.is_empty() => return None,
+            Some(other) => format!(
+                "Account {account} is not created on the target, because it would lock out clients of {other}."
+            ),
+            None => format!(
+                "On the target, account {account} {}. The task changes only what it has copied from source {}, and only until the account is unlocked.",
+                summarize(&steps),
+                self.snapshot.source_id
+            ),
+        };
+        let is_blocker = plan.shadows.is_some() && self.is_writer(account);
+        Some(self.line(
+            is_blocker,
+            message,
+            "To make the account equal, run the SQL on the target as an administrator.",
+            account,
+            &steps,
+        ))
+    }
+
+    fn unsupported_line(&self, account: &Account) -> Option<CutoverCheck> {
+        let unsupported: Vec<&str> =
+            self.snapshot.wanted.get(account)?.unsupported.iter().map(String::as_str).collect();
+        let message = format!(
+            "Account {account} is copied without what the target does not support: {}.",
+            unsupported.join(", ")
+        );
+        let advice = "If the account needs any of this, grant an equivalent on the target.";
+        (!unsupported.is_empty()).then(|| CutoverCheck::warning(CHECK_NAME, message, advice))
+    }
+
+    fn secondary_password_line(&self, account: &Account) -> Option<CutoverCheck> {
+        let is_lost = self.snapshot.wanted.get(account)?.definition.has_secondary_password
+            && !self
+                .snapshot
+                .target
+                .accounts
+                .get(account)
+                .is_some_and(|actual| actual.has_secondary_password);
+        let message = format!("The secondary password of account {account} is not copied.");
+        let advice = format!(
+            "Change its clients to the primary password, then run ALTER USER {} DISCARD OLD PASSWORD on the source.",
+            account.quoted()
+        );
+        is_lost.then(|| CutoverCheck::warning(CHECK_NAME, message, advice))
+    }
+}
+
+/// Returns whether the account would have more access than on the source without this step.
+fn restricts_access(step: &Step) -> bool {
+    matches!(step, Step::Setting(TLS, _) | Step::Revoke(_) | Step::Grant(Right::PartialRevoke { .. }))
+}
+
+/// Returns whether a switch needs this step. Managed services let nobody grant some administrative privileges.
+fn is_essential(step: &Step) -> bool {
+    match step {
+        _ if restricts_access(step) => true,
+        Step::Grant(right) => right.concerns_data() || matches!(right, Right::Role { .. }),
+        Step::Setting(..) | Step::Drop { .. } => false,
+        _ => true,
+    }
+}
+
+fn describe_error(error: &ServerError) -> String {
+    format!("Error {}: {}", error.code, error.message.trim_end_matches('.'))
+}
+
+fn summarize(steps: &[&Step]) -> String {
+    let steps = if steps.first().is_some_and(|step| step.is_create()) { &steps[..1] } else { steps };
+    let listed: Vec<String> =
+        steps.iter().take(MAX_LISTED_DIFFERENCES).map(|step| step.difference()).collect();
+    match steps.len() - listed.len() {
+        0 => listed.join(", "),
+        more => format!("{}, and has further differences ({more})", listed.join(", ")),
+    }
+}
+
+/// Returns the diff's entry for an account, unless the account is equal on both servers.
+pub fn difference(plan: &AccountPlan) -> Option<DiffObject> {
+    let password = plan.password.needs_operator().then_some(&Step::Password);
+    let steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();
+    let state = match steps.first() {
+        Some(step) if step.is_create() => DiffObjectState::DiffObjectMissing,
+        Some(Step::Drop { .. }) => DiffObjectState::DiffObjectExtra,
+        Some(_) => DiffObjectState::DiffObjectDifferent,
+        None if plan.password == PasswordState::Unknown => DiffObjectState::DiffObjectNotCompared,
+        None => return None,
+    };
+    let reason = match steps.is_empty() {
+        true => "the password hashes have different plugins or salts; everything else is equal".to_owned(),
+        false => format!("the target's account {}", summarize(&steps)),
+    };
+    Some(DiffObject {
+        kind: "account".to_owned(),
+        name: plan.account.to_string(),
+        state: state.into(),
+        reason,
+    })
+}
+
+/// Converts the blocker for unreadable grant tables into an entry of the diff.
+pub fn not_compared(blocker: &CutoverCheck) -> DiffObject {
+    DiffObject {
+        kind: "account".to_owned(),
+        name: "*".to_owned(),
+        state: DiffObjectState::DiffObjectNotCompared.into(),
+        reason: format!("{} Run there: {}", blocker.message, blocker.statements.join("; ")),
+    }
+}

@@ -1,0 +1,126 @@
+//! Reads everything that a comparison of accounts needs from the source and the target.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_dial::Query;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    pb::CutoverCheck,
+};
+use mysql_async::{Conn, Error};
+
+use super::{
+    Account,
+    catalog::AccountCatalog,
+    ledger::AccountLedger,
+    plan::plan_accounts,
+    report::{Progress, Reporter},
+    routing::GrantRouter,
+    selection::{AccountSelector, WantedAccount},
+    writers::find_writers,
+};
+use crate::{
+    catalog::{list_all_tables, list_user_databases},
+    connection::QueryTimeout,
+    failure::Failure,
+    rules::Rules,
+};
+
+const SOURCE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
+pub const TARGET_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60));
+/// The errors for a missing privilege on a database, a table and a column.
+const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
+
+/// The accounts of both servers at one time.
+pub struct AccountSnapshot {
+    pub source_id: String,
+    pub source: AccountCatalog,
+    pub target: AccountCatalog,
+    pub ledger: AccountLedger,
+    pub router: GrantRouter,
+    pub wanted: BTreeMap<Account, WantedAccount>,
+}
+
+/// The connections of one comparison.
+pub struct Connections {
+    source: Conn,
+    pub target: Conn,
+}
+
+impl Connections {
+    pub async fn open(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Self, Failure> {
+        Ok(Self {
+            source: crate::source::connect(source).await?,
+            target: crate::target::connect(subtask).await?,
+        })
+    }
+
+    /// Returns the snapshot, or a blocker for each server whose grant tables the task may not read.
+    pub async fn read(
+        &mut self,
+        subtask: &SubtaskConfig,
+        definers: &BTreeSet<Account>,
+    ) -> Result<Result<AccountSnapshot, Vec<CutoverCheck>>, Failure> {
+        let source_id = subtask.source_id.clone();
+        let source = read_catalog(&mut self.source, SOURCE_TIMEOUT, &format!("source {source_id}")).await?;
+        let (source, target) =
+            match (source, read_catalog(&mut self.target, TARGET_TIMEOUT, "the target").await?) {
+                (Ok(source), Ok(target)) => (source, target),
+                (source, target) => return Ok(Err(source.err().into_iter().chain(target.err()).collect())),
+            };
+        let message = "cannot read which accounts the task has created";
+        let ledger = TARGET_TIMEOUT.query(message, AccountLedger::read(&mut self.target, subtask)).await?;
+        let message = "cannot list the tables of the source";
+        let databases = SOURCE_TIMEOUT.query(message, list_user_databases(&mut self.source)).await?;
+        let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
+        let router = GrantRouter::new(Rules::new(subtask)?, target.names, databases, tables)?;
+        let wanted = AccountSelector::new(&source, &target, &router)?
+            .select(definers, &ledger.copied_from(&source_id));
+        Ok(Ok(AccountSnapshot { source_id, source, target, ledger, router, wanted }))
+    }
+
+    /// Describes the differences in a snapshot.
+    pub async fn checklist(
+        &mut self,
+        snapshot: &AccountSnapshot,
+        progress: Progress<'_>,
+    ) -> Result<Vec<CutoverCheck>, Failure> {
+        let plans = plan_accounts(snapshot);
+        let mut writers = BTreeSet::new();
+        // Listing the source's stored programs is the slowest part, and only decides how severe a difference is.
+        if plans
+            .iter()
+            .any(|plan| !plan.steps.is_empty() || plan.shadows.is_some() || plan.password.needs_operator())
+        {
+            let tables = snapshot.router.source_objects();
+            let search = find_writers(&mut self.source, &snapshot.source, &tables);
+            writers =
+                SOURCE_TIMEOUT.query("cannot find the accounts that can write on the source", search).await?;
+        }
+        Ok(Reporter { snapshot, progress, writers }.checklist(&plans))
+    }
+}
+
+async fn read_catalog(
+    conn: &mut Conn,
+    timeout: QueryTimeout,
+    server: &str,
+) -> Result<Result<AccountCatalog, CutoverCheck>, Failure> {
+    let read = async {
+        match AccountCatalog::read(conn).await {
+            Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => {}
+            result => return result.map(Ok),
+        }
+        let own: Option<String> = conn.query_first("SELECT CURRENT_USER()").await?;
+        let own = Account::parse(&own.unwrap_or_default());
+        let blocker = CutoverCheck::blocker(
+            "privileges",
+            format!("Account {own} cannot read the accounts of {server}."),
+            format!("Run this statement on {server}."),
+        );
+        Ok(Err(blocker.with_statements([format!("GRANT SELECT ON `mysql`.* TO {}", own.quoted())])))
+    };
+    timeout.query(&format!("cannot read the accounts of {server}"), read).await
+}

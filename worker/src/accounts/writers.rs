@@ -1,0 +1,131 @@
+//! Finds the users that can change a set of tables. In case of doubt, a user counts as a writer.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::TableName;
+use mysql_async::{Conn, Result};
+
+use super::{
+    Account,
+    catalog::AccountCatalog,
+    entry_points::EntryPoints,
+    right::{Level, Right, WRITE_PRIVILEGES},
+};
+
+/// The global privileges with which an account can apply binlog events, choose any definer or take any role.
+const BYPASS_PRIVILEGES: [&str; 7] =
+    ["SUPER", "BINLOG_ADMIN", "BINLOG REPLAY", "SET_USER_ID", "SET_ANY_DEFINER", "SET USER", "ROLE_ADMIN"];
+
+/// A user of a server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Login {
+    pub account: Account,
+    pub locked: bool,
+    /// The user may be able to change one of the tables, directly or through another account's privileges.
+    pub can_write: bool,
+    /// The user belongs to the server or to its provider.
+    pub is_system: bool,
+    /// The user or one of its roles has SYSTEM_USER, which is then needed to lock it or to kill its connections.
+    pub has_system_user: bool,
+}
+
+/// Lists all users of a server. MySQL's roles are locked users; MariaDB's roles are not listed. An entry of `tables`
+/// without a table name stands for every table of a database.
+///
+/// Fails with the server's error unless the account has SELECT on `mysql.*`. The caller must apply a timeout.
+pub async fn read_logins(conn: &mut Conn, tables: &[TableName]) -> Result<Vec<Login>> {
+    let catalog = Box::pin(AccountCatalog::read(conn)).await?;
+    let writers = Box::pin(find_writers(conn, &catalog, tables)).await?;
+    let users = catalog.accounts.iter().filter(|(account, _)| !catalog.is_mariadb_role(account));
+    let logins = users.map(|(account, definition)| {
+        let mut rights =
+            catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
+        Login {
+            account: account.clone(),
+            locked: definition.locked,
+            can_write: writers.contains(account),
+            is_system: account.is_system(),
+            has_system_user: rights.any(|right| right.global_name() == Some("SYSTEM_USER")),
+        }
+    });
+    Ok(logins.collect())
+}
+
+/// Returns the users and roles that can change one of `tables`.
+pub(super) async fn find_writers(
+    conn: &mut Conn,
+    catalog: &AccountCatalog,
+    tables: &[TableName],
+) -> Result<BTreeSet<Account>> {
+    let entry_points = EntryPoints::read(conn, catalog.names).await?;
+    let databases = tables.iter().map(|table| TableName::schema_only(&table.schema)).collect();
+    Ok(WriteAnalysis { catalog, entry_points, tables, databases }.writers())
+}
+
+struct WriteAnalysis<'a> {
+    catalog: &'a AccountCatalog,
+    entry_points: EntryPoints,
+    tables: &'a [TableName],
+    databases: BTreeSet<TableName>,
+}
+
+impl WriteAnalysis<'_> {
+    /// Starts with the direct writers, and adds every account that can act as a writer.
+    fn writers(&self) -> BTreeSet<Account> {
+        let mut pending = Vec::new();
+        let mut usable_by: BTreeMap<&Account, BTreeSet<&Account>> = BTreeMap::new();
+        for account in self.catalog.accounts.keys() {
+            let shared = self.catalog.namesakes(account).flat_map(|other| self.catalog.rights(other));
+            let shared =
+                shared.filter(|right| right.global_name().is_none() && !matches!(right, Right::Role { .. }));
+            let rights: Vec<&Right> = shared.chain(self.catalog.rights(account)).collect();
+            if rights.iter().any(|right| self.allows_write(account, right)) {
+                pending.push(account);
+                continue;
+            }
+            for other in
+                rights.into_iter().flat_map(|right| self.acts_as(right)).chain(self.catalog.roles(account))
+            {
+                usable_by.entry(other).or_default().insert(account);
+            }
+        }
+        // An unknown account is a hidden definer, or a PROXY grant that applies to every user.
+        pending.extend(
+            usable_by
+                .keys()
+                .filter(|other| other.user.is_empty() || !self.catalog.accounts.contains_key(other)),
+        );
+        let mut writers = BTreeSet::new();
+        while let Some(account) = pending.pop() {
+            writers.insert(account.clone());
+            pending.extend(usable_by.remove(account).unwrap_or_default());
+        }
+        writers
+    }
+
+    fn allows_write(&self, account: &Account, right: &Right) -> bool {
+        if right.global_name().is_some_and(|name| BYPASS_PRIVILEGES.contains(&name)) {
+            return true;
+        }
+        let Right::Privilege { level, name } = right else { return false };
+        let overlaps = |object: &TableName| level.overlaps(object, self.catalog.names);
+        let is_direct = WRITE_PRIVILEGES.contains(&name.as_str())
+            && match level {
+                Level::Global => self
+                    .databases
+                    .iter()
+                    .any(|database| !self.catalog.is_revoked(account, name, &database.schema)),
+                Level::Database(_) => self.databases.iter().any(overlaps),
+                _ => self.tables.iter().any(overlaps),
+            };
+        is_direct || self.entry_points.may_be_hidden(level, name)
+    }
+
+    /// Returns the accounts whose privileges the holder of `right` can use.
+    fn acts_as<'a>(&'a self, right: &'a Right) -> Vec<&'a Account> {
+        match right {
+            Right::Privilege { level, name } => self.entry_points.definers(level, name),
+            Right::Proxy { account, .. } => vec![account],
+            _ => Vec::new(),
+        }
+    }
+}
