@@ -7,6 +7,7 @@ import { pageShell } from "./parts/shell.js";
 import { preference, store } from "./store.js";
 import { activityView } from "./views/activity.js";
 import { clusterView } from "./views/cluster.js";
+import { cutoverView } from "./views/cutover.js";
 import { diffView } from "./views/diff.js";
 import { editorView } from "./views/editor.js";
 import { locksView } from "./views/locks.js";
@@ -23,6 +24,7 @@ function viewForHash(hash) {
   const [section, name, action] = hash.split("/").slice(1).map(decodeSegment);
   if (section === "new") return editorView(name === "source" ? "source" : "task");
   if (section === "tasks" && name && action === "diff") return diffView(name);
+  if (section === "tasks" && name && action === "cutover") return cutoverView(name);
   if (section === "tasks" && name) return action ? editorView("task", name) : taskView(name);
   if (section === "sources" && name) return editorView("source", name);
   const simpleViews = new Map(

@@ -59,6 +59,8 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "OperateDiff" operate_diff,
         "GetDiff" get_diff,
         "GetDiffSql" get_diff_sql,
+        "OperateCutover" operate_cutover,
+        "GetCutover" get_cutover,
     }
     router
         .route("/session", post(get_session).with_state(Arc::clone(&node)))

@@ -17,6 +17,7 @@ const FILES: &[(&str, &str)] = files! {
     "parts/basics.js" "parts/chart.js" "parts/dialog.js" "parts/findings.js" "parts/load.js" "parts/shell.js" "parts/state.js"
     "parts/task_actions.js" "parts/task_form.js" "parts/inspection.js" "parts/validation.js"
     "parts/diff_actions.js" "parts/diff_tables.js" "parts/diff_values.js" "parts/verification.js" "views/diff.js"
+    "parts/diff_objects.js" "parts/cutover_actions.js" "parts/cutover_plan.js" "parts/cutover_status.js" "views/cutover.js"
     "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
 };
 

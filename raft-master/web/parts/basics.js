@@ -6,6 +6,7 @@ import { hasRole, notify } from "../store.js";
 
 export const taskHref = (name) => `#/tasks/${encodeURIComponent(name)}`;
 export const diffHref = (name) => `${taskHref(name)}/diff`;
+export const cutoverHref = (name) => `${taskHref(name)}/cutover`;
 export const taskLink = (name) => h("a", { href: taskHref(name) }, name);
 
 /** Renders a coloured label. `tone` is ok, info, warn, bad or idle. */
@@ -22,6 +23,9 @@ export const emptyState = (text) => h("p.empty", text);
 
 /** Renders the number of items that a list omits, if any. */
 export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: formatCount(n) }));
+
+/** Renders the parts of `text` between backticks as code. */
+export const renderInlineCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
 
 export const errorBox = (error) => error && h("p.error", { role: "alert" }, formatError(error.message));
 

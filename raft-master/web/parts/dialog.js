@@ -8,7 +8,7 @@ import { copyableCommand, errorBox } from "./basics.js";
 /**
  * Opens the dialog with a `title`, a `confirm` label, `body()` and `commands()`. On confirmation, `run()` sends the request
  * and returns the response, and `after()` is called if it succeeds.
- * Set `danger` if the action can lose data.
+ * Set `danger` if the action can lose data. `done` replaces the notification for an action that continues.
  */
 export function confirmAction(dialog) {
   store.dialog = { ...dialog, busy: false, error: null };
@@ -30,7 +30,7 @@ async function submit(dialog) {
     await store.refresh();
     if (store.dialog === dialog) store.dialog = null;
     const messages = [response?.msg, ...(response?.sources ?? []).map((row) => row.msg)];
-    notify([t("Done."), ...new Set(messages.filter((text) => text && text !== "success"))].join(" "));
+    notify([dialog.done ?? t("Done."), ...new Set(messages.filter((text) => text && text !== "success"))].join(" "));
     dialog.after?.();
   } catch (error) {
     const unknown = t("The master did not respond. The operation may still have succeeded: check before you retry.");

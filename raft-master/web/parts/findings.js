@@ -4,13 +4,15 @@ import { h } from "../dom.js";
 import { formatAge, formatDateTime } from "../format.js";
 import { language, t } from "../i18n.js";
 import { hasRole, store } from "../store.js";
-import { andMore, badge, button, copyableCommand, diffHref, field, taskHref } from "./basics.js";
+import { andMore, badge, button, copyableCommand, cutoverHref, diffHref, field, renderInlineCode, taskHref } from "./basics.js";
 import { confirmAction, performAction } from "./dialog.js";
 
 const MAX_FINDINGS = 20;
 /** The errors for tables that differ or that need a diff. */
 const DIFF_CODES = [51112, 51113];
 const needsDiff = ({ code, kind }) => DIFF_CODES.includes(code) || ["rows-differ", "rows-missed"].includes(kind);
+const linksToCutover = ({ kind, task }) =>
+  ["cutover", "cutover-stalled", "foreign-write"].includes(kind) && location.hash !== cutoverHref(task);
 const SEVERITIES = {
   Critical: ["bad", () => t("Critical")],
   Warning: ["warn", () => t("Warning")],
@@ -31,6 +33,9 @@ const SUMMARIES = {
   "no-worker": (f) => t("Source {source} has no worker", f),
   "relay-error": (f) => t("The relay log of source {source} is not being written", f),
   "shard-lock": (f) => t("Task {task} on source {source} is waiting for other shards", f),
+  cutover: (f) => t("Task {task} has a cutover that is not finished", f),
+  "cutover-stalled": (f) => t("The cutover of task {task} is stalled", f),
+  "foreign-write": (f) => t("The idle side of task {task} may have writes that did not come from replication", f),
   "worker-offline": (f) => t("Worker {member} is offline", f),
   "disk-low": (f) => t("The disk of worker {member} is nearly full", f),
   "master-offline": (f) => t("Master {member} is offline", f),
@@ -142,9 +147,6 @@ function remedyControl(finding, remedy) {
   }
 }
 
-/** Renders the parts of `text` between backticks as code. */
-const renderInlineCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
-
 export const findingList = (all) =>
   h("div.findings", all.slice(0, MAX_FINDINGS).map(findingCard), andMore(all.length - MAX_FINDINGS));
 
@@ -166,6 +168,7 @@ function findingCard(f) {
     h(
       "div.remedies",
       needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
+      linksToCutover(f) && h("div.remedy", h("a.button", { href: cutoverHref(f.task) }, t("Cutover"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),
     ),
   );

@@ -18,6 +18,7 @@ const STATES = {
   SourceDisabled: ["idle", () => t("Source disabled")],
   NoWorker: ["bad", () => t("No worker")],
   Done: ["ok", () => t("Finished")],
+  Switched: ["idle", () => t("Switched")],
 };
 
 export function stateBadge(subtask) {
@@ -30,14 +31,16 @@ export function stateBadge(subtask) {
 
 export function formatLag(subtask) {
   if (subtask.lagSeconds !== undefined) return formatDuration(subtask.lagSeconds);
-  return subtask.load || ["NotStarted", "Done"].includes(subtask.state) ? "–" : t("unknown");
+  return subtask.load || ["NotStarted", "Done", "Switched"].includes(subtask.state) ? "–" : t("unknown");
 }
 
 export const formatRate = (subtask) =>
-  ["StateUnknown", "NoWorker", "NotStarted", "Done"].includes(subtask.state) ? "–" : formatCount(subtask.rowsPerSecond);
+  ["StateUnknown", "NoWorker", "NotStarted", "Done", "Switched"].includes(subtask.state)
+    ? "–"
+    : formatCount(subtask.rowsPerSecond);
 
-/** Returns true if the subtask has been started, is not paused by the operator, and its source is enabled. */
-export const shouldRun = (subtask) => !["NotStarted", "PausedByUser", "SourceDisabled"].includes(subtask.state);
+/** Returns true if the subtask has been started, is neither paused nor switched, and its source is enabled. */
+export const shouldRun = (subtask) => !["NotStarted", "PausedByUser", "SourceDisabled", "Switched"].includes(subtask.state);
 
 const TONES = ["bad", "warn"];
 /** Returns the sort rank of a subtask: errors first, then warnings, then the rest. */

@@ -5,7 +5,16 @@ import { store } from "../store.js";
 import { button, field, select } from "./basics.js";
 import { checkLine } from "./inspection.js";
 
-const FORM_KEYS = ["name", "task-mode", "shard-mode", "target-database", "mysql-instances", "block-allow-list", "routes"];
+const FORM_KEYS = [
+  "name",
+  "task-mode",
+  "shard-mode",
+  "target-database",
+  "mysql-instances",
+  "block-allow-list",
+  "routes",
+  "objects",
+];
 
 /** Renders the form with the pre-check's `problems`. `change([path, value], …)` sets keys, or removes those without a value. */
 export function taskForm(tree, isNew, problems, change) {
@@ -65,6 +74,12 @@ export function taskForm(tree, isNew, problems, change) {
     group(t("Sources"), h("div.fields", sourceCheckboxes(form)), problemsAt("mysql-instances")),
     group(t("Databases"), h("div", databaseInputs(form)), problemsAt("block-allow-list")),
     group(
+      t("Other objects"),
+      h("div.fields", objectCheckboxes(form)),
+      h("p.hint", t("Triggers and events take effect on the target only with the cutover.")),
+      problemsAt("objects"),
+    ),
+    group(
       t("Routes"),
       h(
         "div",
@@ -94,6 +109,24 @@ function sourceCheckboxes({ tree, instances, change }) {
   const all = new Set([...store.overview.sources.map(({ source }) => source), ...ids]);
   return [...all].map((id) =>
     h("label.choice", { key: id }, h("input", { type: "checkbox", checked: ids.includes(id), onchange: () => toggle(id) }), id),
+  );
+}
+
+function objectCheckboxes({ tree, change }) {
+  const groups = {
+    views: t("Views"),
+    routines: t("Routines"),
+    triggers: t("Triggers"),
+    events: t("Scheduled events"),
+    accounts: t("Accounts"),
+  };
+  const chosen = [tree.objects ?? []].flat().map((name) => String(name).trim().toLowerCase());
+  const toggle = (name) => {
+    const names = chosen.includes(name) ? chosen.filter((other) => other !== name) : [...chosen, name];
+    change([["objects"], names.length ? names : undefined]);
+  };
+  return Object.entries(groups).map(([name, text]) =>
+    h("label.choice", h("input", { type: "checkbox", checked: chosen.includes(name), onchange: () => toggle(name) }), text),
   );
 }
 

@@ -5,6 +5,7 @@ import { formatCount, formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
 import { badge, button, definitionList, emptyState, errorBox, heading, progressBar, taskLink } from "../parts/basics.js";
 import { confirmRepair, confirmStartDiff, confirmStopDiff } from "../parts/diff_actions.js";
+import { diffObjects } from "../parts/diff_objects.js";
 import { differingRows, diffTableBrowser, fractionRead, sortTables, sumOf } from "../parts/diff_tables.js";
 import { verificationSection } from "../parts/verification.js";
 import { hasRole, store } from "../store.js";
@@ -24,7 +25,7 @@ function unmatchedNames({ tables, selected_tables }) {
   return selected_tables.filter((entry) => !matches(entry.toLowerCase()));
 }
 
-/** Renders the outcome of `diff`. It is equal only if `result` shows that every selected table was fully compared. */
+/** Renders the outcome of `diff`. It is equal only if `result` shows that every selected table and object was fully compared. */
 function outcomeBadges(diff, result) {
   if (isRunning(diff)) return badge("info", diff.mode === "DIFF_REPAIR" ? t("Repairing") : t("Comparing"));
   if (diff.stage === "DIFF_STOPPED") return badge("warn", t("Stopped"));
@@ -32,9 +33,14 @@ function outcomeBadges(diff, result) {
   if (!result) return badge("idle", t("Finished"));
   const isDifferent = (item) => item.state === "DIFF_TABLE_DIFFERENT";
   const isCompared = (item) => !item.not_compared && (item.state === "DIFF_TABLE_EQUAL" || (isDifferent(item) && !item.reason));
-  const isComplete = result.tables.length > 0 && !result.unmatched.length && result.tables.every(isCompared);
+  const isComplete =
+    result.tables.length > 0 &&
+    !result.unmatched.length &&
+    result.tables.every(isCompared) &&
+    !sumOf(diff.sources, "objects_not_compared");
+  const differs = result.tables.some(isDifferent) || sumOf(diff.sources, "objects_different") > 0;
   return [
-    result.tables.some(isDifferent) ? badge("bad", t("Different")) : isComplete && badge("ok", t("Equal")),
+    differs ? badge("bad", t("Different")) : isComplete && badge("ok", t("Equal")),
     !isComplete && badge("warn", t("Incomplete")),
   ];
 }
@@ -62,6 +68,7 @@ function summary(diff, result, selectedSources) {
       [t("Started"), formatDateTime(diff.started_at_ms)],
       !isRunning(diff) && finishedAt > 0 && [t("Ended"), formatDateTime(finishedAt)],
       result && [t("Tables"), formatCount(result.tables.length)],
+      sumOf(diff.sources, "objects") > 0 && [t("Other objects"), total("objects")],
       [t("Rows"), isRunning(diff) ? `${total("rows")} / ~${total("estimated_rows")}` : total("rows")],
       [t("Missing"), total("missing")],
       [t("Extra"), total("extra")],
@@ -101,6 +108,7 @@ export function diffView(task) {
         ? h("section.card", emptyState(t("No diff has been started. A diff compares every row while the task runs.")))
         : summary(diff, result, sources),
       errorBox(error),
+      diffObjects(diff.sources),
       h("div", details?.id === diff.id && details.tables.length > 0 && renderTables(details.tables)),
       verificationSection(all),
     ];

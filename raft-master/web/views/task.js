@@ -3,7 +3,7 @@ import { call, callUnchecked, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { formatCompact, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
-import { button, definitionList, diffHref, emptyState, heading, tabs, taskHref } from "../parts/basics.js";
+import { button, cutoverHref, definitionList, diffHref, emptyState, heading, tabs, taskHref } from "../parts/basics.js";
 import { chart } from "../parts/chart.js";
 import { findingList } from "../parts/findings.js";
 import { loadProgress } from "../parts/load.js";
@@ -19,6 +19,8 @@ const SPANS = [
   [360, () => t("{n} h", { n: 6 })],
   [1440, () => t("{n} h", { n: 24 })],
 ];
+
+const replicates = (mode) => ["all", "incremental", "load&sync"].includes(mode);
 
 export function taskView(name) {
   let [minutes, series, differing] = [5, [], []];
@@ -37,6 +39,7 @@ export function taskView(name) {
         ? button(t("Start…"), begin, { style: "primary" })
         : all.every((subtask) => subtask.state === "PausedByUser") && button(t("Restart…"), begin),
       h("a.button", { href: diffHref(name) }, t("Diff")),
+      replicates(all[0].mode) && h("a.button", { href: cutoverHref(name) }, t("Cutover")),
       h("a.button", { href: `${taskHref(name)}/edit` }, hasRole("operator") ? t("Edit") : t("View configuration")),
       button(t("Delete…"), () => confirmDeleteTask(all[0])),
     ];
@@ -91,7 +94,7 @@ export function taskView(name) {
       h("div", list.visible(all).map(source)),
       list.rest(all),
       verificationSection(all, runningDiff(all), h("a.button", { href: diffHref(name) }, t("Diff"))),
-      ["all", "incremental", "load&sync"].includes(mode) && validationSection(name, all, differing),
+      replicates(mode) && validationSection(name, all, differing),
     ];
   }
 

@@ -75,6 +75,10 @@ async fn client_certificate_determines_the_permitted_actions() -> Result<()> {
     .await?;
     operator.click("main", "Pause").await?;
     operator.wait_for_text("main", &["Paused by on-call at"]).await?;
+    operator.click("main", "Cutover").await?;
+    operator.click(".planner", "Check").await?;
+    operator.wait_for_text(".checklist", &["The switch is blocked", "dmctl resume-task shop"]).await?;
+    operator.screenshot("cutover-blocked").await?;
     drop(operator);
 
     let viewer = Browser::start_with(home_with_certificate(dir, "watcher")?).await?;
@@ -96,6 +100,8 @@ async fn client_certificate_determines_the_permitted_actions() -> Result<()> {
     viewer.wait_for_text("main", &["Last result", "Viewing rows requires the operator role"]).await?;
     let restricted = viewer.text("main .heading button, main .sides").await?;
     ensure!(restricted.is_empty(), "a viewer is shown {restricted}");
+    viewer.open(&format!("{page}/cutover")).await?;
+    viewer.wait_for_text("main", &["The checklist requires the operator role"]).await?;
     Ok(())
 }
 

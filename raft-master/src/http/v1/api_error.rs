@@ -62,6 +62,9 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::WorkerAnsweredError
             | Code::DocumentExists
             | Code::DiffRejected
+            | Code::CutoverRejected
+            | Code::CutoverBlocked
+            | Code::TaskSwitched
             | Code::InvalidOperation,
         ) => StatusCode::CONFLICT,
         Some(Code::NotSupportedYet) => StatusCode::NOT_IMPLEMENTED,
@@ -72,6 +75,7 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::StageNotReached
             | Code::OutcomeUnknown
             | Code::DiffFailed
+            | Code::CutoverFailed
             | Code::SecretKeyMissing,
         ) => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,

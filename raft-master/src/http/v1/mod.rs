@@ -4,6 +4,7 @@ mod api_error;
 mod bodies;
 mod client;
 mod cluster;
+mod cutover;
 mod diff;
 mod docs_page;
 mod operations;
@@ -40,6 +41,7 @@ fn all_operations() -> Operations {
     sources::register(&mut operations);
     tasks::register(&mut operations);
     diff::register(&mut operations);
+    cutover::register(&mut operations);
     templates::register(&mut operations);
     tables::register(&mut operations);
     cluster::register(&mut operations);

@@ -43,6 +43,8 @@ impl<'a> StrictDeserializer<'a> {
 pub enum Error {
     #[error("missing field `{0}`")]
     MissingField(&'static str),
+    #[error("the request has an unknown field; the valid fields are {}", .0.join(", "))]
+    UnknownField(&'static [&'static str]),
     #[error("invalid value for field `{0}`")]
     InvalidField(String),
     #[error("invalid value")]
@@ -52,6 +54,10 @@ pub enum Error {
 impl serde::de::Error for Error {
     fn custom<T: std::fmt::Display>(_: T) -> Self {
         Self::InvalidValue
+    }
+
+    fn unknown_field(_: &str, expected: &'static [&'static str]) -> Self {
+        Self::UnknownField(expected)
     }
 
     fn missing_field(field: &'static str) -> Self {

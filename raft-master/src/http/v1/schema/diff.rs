@@ -74,9 +74,43 @@ pub struct Diff {
     /// The `tables` of the request that started the diff.
     pub selected_tables: Vec<String>,
     pub status_list: Vec<DiffStatus>,
+    pub objects: DiffObjects,
     /// The result of each table, if the request has `with_tables` or `with_samples`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tables: Option<Vec<DiffTable>>,
+}
+
+/// The result for the views, stored programs and accounts that the task's `objects` selects.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiffObjects {
+    pub total: u64,
+    /// The objects that are missing, extra or different.
+    pub different: u64,
+    pub not_compared: u64,
+    /// The first objects that are not equal.
+    pub differences: Vec<DiffObject>,
+}
+
+/// An object that is not known to be equal on a source and the target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiffObject {
+    pub source_name: String,
+    /// For example `view`, `procedure`, `trigger` or `account`.
+    pub kind: String,
+    /// The name on the target.
+    pub name: String,
+    pub state: DiffObjectState,
+    pub reason: String,
+}
+
+/// How an object differs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiffObjectState {
+    Different,
+    Missing,
+    Extra,
+    NotCompared,
 }
 
 /// The totals of a diff on one source.

@@ -1,6 +1,7 @@
 //! The types of the HTTP API, with DM's names. The OpenAPI document is generated from them.
 
 mod cluster;
+mod cutover;
 mod diff;
 mod source;
 mod status;
@@ -8,6 +9,7 @@ mod task;
 mod template;
 
 pub use cluster::*;
+pub use cutover::*;
 pub use diff::*;
 pub use source::*;
 pub use status::*;

@@ -42,6 +42,9 @@ pub struct Task {
     /// The pre-checks whose failures are reported as warnings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignore_checking_items: Option<Vec<String>>,
+    /// What to migrate in addition to tables: `views`, `routines`, `triggers`, `events` and `accounts`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub objects: Option<Vec<String>>,
 }
 
 /// Units that a task runs.

@@ -2,8 +2,8 @@
 use dm_proto::{error::Error, pb, status::diff_summary};
 
 use crate::http::v1::schema::{
-    Diff, DiffColumn, DiffMode, DiffRow, DiffRowKind, DiffStage, DiffState, DiffStatus, DiffTable, DiffValue,
-    UnverifiedTable, Verification,
+    Diff, DiffColumn, DiffMode, DiffObject, DiffObjectState, DiffObjects, DiffRow, DiffRowKind, DiffStage,
+    DiffState, DiffStatus, DiffTable, DiffValue, UnverifiedTable, Verification,
 };
 
 /// Converts a diff. Unless `with_tables` is set, the tables are absent, because an empty list would suggest that
@@ -26,18 +26,20 @@ pub fn diff_json(diff: pb::GetDiffResponse, with_tables: bool) -> Diff {
         state: overall_state(&diff),
         started_at_ms: diff.started_at_ms,
         selected_tables: diff.selected_tables,
+        objects: objects_json(&diff.sources),
         status_list: diff.sources.into_iter().map(progress_json).collect(),
         tables: with_tables.then(|| diff.tables.into_iter().map(table_json).collect()),
     }
 }
 
-/// A diff is equal only if it has finished, has compared a table, and has found every table equal.
+/// A diff is equal only if it has finished, has compared a table, and has found every table and object equal.
 fn overall_state(diff: &pb::GetDiffResponse) -> DiffState {
     let sources = || diff.sources.iter();
-    let all_equal = sources().any(|s| s.tables > 0) && sources().all(|s| s.tables_equal == s.tables);
+    let all_equal = sources().any(|s| s.tables > 0)
+        && sources().all(|s| s.tables_equal == s.tables && s.objects_not_compared == 0);
     match diff.stage() {
         pb::DiffStage::DiffRunning => DiffState::Running,
-        _ if sources().any(|s| s.tables_different > 0) => DiffState::Different,
+        _ if sources().any(|s| s.tables_different > 0 || s.objects_different > 0) => DiffState::Different,
         pb::DiffStage::DiffFinished if all_equal => DiffState::Equal,
         _ => DiffState::NotCompared,
     }
@@ -68,6 +70,28 @@ pub fn diff_status(source: &str, diff: pb::DiffSummary) -> DiffStatus {
         different: diff.different,
         repaired: diff.repaired,
     }
+}
+
+fn objects_json(sources: &[pb::DiffProgress]) -> DiffObjects {
+    let differences =
+        sources.iter().flat_map(|s| s.object_differences.iter().map(|object| object_json(&s.source, object)));
+    DiffObjects {
+        total: sources.iter().map(|s| s.objects).sum(),
+        different: sources.iter().map(|s| s.objects_different).sum(),
+        not_compared: sources.iter().map(|s| s.objects_not_compared).sum(),
+        differences: differences.collect(),
+    }
+}
+
+fn object_json(source: &str, object: &pb::DiffObject) -> DiffObject {
+    let state = match object.state() {
+        pb::DiffObjectState::DiffObjectDifferent => DiffObjectState::Different,
+        pb::DiffObjectState::DiffObjectMissing => DiffObjectState::Missing,
+        pb::DiffObjectState::DiffObjectExtra => DiffObjectState::Extra,
+        pb::DiffObjectState::DiffObjectNotCompared => DiffObjectState::NotCompared,
+    };
+    let pb::DiffObject { kind, name, reason, .. } = object.clone();
+    DiffObject { source_name: source.to_owned(), kind, name, state, reason }
 }
 
 fn table_json(table: pb::DiffTable) -> DiffTable {

@@ -1,5 +1,6 @@
 //! Converts between DM's JSON and configuration files. The functions are pure.
 
+mod cutover;
 mod diff;
 mod source;
 mod status;
@@ -10,6 +11,7 @@ mod task_patch;
 mod tests;
 mod unsupported;
 
+pub use cutover::{cutover_json, cutover_options, cutover_plan_json};
 pub use diff::diff_json;
 pub use source::{source_file, source_json};
 pub use status::{source_status, subtask_statuses};

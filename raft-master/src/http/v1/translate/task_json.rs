@@ -16,6 +16,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
     let mut filters = BTreeMap::new();
     let rules = config.subtasks.iter().flat_map(|s| migrate_rules(s, &mut filters)).collect();
     let checks = Some(config.ignore_checks.iter().cloned().collect::<Vec<_>>());
+    let objects: Vec<_> = first.objects.iter().map(|group| group.as_str().to_owned()).collect();
     Task {
         name: config.name.clone(),
         task_mode: task_mode_json(config.mode),
@@ -49,6 +50,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
             source_conf: config.subtasks.iter().map(source_conf_json).collect(),
         },
         ignore_checking_items: checks.filter(|items| !items.is_empty()),
+        objects: Some(objects).filter(|groups| !groups.is_empty()),
         ..Task::default()
     }
 }

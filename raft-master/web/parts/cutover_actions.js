@@ -1,0 +1,111 @@
+// The dialogs that start, undo and finish a cutover.
+import { call, dmctlCommand } from "../api.js";
+import { h } from "../dom.js";
+import { t } from "../i18n.js";
+import { inStage, isTargetInCharge, serverName, sides, sqlBlock, unprovenNotice } from "./cutover_status.js";
+import { confirmAction, performAction, radioGroup } from "./dialog.js";
+
+export const DEFAULT_TIMEOUT_MS = 30_000;
+
+function switchFlags({ back, reverse, admins, stop_writes, timeout_ms }) {
+  const method = stop_writes.replace("STOP_WRITES_", "").toLowerCase();
+  const flags = [
+    back ? "--back" : reverse && "--reverse",
+    admins.flatMap((admin) => ["--admin", admin]),
+    method !== "accounts" && ["--stop-writes", method],
+    timeout_ms !== DEFAULT_TIMEOUT_MS && ["--timeout", `${timeout_ms / 1000}s`],
+  ];
+  return flags.filter(Boolean).flat();
+}
+
+/** Renders the accounts that a switch changes on `server`, and the SQL that reopens an old side. */
+export function plannedChanges(server, back) {
+  const hasSql = server.old_side && server.open_sql.length > 0;
+  if (!hasSql && !server.accounts.length) return null;
+  const title = server.old_side ? t("Accounts to lock:") : t("Accounts to unlock:");
+  return h(
+    "div.server",
+    h("h3", serverName(server)),
+    server.accounts.length > 0 &&
+      h(
+        "p.accounts",
+        title,
+        server.accounts.map((account) => h("code", account)),
+      ),
+    hasSql &&
+      h("p.hint", t("Keep this SQL. It reopens the {from} if the cluster is lost before the {to} is opened.", sides(back))),
+    hasSql && sqlBlock(server.open_sql),
+  );
+}
+
+/** Offers to start exactly the switch that was checked. */
+export function confirmSwitch(task, { options, servers, plan_digest }) {
+  const values = { task, seconds: options.timeout_ms / 1000, ...sides(options.back) };
+  confirmAction({
+    title: t("Switch {task} to the {to}?", values),
+    danger: true,
+    body: () => [
+      h(
+        "p",
+        t(
+          "The switch stops writes on the {from} and opens the {to}. It is undone if the {to} is not ready within {seconds} s.",
+          values,
+        ),
+      ),
+      options.stop_writes === "STOP_WRITES_MANUAL" && h("strong", t("Stop the application before you switch.")),
+      unprovenNotice(options) || h("p", t("Locked accounts lose their connections, and cannot read either.")),
+      options.reverse
+        ? h("p", t("Afterwards, the {to} is replicated to the {from}.", values))
+        : h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
+      servers.filter((server) => server.old_side).map((server) => plannedChanges(server, options.back)),
+    ],
+    commands: () => [dmctlCommand("cutover", task, switchFlags(options))],
+    confirm: t("Switch"),
+    run: () => call("OperateCutover", { op: "CUTOVER_OP_START", task, options, plan_digest }),
+    done: t("Requested. The timeline shows the result."),
+    after: () => scrollTo(0, 0),
+  });
+}
+
+/** Undoes a switch without confirmation, because the application may be waiting to write. */
+export function undoSwitch({ task }) {
+  return performAction({
+    title: t("Undo"),
+    commands: () => [dmctlCommand("cutover", task, "--undo")],
+    run: () => call("OperateCutover", { op: "CUTOVER_OP_UNDO", task }),
+    done: t("Requested. The timeline shows the result."),
+  });
+}
+
+export function confirmFinish(cutover) {
+  const { task } = cutover;
+  const names = sides(!isTargetInCharge(cutover));
+  const canCleanUp = inStage(cutover, "REVERSING", "SWITCHED", "UNDONE");
+  let force = !canCleanUp;
+  const options = [
+    canCleanUp && [
+      false,
+      t("Clean up"),
+      t("Removes the tasks and their meta tables. The {from} gets its triggers back, and stays closed.", names),
+    ],
+    [
+      true,
+      t("Force"),
+      t("Changes no database: locked accounts stay locked, removed triggers are not restored, and the meta tables remain."),
+    ],
+  ];
+  confirmAction({
+    title: t("Finish the cutover of {task}?", cutover),
+    danger: true,
+    body: () => [
+      h("p", t("The {to} stays in charge. Replication ends, so you can no longer switch to the {from}.", names)),
+      radioGroup("force", options, force, (value) => {
+        force = value;
+      }),
+    ],
+    commands: () => [dmctlCommand("cutover", task, "--finish", force ? ["--force"] : [])],
+    confirm: t("Finish"),
+    run: () => call("OperateCutover", { op: "CUTOVER_OP_FINISH", task, force }),
+    done: t("Requested. The timeline shows the result."),
+  });
+}
