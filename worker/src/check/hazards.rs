@@ -111,7 +111,17 @@ async fn run_hazard_checks(
     if copies && let Some(finding) = visibility::hidden_databases(&grants, subtask) {
         report.items.warn_about(visibility::ITEM, &finding);
     }
-    other_objects::check_unmigrated_objects(rules, &grants, &schemas, &migrated, source, report.items).await;
+    let servers = (&mut *source, target.as_deref_mut());
+    other_objects::check_unmigrated_objects(
+        subtask,
+        rules,
+        &grants,
+        &schemas,
+        &migrated,
+        servers,
+        report.items,
+    )
+    .await;
     if copies && !resumes {
         load_privileges::check_load_privileges(subtask, rules, &identity, &grants, source, report.items)
             .await?;

@@ -1,34 +1,38 @@
-//! Lists the views, triggers, stored routines and events of the source, which a task does not migrate.
-use dm_proto::error::Scope;
+//! Reports the views, triggers, stored routines and events that a task does not or cannot migrate.
+use dm_proto::{
+    config::{ObjectGroup, SubtaskConfig},
+    error::Scope,
+};
 use dm_schema::TableName;
 use mysql_async::Conn;
 
 use super::CheckItems;
+pub use crate::objects::ITEM;
 use crate::{
     catalog::{self, StoredObjectKind},
     failure::{Failure, from_mysql},
     guards::{MigratedTables, format_name_list, visibility::visibility_finding},
+    objects::preview_objects,
     privileges::Grants,
     rules::Rules,
 };
 
-pub const ITEM: &str = "other_objects";
-
-const KINDS: [(&str, StoredObjectKind); 4] = [
-    ("views", StoredObjectKind::View),
-    ("triggers", StoredObjectKind::Trigger),
-    ("stored routines", StoredObjectKind::Routine),
-    ("events", StoredObjectKind::Event),
+const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
+    ("views", StoredObjectKind::View, ObjectGroup::Views),
+    ("triggers", StoredObjectKind::Trigger, ObjectGroup::Triggers),
+    ("stored routines", StoredObjectKind::Routine, ObjectGroup::Routines),
+    ("events", StoredObjectKind::Event, ObjectGroup::Events),
 ];
 
-/// Warns about the views, triggers, stored routines and events in the migrated databases, because the task
-/// does not migrate them. `schemas` are the databases that the account can see.
+/// Warns about the views, triggers, stored routines and events in the migrated databases that `objects` does not
+/// select, and about obstacles to those that it selects. `schemas` are the databases that the account can see.
 pub async fn check_unmigrated_objects(
+    subtask: &SubtaskConfig,
     rules: &Rules,
     grants: &Grants,
     schemas: &[String],
     migrated: &MigratedTables,
-    source: &mut Conn,
+    (source, target): (&mut Conn, Option<&mut Conn>),
     items: &mut CheckItems,
 ) {
     let mut wanted = migrated.source_schemas();
@@ -36,7 +40,14 @@ pub async fn check_unmigrated_objects(
         schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
     );
     let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
-    for (label, kind) in KINDS {
+    if let Some(target) = target {
+        findings = preview_objects(source, target, subtask).await;
+    }
+    let selects = |group| subtask.objects.contains(&group);
+    for (label, kind, group) in KINDS {
+        if selects(group) {
+            continue;
+        }
         let rows = match catalog::list_stored_objects(source, kind).await {
             Ok(rows) => rows,
             Err(error) => {
@@ -65,7 +76,9 @@ pub async fn check_unmigrated_objects(
         .into_iter()
         .map(TableName::schema_only)
         .filter(|db| {
-            !(grants.sees_triggers(db) && grants.sees_events(&db.schema) && grants.sees_routines(&db.schema))
+            !((selects(ObjectGroup::Triggers) || grants.sees_triggers(db))
+                && (selects(ObjectGroup::Events) || grants.sees_events(&db.schema))
+                && (selects(ObjectGroup::Routines) || grants.sees_routines(&db.schema)))
         })
         .collect();
     let what = "all triggers, events and stored routines, which are not migrated,";
@@ -74,8 +87,8 @@ pub async fn check_unmigrated_objects(
         items.warn(
             ITEM,
             format!("these objects are not migrated: {}", lists.join("; ")),
-            "Create views and stored routines on the target yourself. Create triggers and enable events there \
-             only after the migration.",
+            "To migrate them, add `objects: [views, routines, triggers, events]` to the task file. If you create \
+             them yourself, create triggers and enable events only after the migration.",
         );
     } else if findings.is_empty() {
         items.pass(ITEM);

@@ -136,6 +136,11 @@ impl<'a> GuardWatch<'a> {
         Ok(())
     }
 
+    /// Returns whether the unit applies the binlog.
+    pub fn streams(&self) -> bool {
+        self.streams
+    }
+
     /// Runs the guards periodically and on request, until one finds a hazard that must stop the task.
     pub async fn until_hazard(&mut self) -> Failure {
         let guards = &self.context.status.guards;
@@ -165,6 +170,7 @@ impl<'a> GuardWatch<'a> {
     async fn check(&mut self) -> Result<bool, Failure> {
         let (status, began) = (&self.context.status, Instant::now());
         let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
+        let reached_end = reached_end.filter(|_| status.guards.objects.is_current());
         let outcome = Box::pin(self.poll_target()).await;
         let mut complete = self.record_outcome(SCAN_FAILED, outcome)?;
         if self.streams {

@@ -17,7 +17,7 @@ use dm_schema::{
 use self::expressions::ExpressionRules;
 use crate::failure::Failure;
 
-const META_TABLE_SUFFIXES: [&str; 11] = [
+const META_TABLE_SUFFIXES: [&str; 12] = [
     "_checkpoint",
     "_ddl",
     "_definition",
@@ -25,6 +25,7 @@ const META_TABLE_SUFFIXES: [&str; 11] = [
     "_diff_sql",
     "_lane",
     "_load",
+    "_objects",
     "_syncer_checkpoint",
     "_validation",
     "_validation_error",

@@ -7,6 +7,8 @@ use std::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use super::objects::ObjectChanges;
+
 /// How many DDL statements the stream has read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DdlCounts {
@@ -31,6 +33,7 @@ struct State {
 pub struct GuardState {
     state: Mutex<State>,
     requests: Notify,
+    pub objects: ObjectChanges,
 }
 
 impl GuardState {

@@ -5,6 +5,7 @@ mod definition_call;
 mod diff;
 mod guards;
 mod needed_binlog;
+mod objects;
 mod rate;
 mod registry;
 mod relay;

@@ -1,9 +1,12 @@
 //! Runs a unit while the guards watch for hazards.
-use std::time::Duration;
+use std::{convert::Infallible, future::pending, time::Duration};
 
 use tracing::warn;
 
-use crate::{context::SubtaskContext, failure::Failure, guards::GuardWatch, unit::UnitEnd};
+use crate::{
+    context::SubtaskContext, failure::Failure, guards::GuardWatch, objects::keep_objects_current,
+    unit::UnitEnd,
+};
 
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -24,14 +27,23 @@ pub async fn start_watch(
 }
 
 /// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
-/// unit and returns the hazard as the error.
+/// unit and returns the hazard as the error. Keeps the views, routines and accounts current while a sync unit runs.
 pub async fn run_with_guards(
     context: &SubtaskContext,
     mut watch: GuardWatch<'_>,
     mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
 ) -> Result<UnitEnd, Failure> {
+    let streams = watch.streams();
+    let objects = async {
+        if streams {
+            context.drain.run_until_cancelled(Box::pin(keep_objects_current(context))).await;
+        }
+        pending::<Infallible>().await
+    };
     let end = tokio::select! {
-        end = &mut running => end?,
+        // The objects must count as outdated before the first check of the guards.
+        biased;
+        never = objects => match never {},
         hazard = Box::pin(watch.until_hazard()) => {
             context.drain.cancel();
             if let Err(error) = running.await {
@@ -39,6 +51,7 @@ pub async fn run_with_guards(
             }
             return Err(hazard);
         }
+        end = &mut running => end?,
     };
     let finishing = Box::pin(watch.finish());
     match end {

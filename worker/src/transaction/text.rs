@@ -76,7 +76,7 @@ pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: O
 
 /// Returns the encoding of a client character set. The other character sets either cannot be used by clients,
 /// or have no reliable mapping.
-fn encoding_of(charset: &str) -> Option<&'static Encoding> {
+pub fn encoding_of(charset: &str) -> Option<&'static Encoding> {
     Some(match charset {
         "utf8mb4" | "utf8mb3" => encoding_rs::UTF_8,
         // MySQL's latin1 is Windows-1252, with the five undefined bytes as control characters.

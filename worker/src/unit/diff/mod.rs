@@ -8,6 +8,7 @@ mod compare;
 mod context;
 mod details;
 mod error;
+mod objects;
 mod plan;
 mod progress;
 mod repair;

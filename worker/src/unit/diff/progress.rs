@@ -6,7 +6,7 @@ use std::{
 
 use dm_proto::{
     error::Code,
-    pb::{DiffRow, DiffTable, DiffTableState},
+    pb::{DiffProgress, DiffRow, DiffTable, DiffTableState},
 };
 use dm_schema::TableName;
 use dm_target::DiffWriter;
@@ -58,9 +58,12 @@ pub struct TableRecord {
     /// The number of completed passes that have repaired rows.
     #[prost(uint32, tag = "9")]
     pub repair_passes: u32,
-    /// Only the record that marks the diff as finished has this field, and no other.
+    /// Only the record that marks the diff as finished has this field and the next, and no others.
     #[prost(uint64, tag = "10")]
     finished_at_ms: u64,
+    /// The fields of the summary that describe objects other than tables.
+    #[prost(message, optional, boxed, tag = "11")]
+    objects: Option<Box<DiffProgress>>,
 }
 
 impl TableRecord {
@@ -162,6 +165,7 @@ struct State {
     unsaved: BTreeSet<TableName>,
     sample_bytes: usize,
     checksum_rows: u64,
+    objects: Option<Box<DiffProgress>>,
 }
 
 /// The records of all tables of a diff.
@@ -185,7 +189,10 @@ impl Progress {
             })?;
             match record.finished_at_ms {
                 0 => progress.show(record),
-                at => finished_at_ms = Some(at),
+                at => {
+                    finished_at_ms = Some(at);
+                    progress.show_objects(*record.objects.unwrap_or_default());
+                }
             }
         }
         Ok((progress, finished_at_ms))
@@ -207,6 +214,17 @@ impl Progress {
         self.status.diff.update(|summary| summary.checksum_rows = state.checksum_rows);
         self.status.diff.set_table(&name, Some(record.report.clone()));
         state.records.insert(name, record);
+    }
+
+    /// Shows the result for the objects other than tables. It is stored when the diff finishes.
+    pub fn show_objects(&self, result: DiffProgress) {
+        self.status.diff.update(|summary| {
+            summary.objects = result.objects;
+            summary.objects_different = result.objects_different;
+            summary.objects_not_compared = result.objects_not_compared;
+            summary.object_differences.clone_from(&result.object_differences);
+        });
+        self.state.lock().objects = Some(Box::new(result));
     }
 
     /// Shows a record in the status, and includes it in the next [`Self::save`].
@@ -245,9 +263,10 @@ impl Progress {
             }
         }
         items.extend(finished_at_ms.map(|finished_at_ms| {
+            let objects = self.state.lock().objects.clone();
             (
                 END_ITEM.to_owned(),
-                Some(TableRecord { finished_at_ms, ..TableRecord::default() }.encode_to_vec()),
+                Some(TableRecord { finished_at_ms, objects, ..TableRecord::default() }.encode_to_vec()),
             )
         }));
         // A table that is stored as finished is not compared again, so its verification is recorded first.

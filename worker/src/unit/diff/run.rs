@@ -15,6 +15,7 @@ use super::{
     compare::survey_small_tables,
     context::{DiffContext, acquire, spawn},
     error::{Interruption, TableResult},
+    objects::compare_objects,
     plan::{
         Definitions, TableGroup, TablePlan,
         listing::{hidden_tables, list_groups},
@@ -111,7 +112,7 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
     Box::pin(diff.progress.save(context, &diff.writer, Some(now))).await.map(|()| now)
 }
 
-/// Compares the selected tables, and then those that were created or put at risk meanwhile.
+/// Compares the selected tables, then those that were created or put at risk meanwhile, and then the other objects.
 async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) -> Result<(), Failure> {
     for round in 0..=MAX_ROUNDS {
         groups.retain(|group| group.is_selected(&diff.desired.tables));
@@ -127,6 +128,10 @@ async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) ->
         let batches: Vec<_> = pending.chunks(batch_size).map(start).collect();
         stream::iter(batches).buffer_unordered(diff.connections()).try_collect::<()>().await?;
         groups = list_groups(&diff.servers, false).await?;
+    }
+    let context = &diff.servers.context;
+    if diff.desired.tables.is_empty() && !context.subtask.objects.is_empty() {
+        diff.progress.show_objects(compare_objects(context).await?);
     }
     report_hidden_tables(diff).await
 }

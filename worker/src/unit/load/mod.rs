@@ -41,6 +41,7 @@ use crate::{
     checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
+    objects::{copy_objects, refresh_statistics},
     rules::{Rules, stored::parse_rules_text},
     scan::{Progress, Throttle, apply_rate_limit},
     unit::{Unit, UnitEnd},
@@ -116,7 +117,9 @@ impl Load<'_> {
         }
         if context.subtask.task_mode.reads_files() {
             let restore = Restore { context, attachment, progress, throttle, rules: &rules, replaces };
-            Box::pin(restore.run(resume)).await
+            Box::pin(restore.run(resume)).await?;
+            refresh_statistics(context, &rules).await;
+            Ok(())
         } else {
             Box::pin(self.load_from_source(&rules, resume)).await
         }
@@ -154,6 +157,11 @@ impl Load<'_> {
         };
         let (copy_end, (), ()) = tokio::try_join!(copy, Box::pin(ddl), read_lock.hold())?;
 
+        // No later attempt would repeat these steps for a load that is marked as finished.
+        refresh_statistics(context, rules).await;
+        if !context.subtask.task_mode.syncs() {
+            copy_objects(context).await?;
+        }
         finish_load(context, attachment, added, manifest, copy_end, resume.checkpoint.as_ref()).await?;
         binlog_hold.close().await;
         Ok(())

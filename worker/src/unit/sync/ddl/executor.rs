@@ -1,7 +1,8 @@
 //! The path of a DDL event from the binlog to the target. Read it from [`DdlExecutor::apply_ddl`] downwards.
+use dm_proto::config::ObjectGroup;
 use dm_schema::{
     TableName,
-    ddl::{DdlKind, DdlStatement},
+    ddl::{DdlKind, DdlStatement, StoredObject},
 };
 use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
 use tracing::{info, warn};
@@ -28,6 +29,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     metrics::SubtaskSyncMetrics,
+    objects::release_names,
     tables::{names::table_number, schema_tracker::SchemaTracker},
     transaction::{
         assembler::{Statement, Transaction, abbreviate_sql},
@@ -98,6 +100,7 @@ impl<'a> DdlExecutor<'a> {
         let statement = &self.runner.run(state, |facts| skip_view_renames(facts, statement)).await?;
         let event = DdlEvent { statement, ..event };
         self.report_stored_objects(state.catalog(), statement);
+        let names_lock = Box::pin(release_names(self.context, &state.catalog().rules, statement)).await?;
         let removals = row_removals(state.catalog(), &statement.statements)?;
         let mut plan = self.plan(state, event).await?;
 
@@ -126,7 +129,11 @@ impl<'a> DdlExecutor<'a> {
             // An excluded statement has not waited for the concurrent DDL statement, which must keep its turn.
             return if state.has_concurrent_ddl() { Ok(()) } else { state.publish_shards(None) };
         }
-        self.execute_plan(state, plan, txn, transaction, rows_follow.then_some(rows)).await
+        self.execute_plan(state, plan, txn, transaction, rows_follow.then_some(rows)).await?;
+        if names_lock.is_some() {
+            state.wait_for_concurrent_ddl().await?;
+        }
+        Ok(())
     }
 
     /// Executes a plan on the target, then applies the transaction's row events if `rows` is given. The transaction
@@ -299,14 +306,24 @@ impl<'a> DdlExecutor<'a> {
         Ok(remaining)
     }
 
-    /// Logs and counts the statements on views, triggers, routines and events of migrated databases. The text is not
-    /// logged, because the body of a routine may hold secrets.
+    /// Logs and counts the statements on views, triggers, routines and events of migrated databases, unless the
+    /// task selects them with `objects`. The text is not logged, because the body of a routine may hold secrets.
     fn report_stored_objects(&self, catalog: &SchemaTracker, statement: &Statement) {
         for part in &statement.statements {
             let Some((object, name)) = part.stored_object(statement.sql_mode, &statement.schema) else {
                 continue;
             };
-            if catalog.rules.allow.allows_schema(&name.schema) {
+            let group = match object {
+                StoredObject::View => ObjectGroup::Views,
+                StoredObject::Trigger => ObjectGroup::Triggers,
+                StoredObject::Event => ObjectGroup::Events,
+                StoredObject::Procedure | StoredObject::Function | StoredObject::Package => {
+                    ObjectGroup::Routines
+                }
+            };
+            if catalog.rules.allow.allows_schema(&name.schema)
+                && !self.context.subtask.objects.contains(&group)
+            {
                 self.metrics.skipped_object_ddl[object as usize].inc();
                 warn!(object = object.name(), %name, "DDL of a view, trigger, routine or event is not replicated");
             }

@@ -8,6 +8,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     guards::{Hazard, cascades::ParentChange, is_ignored, visibility, with_guard_timeout},
+    objects::count_object_changes,
     source::{self, corrupt_event_failure},
     tables::registry::TableRegistry,
     transaction::{assembler::Transaction, spool::SpooledEvent, statement_dml::SideEffectChecker},
@@ -55,6 +56,7 @@ impl<'a> SideEffectGuard<'a> {
     ) -> Result<(), Failure> {
         if let Some(statement) = &transaction.ddl {
             self.context.status.guards.count_ddl(statement.sql.to_ascii_uppercase().contains("REFERENCES"));
+            count_object_changes(self.context, statement);
             self.clear_caches(tables);
             return Ok(());
         }

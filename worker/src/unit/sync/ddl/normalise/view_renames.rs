@@ -1,4 +1,4 @@
-//! Recognises views in RENAME TABLE. Views are not replicated.
+//! Recognises views in RENAME TABLE. Statements on views are never replayed.
 use dm_schema::{
     TableName,
     ddl::{DdlKind, SkipReason, StoredObject},

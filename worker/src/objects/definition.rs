@@ -1,0 +1,237 @@
+//! The definition of a view or stored program, split so that it can be created under another name.
+use std::{collections::BTreeSet, fmt};
+
+use dm_proto::config::ObjectGroup;
+use dm_schema::{
+    TableName,
+    charset::{normalise_charset, normalise_collation},
+    lex::{Cursor, Token, tokenize},
+    quote_identifier,
+};
+use mysql_async::{Conn, Error, Result};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::settings::{RAW_BYTES, Settings};
+use crate::accounts::Account;
+
+/// The kinds of objects, in the order of their creation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ObjectKind {
+    Function,
+    Procedure,
+    Package,
+    PackageBody,
+    View,
+    Event,
+    Trigger,
+}
+
+impl ObjectKind {
+    pub fn from_keyword(keyword: &str) -> Option<Self> {
+        use ObjectKind::{Event, Function, Package, PackageBody, Procedure, Trigger, View};
+        [Function, Procedure, Package, PackageBody, View, Event, Trigger]
+            .into_iter()
+            .find(|kind| kind.keyword() == keyword)
+    }
+
+    pub const fn keyword(self) -> &'static str {
+        match self {
+            Self::Function => "FUNCTION",
+            Self::Procedure => "PROCEDURE",
+            Self::Package => "PACKAGE",
+            Self::PackageBody => "PACKAGE BODY",
+            Self::View => "VIEW",
+            Self::Event => "EVENT",
+            Self::Trigger => "TRIGGER",
+        }
+    }
+
+    pub const fn group(self) -> ObjectGroup {
+        match self {
+            Self::Function | Self::Procedure | Self::Package | Self::PackageBody => ObjectGroup::Routines,
+            Self::View => ObjectGroup::Views,
+            Self::Event => ObjectGroup::Events,
+            Self::Trigger => ObjectGroup::Triggers,
+        }
+    }
+}
+
+/// The serialised form of a [`TableName`].
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "TableName")]
+pub struct StoredName {
+    schema: String,
+    table: String,
+}
+
+/// Identifies an object on one server.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ObjectKey {
+    pub kind: ObjectKind,
+    #[serde(with = "StoredName")]
+    pub name: TableName,
+}
+
+impl ObjectKey {
+    pub fn drop_sql(&self) -> String {
+        format!("DROP {} IF EXISTS {}", self.kind.keyword(), self.name)
+    }
+}
+
+impl fmt::Display for ObjectKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind.keyword().to_lowercase(), self.name)
+    }
+}
+
+/// When a trigger fires.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Firing {
+    pub table: String,
+    /// The timing and the event, such as `BEFORE INSERT`.
+    pub action: String,
+    /// The position among the table's triggers for the same action.
+    pub order: u64,
+}
+
+/// Everything that is needed to create an object.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Definition {
+    pub key: ObjectKey,
+    pub definer: Account,
+    pub settings: Settings,
+    pub firing: Option<Firing>,
+    /// The clause before the definer: a view's `ALGORITHM`.
+    pub algorithm: String,
+    /// The clause after the definer: a view's `SQL SECURITY`, or `AGGREGATE`.
+    pub modifier: String,
+    /// The text after the name, or from a trigger's `FOR EACH ROW`. An event's status is always `DISABLE`.
+    pub body: String,
+    /// The text is invalid in its character set, so `body` has one character for each byte.
+    pub is_raw: bool,
+    /// The default collation of the database when the object was created. Empty for a view.
+    pub database_collation: String,
+}
+
+impl Definition {
+    /// Fills in the clauses and the body from the output of `SHOW CREATE`. Returns `None` for unknown syntax.
+    pub fn with_printed_text(mut self, printed: &[u8]) -> Option<Self> {
+        let decoded = self.settings.decode(printed);
+        self.is_raw = decoded.is_none();
+        let text = decoded.unwrap_or_else(|| RAW_BYTES.decode_without_bom_handling(printed).0.into_owned());
+        let tokens = tokenize(&text, self.settings.lexer_mode()).ok()?;
+        let keywords: Vec<&str> = self.key.kind.keyword().split(' ').collect();
+        let keyword = find_words(&tokens, &keywords)?;
+        let clause = |word: &str, length: usize| {
+            let at = find_words(&tokens[..keyword], &[word])?;
+            Some(format!("{} ", &text[tokens[at].start..tokens.get(at + length - 1)?.end]))
+        };
+        self.algorithm = clause("ALGORITHM", 3).unwrap_or_default();
+        self.modifier = clause("SQL", 3).or_else(|| clause("AGGREGATE", 1)).unwrap_or_default();
+        let mut c = Cursor::new(&tokens);
+        c.seek(keyword + keywords.len());
+        c.take()?;
+        if c.eat_punct('.') {
+            c.take()?;
+        }
+        let after_name = c.offset();
+        let body = match self.key.kind {
+            ObjectKind::Trigger => {
+                let row = &tokens[find_words(&tokens, &["FOR", "EACH", "ROW"])? + 2];
+                format!("FOR EACH ROW {}", text[row.end..].trim_ascii_start())
+            }
+            ObjectKind::Event => {
+                let status = find_words(&tokens, &["PRESERVE"])? + 1;
+                let next = tokens[status..].iter().find(|t| t.is_word("COMMENT") || t.is_word("DO"))?;
+                format!("{}DISABLE {}", &text[after_name..tokens[status].start], &text[next.start..])
+            }
+            _ => text[after_name..].to_owned(),
+        };
+        // MySQL 8.0 can store the delimiter with the body.
+        self.body = body.trim_end_matches(|c: char| c == ';' || c.is_ascii_whitespace()).to_owned();
+        Some(self)
+    }
+
+    /// Returns the tokens of the body.
+    pub fn tokens(&self) -> Vec<Token<'_>> {
+        // The text was tokenised when it was read.
+        tokenize(&self.body, self.settings.lexer_mode()).unwrap_or_default()
+    }
+
+    /// Returns whether the object fails at run time if its definer does not exist.
+    pub fn runs_as_definer(&self) -> bool {
+        !self.modifier.contains("INVOKER") && !self.body.contains("\n    SQL SECURITY INVOKER\n")
+    }
+
+    /// Returns the compared properties with their names, in a form that does not depend on the server.
+    fn properties(&self) -> [(&'static str, String); 6] {
+        let Settings { charset, collation, time_zone, .. } = &self.settings;
+        // `TRADITIONAL` includes this mode only on some servers.
+        let modes: BTreeSet<&str> = self.settings.modes().filter(|m| *m != "NO_AUTO_CREATE_USER").collect();
+        let firing = self.firing.as_ref().map(|f| format!("{} {} {}", f.order, f.action, f.table));
+        [
+            ("definition", format!("{}{}{}", self.algorithm, self.modifier, self.body)),
+            ("definer", definer_sql(&self.definer)),
+            ("sql_mode", Vec::from_iter(modes).join(",")),
+            ("character set", format!("{} {}", normalise_charset(charset), normalise_collation(collation))),
+            ("time zone", time_zone.clone().unwrap_or_default()),
+            ("table, timing or order", firing.unwrap_or_default()),
+        ]
+    }
+
+    /// Names the properties in which two definitions differ.
+    pub fn differences(&self, other: &Self) -> Vec<&'static str> {
+        let pairs = self.properties().into_iter().zip(other.properties());
+        pairs.filter(|(own, other)| own != other).map(|((name, _), _)| name).collect()
+    }
+
+    /// Hashes the name and the properties. The result is stored in `<task>_objects`, so it must not change.
+    pub fn fingerprint(&self) -> String {
+        let text = format!("{}\0{}", self.key, self.properties().map(|(_, value)| value).join("\0"));
+        format!("{:032x}", xxh3_128(text.as_bytes()))
+    }
+
+    /// Returns the encoded statements that create the object in the default database, or `None` if the
+    /// object's character set cannot express one of its names.
+    pub fn create_statements(&self, replaces: bool) -> Option<Vec<Vec<u8>>> {
+        let Self { key, algorithm, modifier, settings, .. } = self;
+        let (keyword, name) = (key.kind.keyword(), quote_identifier(&key.name.table));
+        let (mut statements, mut verb) = (Vec::new(), "CREATE");
+        if replaces && key.kind == ObjectKind::View {
+            verb = "CREATE OR REPLACE";
+        } else if replaces {
+            statements.push(settings.encode(&format!("DROP {keyword} IF EXISTS {name}"))?);
+        }
+        let firing = self.firing.as_ref().map(|f| format!("{} ON {} ", f.action, quote_identifier(&f.table)));
+        let (definer, firing) = (definer_sql(&self.definer), firing.unwrap_or_default());
+        let head = format!("{verb} {algorithm}DEFINER={definer} {modifier}{keyword} {name} {firing}");
+        let body = match self.is_raw {
+            true => RAW_BYTES.encode(&self.body).0.into_owned(),
+            false => settings.encode(&self.body)?,
+        };
+        statements.push([settings.encode(&head)?, body].concat());
+        Some(statements)
+    }
+
+    /// Creates or replaces the object in one round trip. Its database becomes the default database.
+    pub async fn create(&self, conn: &mut Conn, replaces: bool) -> Result<()> {
+        let statements = self.create_statements(replaces).ok_or_else(|| {
+            Error::Other(format!("the character set of {} cannot express its names", self.key).into())
+        })?;
+        self.settings.execute(conn, &self.key.name.schema, statements).await
+    }
+}
+
+/// Quotes a definer in a way that every `sql_mode` accepts. A role of MariaDB has no host.
+pub fn definer_sql(definer: &Account) -> String {
+    match definer.host.as_str() {
+        "" => quote_identifier(&definer.user),
+        host => format!("{}@{}", quote_identifier(&definer.user), quote_identifier(host)),
+    }
+}
+
+/// Returns the index at which these unquoted words first follow each other.
+fn find_words(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
+    tokens.windows(words.len()).position(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
+}
