@@ -117,5 +117,5 @@ pub fn to_failure(problem: &CutoverCheck) -> Failure {
 
 /// Converts a failed step into a problem.
 pub fn from_failure(failure: &Failure) -> CutoverCheck {
-    CutoverCheck::blocker(OBJECTS, failure.message_with_cause(), &failure.error.workaround)
+    CutoverCheck::blocker(OBJECTS, failure.message_with_cause(), failure.error.workaround.as_ref())
 }
