@@ -2,9 +2,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
-    config::SourceConfig,
+    config::{SourceConfig, StartPosition, SubtaskConfig, TaskConfig, TaskMode},
+    error::{Code, Error},
+    pb::CutoverPosition,
     worker::{
-        BoundSource, DesiredDiff, ErrorOperator, LoadLimit, MetaStage, ShardOrder, Stage, Subtask, Validation,
+        BoundSource, DesiredDiff, DrainRequest, ErrorOperator, LoadLimit, MetaStage, ShardOrder, Stage,
+        Subtask, Validation,
     },
 };
 
@@ -38,6 +41,12 @@ pub struct DesiredSubtask {
     pub diff: Option<DesiredDiff>,
     /// The configurations of the task's other sources by their ids, while a diff runs.
     pub other_sources: Arc<BTreeMap<String, String>>,
+    /// The position that a cutover waits for. Changes take effect in a running attempt.
+    pub drain: Option<DrainRequest>,
+    /// A cutover has put the subtask's target in charge.
+    pub switched: bool,
+    /// After a switch, the subtask replicates from this position without a load.
+    pub start_position: Option<CutoverPosition>,
 }
 
 impl DesiredSubtask {
@@ -60,7 +69,23 @@ impl DesiredSubtask {
             validation: subtask.validation.clone(),
             diff: subtask.diff.clone(),
             other_sources: Arc::new(subtask.other_sources.clone()),
+            drain: subtask.drain.clone(),
+            switched: subtask.switched,
+            start_position: subtask.start_position.clone(),
         }
+    }
+
+    /// Returns the task's configuration for one source, with all rules resolved and the start position of a switch.
+    pub fn subtask_config(&self, task: &TaskConfig, source_id: &str) -> Result<SubtaskConfig, Error> {
+        let mut subtask = task.subtask(source_id).ok_or_else(|| {
+            Code::SubtaskNotFound.error(format!("source {source_id} is not in the task's `mysql-instances`"))
+        })?;
+        if let Some(CutoverPosition { file, pos, gtid, .. }) = self.start_position.clone() {
+            subtask.task_mode = TaskMode::Incremental;
+            subtask.start =
+                Some(StartPosition { file: Some(file), pos, gtid: Some(gtid).filter(|set| !set.is_empty()) });
+        }
+        Ok(subtask)
     }
 
     /// Returns whether the task resumes automatically after a persistent error (`check-enable` in the

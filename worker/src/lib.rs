@@ -7,6 +7,7 @@ pub mod check;
 pub mod checkpoint;
 pub mod connection;
 pub mod context;
+pub mod cutover;
 pub mod desired;
 pub mod dump_files;
 pub mod failure;

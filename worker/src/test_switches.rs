@@ -16,6 +16,7 @@ use dm_schema::{BrokenTokens, RowWriter};
 use dm_target::Broken;
 
 static BROKEN: OnceLock<Broken> = OnceLock::new();
+static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
 static WINDOWS_IGNORED: AtomicBool = AtomicBool::new(false);
@@ -29,7 +30,21 @@ pub fn install(worker: &str) -> anyhow::Result<()> {
     tracing::warn!(?broken, hold_dir = ?dir, "this build has test switches and must not be used for data");
     let _ = BROKEN.set(broken);
     let Some(dir) = dir else { return Ok(()) };
-    dm_failpoints::arm_from_directory(&dir).map_err(|error| anyhow!(error))
+    dm_failpoints::arm_from_directory(HOLD_DIR.get_or_init(|| dir)).map_err(|error| anyhow!(error))
+}
+
+/// Holds a cutover's coordinator while the file `DIR/WORKER/cutover_POINT` exists, and announces that in a file with
+/// the extension `held`. Unlike at a failpoint, the coordinator's timeouts keep running.
+pub async fn hold_cutover(point: &str) {
+    let Some(file) = HOLD_DIR.get().map(|dir| dir.join(format!("cutover_{point}"))) else { return };
+    if file.exists()
+        && let Err(error) = std::fs::write(file.with_extension("held"), "")
+    {
+        tracing::warn!(%error, point, "cannot announce that the cutover is held");
+    }
+    while file.exists() {
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
 }
 
 /// Returns the guarantees of the target protocol that `RAFT_DM_BROKEN` disables.

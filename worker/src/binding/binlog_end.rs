@@ -65,7 +65,9 @@ async fn poll_forever(
         let request = requests.start_poll();
         let requested = !requests.is_completed(request);
         let mut subtasks = process.statuses.subtasks(source_id);
-        subtasks.retain(|s| s.unit() == Some(UnitKind::Sync) && s.stage() != Stage::Stopped);
+        subtasks.retain(|s| {
+            s.unit() == Some(UnitKind::Sync) && !matches!(s.stage(), Stage::Stopped | Stage::Finished)
+        });
         if !subtasks.is_empty() && (requested || Instant::now() >= next_poll) {
             let changed = config.has_changed().unwrap_or(false);
             let kept = reader.take().filter(|_| !changed);

@@ -12,6 +12,7 @@ use tracing::{Instrument, error_span};
 use super::binlog_end::watch_binlog_end;
 use crate::{
     context::Process,
+    cutover::{DesiredCutover, supervise_cutover},
     desired::DesiredSubtask,
     status::{BinlogEndRequests, RelayStatus, SubtaskStatus},
     subtask::SubtaskActor,
@@ -52,11 +53,12 @@ impl<T> Actor<Option<T>> {
     }
 }
 
-/// Distributes a source's assignment to its subtasks, its relay log and its binlog poller.
+/// Distributes a source's assignment to its subtasks, its cutovers, its relay log and its binlog poller.
 pub struct SourceActors {
     process: Arc<Process>,
     source_id: String,
     subtasks: BTreeMap<String, Actor<Option<DesiredSubtask>>>,
+    cutovers: BTreeMap<String, Actor<Option<DesiredCutover>>>,
     relay: Option<Actor<Option<DesiredRelay>>>,
     /// The poller of the binlog's end position, and the token that stops it.
     binlog_end: Option<(Actor<Arc<str>>, CancellationToken)>,
@@ -68,6 +70,7 @@ impl SourceActors {
             process,
             source_id: source_id.to_owned(),
             subtasks: BTreeMap::new(),
+            cutovers: BTreeMap::new(),
             relay: None,
             binlog_end: None,
         }
@@ -102,6 +105,25 @@ impl SourceActors {
         // The relay log comes after the subtasks, because its start position depends on theirs.
         self.update_relay(DesiredRelay::from_bound_source(wanted));
         self.update_binlog_end(wanted.config.as_str().into());
+        self.update_cutovers(wanted);
+    }
+
+    /// Starts, updates and stops the coordinators of the source's cutovers.
+    fn update_cutovers(&mut self, wanted: &BoundSource) {
+        let desired = wanted
+            .cutovers
+            .iter()
+            .map(|assigned| DesiredCutover { epoch: wanted.epoch, assigned: assigned.clone() });
+        let mut desired: BTreeMap<String, DesiredCutover> =
+            desired.map(|cutover| (cutover.task().to_owned(), cutover)).collect();
+        self.cutovers.retain(|task, actor| actor.update(&desired.get(task).cloned()));
+        desired.retain(|task, _| !self.cutovers.contains_key(task));
+        for (task, cutover) in desired {
+            let (desired, changes) = watch::channel(Some(cutover));
+            let supervisor = supervise_cutover(Arc::clone(&self.process), self.source_id.clone(), changes);
+            let join = tokio::spawn(supervisor.instrument(error_span!("cutover", task)));
+            self.cutovers.insert(task, Actor { desired, join });
+        }
     }
 
     fn spawn_subtask(&mut self, task: &str, desired: Option<DesiredSubtask>) {
@@ -155,6 +177,7 @@ impl SourceActors {
     /// Tells all actors to exit, because the source is no longer bound to this worker.
     pub fn withdraw(&self) {
         self.subtasks.values().for_each(Actor::withdraw);
+        self.cutovers.values().for_each(Actor::withdraw);
         if let Some(relay) = &self.relay {
             relay.withdraw();
         }
@@ -166,6 +189,7 @@ impl SourceActors {
     /// Returns whether every actor has exited and closed its connections.
     pub fn is_released(&self) -> bool {
         self.subtasks.values().all(|actor| actor.join.is_finished())
+            && self.cutovers.values().all(|actor| actor.join.is_finished())
             && self.relay.as_ref().is_none_or(|actor| actor.join.is_finished())
             && self.binlog_end.as_ref().is_none_or(|(actor, _)| actor.join.is_finished())
     }
@@ -175,7 +199,8 @@ impl SourceActors {
         let subtasks = self.subtasks.into_values().map(|actor| actor.join);
         let relay = self.relay.map(|actor| actor.join);
         let binlog_end = self.binlog_end.map(|(actor, _)| actor.join);
-        for join in subtasks.chain(relay).chain(binlog_end) {
+        let cutovers = self.cutovers.into_values().map(|actor| actor.join);
+        for join in cutovers.chain(subtasks).chain(relay).chain(binlog_end) {
             // A panic is already logged, and leaves nothing to release.
             let _ = join.await;
         }

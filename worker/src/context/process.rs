@@ -104,6 +104,16 @@ impl Process {
         self.assignment.subscribe()
     }
 
+    /// Returns whether this worker coordinates a switch or drains a subtask for one.
+    pub fn is_switching(&self) -> bool {
+        self.assignment.borrow().iter().flat_map(|assignment| &assignment.sources).any(|source| {
+            let mut cutovers =
+                source.cutovers.iter().filter_map(|assigned| assigned.record.as_ref()?.cutover.as_ref());
+            cutovers.any(|cutover| !cutover.stage().is_settled())
+                || source.subtasks.iter().any(|subtask| subtask.drain.is_some())
+        })
+    }
+
     /// Returns the id of this worker's cluster, which is empty before the first message, and the ids of the
     /// clusters that it was recovered from.
     pub fn clusters(&self) -> (String, Vec<String>) {

@@ -17,7 +17,9 @@ use dm_schema::{
 use self::expressions::ExpressionRules;
 use crate::failure::Failure;
 
-const META_TABLE_SUFFIXES: [&str; 12] = [
+/// The names of a task's meta tables, without the task's name.
+pub const META_TABLE_SUFFIXES: [&str; 14] = [
+    "_accounts",
     "_checkpoint",
     "_ddl",
     "_definition",
@@ -27,6 +29,7 @@ const META_TABLE_SUFFIXES: [&str; 12] = [
     "_load",
     "_objects",
     "_syncer_checkpoint",
+    "_triggers",
     "_validation",
     "_validation_error",
     "_verification",
@@ -228,11 +231,13 @@ impl Rules {
 
     /// Returns a table's name on the target, or `None` if that is the name of one of this task's meta tables.
     /// The source has tables of these names if it is also the target, or the target of another task with the
-    /// same name.
+    /// same name. After a switch back, it also has the meta tables of the reverse task.
     fn route(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         let target = self.router.route_name(source).map_err(|e| ambiguous_route_error(source, &e))?;
-        let suffix = target.table.strip_prefix(&self.task).filter(|_| target.schema == self.meta_schema);
-        Ok((!suffix.is_some_and(|suffix| META_TABLE_SUFFIXES.contains(&suffix))).then_some(target))
+        let mut owners = META_TABLE_SUFFIXES.iter().filter_map(|suffix| target.table.strip_suffix(suffix));
+        let is_meta_table = target.schema == self.meta_schema
+            && owners.any(|task| task == self.task || task.contains("_reverse"));
+        Ok((!is_meta_table).then_some(target))
     }
 
     /// Returns whether the load selects a table, even if its name looks like that of an online schema change.

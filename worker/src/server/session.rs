@@ -16,6 +16,7 @@ use tracing::{info, warn};
 use crate::{
     check,
     context::Process,
+    cutover::check_cutover,
     failure::Failure,
     status::DefinitionCall,
     unit::{diff::diff_details, relay::purge_on_request},
@@ -27,6 +28,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const LOAD_REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// Changes within this time are combined into one report.
 const REPORT_DEBOUNCE: Duration = Duration::from_millis(20);
+/// Replaces [`REPORT_DEBOUNCE`] during a switch, whose pause includes three reports.
+const URGENT_DEBOUNCE: Duration = Duration::from_millis(1);
 /// The number of messages that can wait for a slow leader. A full queue ends the session, and the leader
 /// reconnects.
 const OUTBOX_CAPACITY: usize = 64;
@@ -96,9 +99,9 @@ impl WorkerSession for SessionService {
 
     async fn check_cutover(
         &self,
-        _: Request<AssignedCutover>,
+        request: Request<AssignedCutover>,
     ) -> Result<Response<CheckCutoverResponse>, Status> {
-        Err(Status::unimplemented("this worker runs no cutovers"))
+        Ok(Response::new(Box::pin(check_cutover(&self.process, request.get_ref())).await))
     }
 
     async fn diff_details(
@@ -205,7 +208,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
                 if seen.is_err() {
                     return Ok(());
                 }
-                tokio::time::sleep(REPORT_DEBOUNCE).await;
+                tokio::time::sleep(if process.is_switching() { URGENT_DEBOUNCE } else { REPORT_DEBOUNCE }).await;
                 changed.mark_unchanged();
                 if send_report(process, &mut requests, out)? {
                     // That was the final report. Closing the stream tells the leader that the worker has

@@ -55,7 +55,7 @@ impl BinlogEndReader {
 }
 
 /// Queries the current binlog position and the executed GTID set.
-async fn read_source_end(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
+pub async fn read_source_end(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
     let end = read_binlog_status(conn).await?;
     let end = end.ok_or_else(|| {
         Failure::new(

@@ -22,7 +22,7 @@ pub use binlog::{
 pub use binlog_range::summarise_binlog_range;
 pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
-pub use end_reader::{BinlogEndReader, SourceEnd};
+pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::gtids_at;
 pub use identity::SourceIdentity;

@@ -32,8 +32,8 @@ struct SourceEntry {
     subtasks: BTreeMap<String, SubtaskEntry>,
     relay: Option<Arc<RelayStatus>>,
     binlog_end_requests: Option<Arc<BinlogEndRequests>>,
-    /// The cutovers that this worker coordinates, by task.
-    cutovers: BTreeMap<String, CutoverReport>,
+    /// The cutovers that this worker coordinates, by task, each with its coordinator's epoch.
+    cutovers: BTreeMap<String, (u64, CutoverReport)>,
     released_at: Option<Instant>,
 }
 
@@ -116,14 +116,20 @@ impl StatusRegistry {
         });
     }
 
-    /// Replaces or removes the report on the cutover of `task`.
-    pub fn set_cutover(&self, source_id: &str, task: &str, report: Option<CutoverReport>) {
+    /// Replaces the report on a cutover that this worker coordinates in `epoch`.
+    pub fn set_cutover(&self, source_id: &str, epoch: u64, report: CutoverReport) {
         self.update_and_notify(|inner| {
-            let Some(entry) = inner.sources.get_mut(source_id) else { return };
-            match report {
-                Some(report) => entry.cutovers.insert(task.to_owned(), report),
-                None => entry.cutovers.remove(task),
-            };
+            if let Some(entry) = inner.sources.get_mut(source_id) {
+                entry.cutovers.insert(report.task.clone(), (epoch, report));
+            }
+        });
+    }
+
+    pub fn remove_cutover(&self, source_id: &str, task: &str) {
+        self.update_and_notify(|inner| {
+            if let Some(entry) = inner.sources.get_mut(source_id) {
+                entry.cutovers.remove(task);
+            }
         });
     }
 
@@ -205,7 +211,13 @@ impl StatusRegistry {
                         .or_else(|| entry.relay.as_ref()?.source_unreachable()),
                     subtasks: entry.subtasks.values().map(|s| s.status.report()).collect(),
                     relay: entry.relay.as_ref().and_then(|relay| relay.report()),
-                    cutovers: entry.cutovers.values().cloned().collect(),
+                    // The step of a deposed coordinator must not pass for its successor's.
+                    cutovers: entry
+                        .cutovers
+                        .values()
+                        .filter(|(epoch, _)| *epoch == entry.epoch)
+                        .map(|(_, report)| report.clone())
+                        .collect(),
                     end: entry.binlog_end_requests.as_ref().map(|requests| requests.report()),
                 })
                 .collect(),

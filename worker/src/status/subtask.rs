@@ -5,7 +5,7 @@ use dm_proto::UnitKind;
 use dm_proto::error::{Error, Scope, with_task};
 use dm_proto::worker::{
     LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
-    ValidationReport,
+    SyncProgress, ValidationReport,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
@@ -319,7 +319,11 @@ impl SubtaskStatus {
             target_profile: s.target_profile.clone(),
             epoch_found: s.epoch_found,
             load: s.load.clone(),
-            sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
+            sync: (s.unit == Some(UnitKind::Sync)).then(|| match s.stage {
+                // A switched task no longer keeps its target equal to its source.
+                Stage::Finished => SyncProgress { synced: false, reached_end: false, ..self.sync.progress() },
+                _ => self.sync.progress(),
+            }),
             verification: summary.verification,
             released: s.released,
             stopped_at: s.stopped_at.clone(),

@@ -12,6 +12,7 @@ use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::worker::SyncProgress;
 use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use super::rate::Rate;
 use crate::source::SourceEnd;
@@ -81,6 +82,7 @@ struct State {
 pub struct SyncStats {
     state: Mutex<State>,
     relayed: AtomicBool,
+    progress_requested: Notify,
     spool_bytes: Arc<AtomicU64>,
 }
 
@@ -226,6 +228,27 @@ impl SyncStats {
     /// Returns whether everything up to the last polled end of the binlog is applied.
     pub fn has_reached_end(&self) -> bool {
         self.lock().has_reached_end()
+    }
+
+    /// Returns whether everything is applied up to `position` on `server`, or up to the equivalent `gtids`.
+    pub fn has_reached(&self, server: &str, position: &BinlogPosition, gtids: Option<&GtidSet>) -> bool {
+        self.lock().has_reached(server, position, gtids)
+    }
+
+    /// Asks the sync unit to record its progress now.
+    pub fn request_progress(&self) {
+        self.progress_requested.notify_one();
+    }
+
+    /// Waits for a call of [`Self::request_progress`].
+    pub async fn progress_requested(&self) {
+        self.progress_requested.notified().await;
+    }
+
+    /// Returns whether the guards have found no hazard after the last row of a unit that has ended.
+    pub fn has_passed_final_check(&self) -> bool {
+        let s = self.lock();
+        !s.needs_guard_check && !s.synced_withheld
     }
 
     /// Returns the source's last known end of the binlog if everything up to it is applied.
@@ -405,8 +428,12 @@ impl State {
     }
 
     fn has_reached_end(&self) -> bool {
-        let Some(end) = &self.end else { return false };
-        (end.server == self.server && self.has_applied(&end.position)) || self.has_executed(&end.gtids)
+        self.end.as_ref().is_some_and(|end| self.has_reached(&end.server, &end.position, Some(&end.gtids)))
+    }
+
+    fn has_reached(&self, server: &str, position: &BinlogPosition, gtids: Option<&GtidSet>) -> bool {
+        (server == self.server && self.has_applied(position))
+            || gtids.is_some_and(|gtids| self.has_executed(gtids))
     }
 
     /// Returns whether the polled end of the binlog has passed a guard check, or needs none.

@@ -4,7 +4,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::{error::Code, worker::Stage};
+use dm_proto::{
+    error::Code,
+    worker::{DrainRequest, Stage},
+};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -14,6 +17,7 @@ use tracing::{Instrument, info, warn};
 
 use super::{
     attempt::Attempt,
+    drain::wait_until_applied,
     failures::RetryCondition,
     purpose::Purpose,
     state::{AttemptPlan, State},
@@ -106,6 +110,7 @@ impl SubtaskActor {
             match purpose {
                 Some(purpose) => self.start_attempt_if_due(&desired, purpose),
                 None if desired.stage == Stage::Stopped => {}
+                None if desired.switched => self.become_idle(Stage::Finished),
                 None => self.become_idle(Stage::Paused),
             }
             // Acknowledge the command after the stage has changed. A report with the new resume serial and the previous
@@ -127,7 +132,22 @@ impl SubtaskActor {
 
     /// Returns the kind of attempt that `desired` requires, if any.
     fn purpose(&self, desired: &DesiredSubtask) -> Option<Purpose> {
+        if desired.drain.as_ref().is_some_and(|drain| drain.stop && drain.id == self.status.drained()) {
+            return None;
+        }
         Purpose::required_for(desired, self.takeovers.epoch(), self.takeovers.unsettled().is_some())
+    }
+
+    /// Reports a drain request whose position is applied. If the attempt must stop and does not end cleanly, the next
+    /// attempt fulfils the request.
+    async fn fulfil_drain(&mut self, request: DrainRequest) {
+        let paused =
+            self.desired.borrow().clone().map(|desired| DesiredSubtask { stage: Stage::Paused, ..desired });
+        if !request.stop
+            || (self.stop_attempt(paused.as_ref()).await && self.status.sync.has_passed_final_check())
+        {
+            self.status.set_drained(request.id);
+        }
     }
 
     /// Enters `stage` with no attempt running or pending. The last error stays visible.
@@ -178,9 +198,12 @@ impl SubtaskActor {
         }
     }
 
-    /// Makes the running attempt drain, write its checkpoint and close. Aborts it after a timeout.
-    async fn stop_attempt(&mut self, desired: Option<&DesiredSubtask>) {
-        let State::Attempting(mut running) = std::mem::replace(&mut self.state, State::New) else { return };
+    /// Makes the running attempt drain, write its checkpoint and close. Aborts it after a timeout. Returns
+    /// whether it ended cleanly.
+    async fn stop_attempt(&mut self, desired: Option<&DesiredSubtask>) -> bool {
+        let State::Attempting(mut running) = std::mem::replace(&mut self.state, State::New) else {
+            return false;
+        };
         self.status.set_stage(match desired.map(|d| d.stage) {
             Some(Stage::Running) => Stage::Resuming,
             Some(Stage::Paused) => Stage::Pausing,
@@ -191,6 +214,7 @@ impl SubtaskActor {
             Ok(Ok(Ok(_))) => {
                 self.status.set_failure(None);
                 info!(epoch = running.plan.desired.epoch, "subtask drained and released");
+                return true;
             }
             Ok(Ok(Err(failure))) => {
                 warn!(error = %failure, "subtask ended with an error while stopping");
@@ -206,15 +230,19 @@ impl SubtaskActor {
                 warn!("subtask timed out while draining and was aborted");
             }
         }
+        false
     }
 
     /// Waits for and handles the next event: a new desired state, the end of the attempt or of its retry
-    /// delay, a table definition request, or shutdown.
+    /// delay, a drained position, a table definition request, or shutdown.
     async fn wait_for_event(&mut self) {
         let shutdown = self.process.shutdown.clone();
         if let State::Attempting(running) = &mut self.state {
+            let drain = self.desired.borrow().as_ref().and_then(|desired| desired.drain.clone());
+            let drain = drain.filter(|drain| drain.id != self.status.drained());
             tokio::select! {
                 _ = self.desired.changed() => {}
+                drain = wait_until_applied(&self.status, drain) => self.fulfil_drain(drain).await,
                 () = shutdown.cancelled() => {}
                 Some(call) = self.calls.recv() => call.reject_not_paused(),
                 ended = &mut running.handle => {

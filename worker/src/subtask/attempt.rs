@@ -4,7 +4,7 @@ use std::{future::pending, sync::Arc};
 use dm_proto::{
     UnitKind,
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
-    error::{Code, Error},
+    error::Code,
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{
@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
+    drain::sealed_failure,
     guarded_run::{run_with_guards, start_watch},
     takeovers::TakeoverHistory,
 };
@@ -162,7 +163,7 @@ impl Attempt {
         self.status.set_unit(Some(UnitKind::Check));
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
-        let subtask = Arc::new(subtask_config(&task, &self.source_id)?.with_source(&source));
+        let subtask = Arc::new(self.desired.subtask_config(&task, &self.source_id)?.with_source(&source));
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
         let identity = self.read_source_identity(&source).await?;
         let profile = self.target_profile(&subtask).await?;
@@ -320,6 +321,10 @@ impl Attempt {
             return Ok(Some((SelectedUnit::load(LoadUnit { added: None }), attachment, resume)));
         }
         let (attachment, resume) = self.take_over_main_stream(context).await?;
+        if resume.is_sealed {
+            attachment.close().await.map_err(|e| self.target_error(&e))?;
+            return Err(sealed_failure(&context.subtask));
+        }
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
             self.status.set_unit(Some(UnitKind::Load));
             let copied = match context.subtask.task_mode {
@@ -478,11 +483,4 @@ fn sync_unit() -> Box<dyn Unit> {
         return (simulated.unit)();
     }
     Box::new(SyncUnit)
-}
-
-/// Returns the task's configuration for one source, with all rules resolved.
-fn subtask_config(task: &TaskConfig, source_id: &str) -> Result<SubtaskConfig, Error> {
-    task.subtask(source_id).ok_or_else(|| {
-        Code::SubtaskNotFound.error(format!("source {source_id} is not in the task's `mysql-instances`"))
-    })
 }

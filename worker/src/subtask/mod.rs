@@ -1,6 +1,7 @@
 //! Runs a subtask, which is the part of a task for one source, as a sequence of attempts.
 mod actor;
 mod attempt;
+mod drain;
 mod failures;
 mod guarded_run;
 mod purpose;

@@ -16,7 +16,10 @@ impl Purpose {
     /// is the epoch of this worker's last takeover, and `unsettled` means that its commits may still be in
     /// flight.
     pub fn required_for(desired: &DesiredSubtask, taken_over: u64, unsettled: bool) -> Option<Self> {
+        let runs_diff = desired.diff.as_ref().is_some_and(|diff| !diff.stopped);
         match desired.stage {
+            // The subtask's last writer has drained, and its source may be shut down. A diff needs the takeover.
+            _ if desired.switched && !runs_diff => None,
             Stage::Running => Some(Self::Units),
             Stage::Paused | Stage::Stopped if unsettled => Some(Self::Fence),
             // No worker can have written before the meta tables exist.

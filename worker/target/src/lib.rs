@@ -44,6 +44,7 @@ mod request;
 mod results;
 mod resume;
 mod round_trip;
+mod seal;
 mod session;
 mod shared;
 #[cfg(feature = "simulation")]
@@ -78,6 +79,7 @@ pub use resume::{
     AddedTables, CheckpointRow, CheckpointUpdate, Definition, ResumeState, StartPoint, TargetStats,
 };
 pub use round_trip::RoundTripTime;
+pub use seal::SealSql;
 pub use session::session_statements;
 pub use spec::{
     LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,

@@ -13,7 +13,7 @@ use crate::{
     names::{CONTROL_LANE, MetaNames, stream_of},
     results::ResultSets,
     resume::CheckpointRow,
-    spec::{DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TargetSpec},
+    spec::{DAMAGE_ROW, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TargetSpec},
     txn::{TxnId, TxnIdMode},
 };
 
@@ -56,6 +56,7 @@ pub(crate) struct StoredMeta {
     /// The progress of a previous run was removed.
     pub(crate) meta_was_removed: bool,
     pub(crate) damage: Option<Vec<u8>>,
+    pub(crate) is_sealed: bool,
     pub(crate) ddl: Vec<DdlRecord>,
     pub(crate) load: Option<LoadState>,
 }
@@ -82,6 +83,7 @@ impl StoredMeta {
             extra_row(RULES_ROW),
             extra_row(META_REMOVED_ROW),
             extra_row(DAMAGE_ROW),
+            extra_row(SEAL_ROW),
             format!(
                 "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
                  WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
@@ -109,6 +111,7 @@ impl StoredMeta {
             rules: results.first()?.unwrap_or_default(),
             meta_was_removed: results.first::<Row>()?.is_some(),
             damage: results.first()?,
+            is_sealed: results.first::<Row>()?.is_some(),
             ddl: results
                 .rows()?
                 .into_iter()

@@ -54,6 +54,8 @@ pub struct ResumeState {
     pub meta_was_removed: bool,
     /// The description that [`crate::record_damage`] has stored since the task was last started.
     pub damage: Option<Vec<u8>>,
+    /// A cutover has put the target in charge, so no row may be written.
+    pub is_sealed: bool,
     /// The DDL whose outcome is unknown. The caller must first pass it to [`crate::Attachment::resolve_ddl`].
     pub unfinished_ddl: Option<DdlRecord>,
     /// Executed DDL statements of transactions that are not in the set yet: skip these statements.

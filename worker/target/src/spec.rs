@@ -20,6 +20,8 @@ pub const TABLES_ROW: u32 = 1001;
 pub const META_REMOVED_ROW: u32 = 1002;
 /// The checkpoint row that describes why rows on the target may be wrong.
 pub(crate) const DAMAGE_ROW: u32 = 1003;
+/// The checkpoint row that exists if a cutover has put the target in charge.
+pub(crate) const SEAL_ROW: u32 = 1004;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]

@@ -70,8 +70,15 @@ impl Unit for SyncUnit {
         let recent = RecentTransactions::default();
         let pipeline_failure = Mutex::new(None);
         let validation = ValidationTask::start(context, Arc::clone(&checkpoint.validation));
+        let report_on_request = async {
+            loop {
+                context.status.sync.progress_requested().await;
+                report_progress(context, &attachment, &checkpoint, &metrics, &counted);
+            }
+        };
         let end = tokio::select! {
             biased;
+            never = report_on_request => never,
             error = attachment.failed() => Err(target(error)),
             error = checkpoint.run(&metrics.flush_interval, || report_progress(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {

@@ -89,7 +89,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
         other => Err(superseded_error(&spec, other)),
     };
-    let StoredMeta { lanes: found, checkpoint, rules, meta_was_removed, damage, ddl, load } =
+    let StoredMeta { lanes: found, checkpoint, rules, meta_was_removed, damage, is_sealed, ddl, load } =
         StoredMeta::read(&mut control, &spec, &names, is_ours).await?;
     let own = meta_rows::find_control_row(&found)?;
     let control_done = own.parse_done(spec.mode)?;
@@ -189,6 +189,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         rules,
         meta_was_removed,
         damage,
+        is_sealed,
         unfinished_ddl: unfinished,
         done_ddl,
         parts,

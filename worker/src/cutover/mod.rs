@@ -1,0 +1,22 @@
+//! Coordinates `dmctl cutover` for all sources of a task, in both directions.
+//!
+//! [`protocol`] decides the order of the steps and commits them through the [`journal`]. `steps` executes them on the
+//! databases, according to the `plan` that the `checklist` has produced.
+mod checklist;
+mod counters;
+mod foreign_writes;
+mod gate;
+mod hook;
+pub mod journal;
+mod plan;
+pub mod protocol;
+mod reverse_task;
+mod sessions;
+mod steps;
+mod supervisor;
+mod topology;
+mod triggers;
+
+pub use checklist::check_cutover;
+pub use supervisor::{DesiredCutover, supervise_cutover};
+pub use topology::Side;

@@ -1,0 +1,44 @@
+//! A subtask's part in a cutover: it applies the binlog up to the requested position, and never runs again.
+use std::time::Duration;
+
+use dm_binlog::{BinlogPosition, Flavor, GtidSet};
+use dm_proto::{
+    config::SubtaskConfig,
+    error::Code,
+    worker::{DrainRequest, Stage},
+};
+use dm_target::SealSql;
+
+use crate::{failure::Failure, status::SubtaskStatus};
+
+/// The application is waiting, so the sync unit's own progress reports are too rare.
+const POLL_INTERVAL: Duration = Duration::from_millis(3);
+
+/// Returns `request` when the running attempt has applied its position. Never returns without a request.
+pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainRequest>) -> DrainRequest {
+    let Some((end, request)) = request.and_then(|request| Some((request.position.clone()?, request))) else {
+        return std::future::pending().await;
+    };
+    let position = BinlogPosition::new(&end.file, end.pos);
+    // The two flavors' GTID sets have no non-empty text in common.
+    let gtids = [Flavor::MySql, Flavor::MariaDb]
+        .into_iter()
+        .find_map(|flavor| GtidSet::parse(flavor, &end.gtid).ok());
+    while status.stage() != Stage::Running || !status.sync.has_reached(&end.server, &position, gtids.as_ref())
+    {
+        status.sync.request_progress();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    request
+}
+
+/// Returns the failure of a subtask whose target has the seal of a switch that these masters do not know.
+pub fn sealed_failure(SubtaskConfig { meta_schema, task, source_id, .. }: &SubtaskConfig) -> Failure {
+    let message = format!(
+        "task {task} has been switched according to its checkpoint, so the application may be writing to the target"
+    );
+    Failure::new(Code::TaskSwitched, message).workaround(format!(
+        "Run `stop-task`. Only if the target was never opened: drop its triggers, run \"{}\" there, and run `resume-task`.",
+        SealSql::new(meta_schema, task, source_id).delete
+    ))
+}
