@@ -1,0 +1,9 @@
+//! `dmctl cutover` between real servers, with restricted accounts and a running application.
+
+mod application;
+mod checklist;
+mod hook;
+mod migration;
+mod sources;
+mod switch;
+mod undo;
