@@ -214,7 +214,7 @@ impl Definition {
         Some(statements)
     }
 
-    /// Creates or replaces the object in one round trip. Its database becomes the default database.
+    /// Creates or replaces the object. Its database becomes the default database.
     pub async fn create(&self, conn: &mut Conn, replaces: bool) -> Result<()> {
         let statements = self.create_statements(replaces).ok_or_else(|| {
             Error::Other(format!("the character set of {} cannot express its names", self.key).into())

@@ -69,17 +69,18 @@ impl Settings {
         (format!("SET {}, {}", save.join(", "), set.join(", ")), format!("SET {}", restore.join(", ")))
     }
 
-    /// Runs encoded statements under these settings in one round trip. `schema` stays the default database.
+    /// Runs encoded statements under these settings. `schema` stays the default database.
+    ///
+    /// Restoring the session takes a second round trip. MySQL 8.0 would store a delimiter after the last statement
+    /// with a trigger's body.
     pub async fn execute(&self, conn: &mut Conn, schema: &str, statements: Vec<Vec<u8>>) -> Result<()> {
         let (enter, restore) = self.enter_and_restore_sql();
         let mut request = vec![format!("USE {}", quote_identifier(schema)).into_bytes(), enter.into_bytes()];
         let preamble = request.len();
         request.extend(statements);
-        request.push(restore.clone().into_bytes());
         let mut succeeded = 0;
         let outcome = async {
-            // A body can end with a line comment.
-            let mut results = conn.query_iter(request.join(&b"\n;"[..])).await?;
+            let mut results = conn.query_iter(request.join(&b';')).await?;
             while succeeded < request.len() {
                 // Only `next` reports the error of a later statement.
                 while results.next().await?.is_some() {}
@@ -88,7 +89,7 @@ impl Settings {
             results.drop_result().await
         }
         .await;
-        if matches!(outcome, Err(mysql_async::Error::Server(_))) && succeeded >= preamble {
+        if matches!(outcome, Ok(()) | Err(mysql_async::Error::Server(_))) && succeeded >= preamble {
             conn.query_drop(restore).await?;
         }
         outcome

@@ -33,7 +33,7 @@ impl Trigger {
         Some(Self { table: TableName::new(schema, &definition.firing.as_ref()?.table), name, definition })
     }
 
-    /// Creates the trigger in one round trip, after the table's existing triggers. The session keeps its
+    /// Creates the trigger in two round trips, after the table's existing triggers. The session keeps its
     /// variables, but the table's database becomes its default database.
     pub async fn create(&self, conn: &mut Conn) -> Result<()> {
         self.definition.create(conn, false).await
