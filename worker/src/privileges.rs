@@ -220,6 +220,17 @@ impl NameMatching {
         if self.literal_names {
             return self.equal(pattern, schema).then_some(usize::MAX);
         }
+        // Comparing every account with every database is common, and nearly all such pairs differ at one end.
+        let differs = |wanted: Option<char>, actual: Option<char>| {
+            wanted.zip(actual).is_some_and(|(wanted, actual)| {
+                wanted.is_ascii_alphanumeric() && actual.is_ascii() && !wanted.eq_ignore_ascii_case(&actual)
+            })
+        };
+        if differs(pattern.chars().next(), schema.chars().next())
+            || differs(pattern.chars().next_back(), schema.chars().next_back())
+        {
+            return None;
+        }
         let chars = |text: &str| -> Vec<char> {
             if self.folds_names { text.to_lowercase().chars().collect() } else { text.chars().collect() }
         };

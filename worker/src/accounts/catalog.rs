@@ -12,7 +12,7 @@ use super::{
     Account,
     credential::{CACHING_SHA2, Credential, NATIVE},
     grant_row::{GrantRow, privilege_name},
-    right::{Level, Right},
+    right::{Level, Right, database_privileges},
     settings::{Settings, read_settings},
 };
 use crate::{connection::BatchQuery, privileges::NameMatching};
@@ -311,18 +311,22 @@ impl AccountCatalog {
 
     /// Returns whether the account has a right after a login, possibly through a role or at a wider level.
     pub fn has_right(&self, account: &Account, right: &Right) -> bool {
-        let is_revoked = |grantee: &Account, held: &Right| match (held.global_name(), right) {
-            (Some(name), Right::Privilege { level, .. }) => {
+        let is_overridden = |grantee: &Account, held: &Right| match (held, right) {
+            (Right::Privilege { level: Level::Global, name }, Right::Privilege { level, .. }) => {
                 self.is_revoked(grantee, name, &level.object().schema)
             }
-            _ => false,
+            (Right::Privilege { level: Level::Database(_), name }, Right::Privilege { level, .. }) => {
+                !database_privileges(self.rights(grantee), &level.object().schema, self.names).contains(name)
+            }
+            // A role's partial revoke does not limit the account's own privilege.
+            _ => matches!(held, Right::PartialRevoke { .. }),
         };
         self.rights(account).contains(right)
             || matches!(right, Right::Role { role, grantable: false } if self.mandatory_roles.contains(role))
             || self.with_roles(self.login_roles(account)).into_iter().chain([account]).any(|grantee| {
                 self.rights(grantee)
                     .iter()
-                    .any(|held| held.includes(right, self.names) && !is_revoked(grantee, held))
+                    .any(|held| held.includes(right, self.names) && !is_overridden(grantee, held))
             })
     }
 

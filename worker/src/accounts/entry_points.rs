@@ -64,11 +64,12 @@ impl EntryPoints {
 
     /// Returns whether a privilege may apply to an entry point that the connected account cannot see.
     pub fn may_be_hidden(&self, level: &Level, privilege: &str) -> bool {
-        if self.grants.is_tidb() || !(privilege == "EXECUTE" || DML.contains(&privilege)) {
+        if self.grants.is_tidb() || !(privilege == "EXECUTE" || DML_AND_SELECT.contains(&privilege)) {
             return false;
         }
         let is_visible = |object: &TableName| match privilege {
             "EXECUTE" => self.grants.sees_routines(&object.schema),
+            "SELECT" => self.grants.has_on_table(object, &["SELECT"]),
             _ => self.grants.sees_triggers(object) && self.grants.has_on_table(object, &["SELECT"]),
         };
         // A pattern also stands for the matching databases that are not listed.

@@ -5,7 +5,7 @@ use super::{
     Account,
     catalog::{AccountCatalog, Definition},
     ledger::{AccountRecord, Claim},
-    right::{Level, Right},
+    right::Right,
     selection::{WantedAccount, supported_right},
     settings::is_default,
     snapshot::AccountSnapshot,
@@ -241,7 +241,13 @@ impl<'a> Planner<'a> {
                 self.add(self.is_held, Step::Grant(right.clone()));
             }
         }
-        let active = target.login_roles(self.account);
+        if !definition.is_role {
+            self.compare_default_roles(definition, follows);
+        }
+    }
+
+    fn compare_default_roles(&mut self, definition: &Definition, follows: bool) {
+        let active = self.snapshot.target.login_roles(self.account);
         let lacks_role = definition.default_roles.iter().any(|role| !active.contains(role));
         // A default role that was not copied is the operator's, or stands for privileges that the source has directly.
         let has_other_role = self.actual.is_some_and(|actual| {
@@ -250,7 +256,10 @@ impl<'a> Planner<'a> {
                 .difference(&definition.default_roles)
                 .any(|role| self.snapshot.wanted.contains_key(role))
         });
-        if !definition.is_role && (lacks_role || has_other_role) {
+        // An account that was copied to MariaDB has kept only one of its default roles, so its original can have more.
+        let may_have_more =
+            !follows && self.snapshot.source.is_mariadb && !definition.default_roles.is_empty();
+        if lacks_role || (has_other_role && !may_have_more) {
             self.add(follows, Step::DefaultRoles(definition.default_roles.clone()));
         }
     }
@@ -301,14 +310,10 @@ impl<'a> Planner<'a> {
     fn list_additional_rights(&mut self, wanted: &BTreeSet<Right>) {
         let AccountSnapshot { source, target, router, .. } = self.snapshot;
         for right in target.rights(self.account).iter().rev().filter(|right| !wanted.contains(right)) {
+            let is_in_effect = || router.affects_migrated_database(right, target.rights(self.account));
             let is_relevant = match right {
-                Right::Privilege { level, .. } => {
-                    right.concerns_data() && router.is_on_migrated_database(level)
-                }
-                Right::PartialRevoke { database, .. } => {
-                    source.names.literal_names
-                        && router.is_on_migrated_database(&Level::Database(database.clone()))
-                }
+                Right::Privilege { .. } => right.concerns_data() && is_in_effect(),
+                Right::PartialRevoke { .. } => source.names.literal_names && is_in_effect(),
                 Right::Role { role, .. } => self.snapshot.wanted.contains_key(role),
                 Right::Dynamic { .. } | Right::Proxy { .. } => false,
             };

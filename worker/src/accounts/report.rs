@@ -183,7 +183,8 @@ impl Reporter<'_> {
                 "Account {account} is not created on the target, because it would lock out clients of {other}."
             ),
             None => format!(
-                "On the target, account {account} {}. The task changes only what it has copied from source {}, and only until the account is unlocked.",
+                "On the target, account {account} {}. The task changes only what it has copied from \
+                 source {}, and only until the account is unlocked.",
                 summarize(&steps),
                 self.snapshot.source_id
             ),

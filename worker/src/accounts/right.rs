@@ -1,4 +1,6 @@
 //! Single privileges and role memberships, and the statements that grant and revoke them.
+use std::collections::{BTreeMap, BTreeSet};
+
 use dm_schema::{TableName, is_system_schema, quote_identifier};
 
 use super::Account;
@@ -136,7 +138,7 @@ impl Right {
     }
 
     /// Returns the text between GRANT and TO.
-    pub fn subject(&self) -> String {
+    fn subject(&self) -> String {
         match self {
             Self::Privilege { level: Level::Column(table, column), name } => {
                 format!("{name} ({}) ON {table}", quote_identifier(column))
@@ -185,4 +187,22 @@ impl Right {
             _ => format!("REVOKE {} FROM {grantee}", self.subject()),
         }
     }
+}
+
+/// Returns the database-level privileges that apply to a database. Servers use only the most specific pattern.
+pub fn database_privileges(
+    rights: &BTreeSet<Right>,
+    database: &str,
+    names: NameMatching,
+) -> BTreeSet<String> {
+    let mut by_pattern: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
+    for right in rights {
+        if let Right::Privilege { level: Level::Database(pattern), name } = right {
+            by_pattern.entry(pattern).or_default().push(name);
+        }
+    }
+    let matching = by_pattern.into_iter().filter_map(|(pattern, privileges)| {
+        Some((names.specificity(pattern, database)?, pattern.replace('%', "").len(), privileges))
+    });
+    matching.max().into_iter().flat_map(|(_, _, privileges)| privileges).cloned().collect()
 }

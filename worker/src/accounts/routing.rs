@@ -1,12 +1,12 @@
 //! Applies a task's filters and routes to privileges.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
 use dm_schema::{TableName, is_system_schema};
 
 use super::{
     Account,
     catalog::AccountCatalog,
-    right::{Level, Right, escape_pattern, is_table_privilege},
+    right::{Level, Right, database_privileges, escape_pattern, is_table_privilege},
 };
 use crate::{failure::Failure, privileges::NameMatching, rules::Rules};
 
@@ -56,9 +56,18 @@ impl GrantRouter {
         self.databases.keys().map(TableName::schema_only).chain(self.tables.keys().cloned()).collect()
     }
 
-    /// Returns whether a privilege on the target applies to a migrated database.
-    pub fn is_on_migrated_database(&self, level: &Level) -> bool {
-        self.databases.values().any(|name| level.overlaps(&TableName::schema_only(name), self.target_names))
+    /// Returns whether `right`, one of a target account's `rights`, is in effect on a migrated database.
+    pub fn affects_migrated_database(&self, right: &Right, rights: &BTreeSet<Right>) -> bool {
+        let names = self.target_names;
+        self.databases.values().any(|migrated| match right {
+            Right::Privilege { level, name } => {
+                level.overlaps(&TableName::schema_only(migrated), names)
+                    && (!matches!(level, Level::Database(_))
+                        || database_privileges(rights, migrated, names).contains(name))
+            }
+            Right::PartialRevoke { database, .. } => names.equal(database, migrated),
+            _ => false,
+        })
     }
 
     fn fold(&self, name: &str) -> String {
@@ -89,13 +98,18 @@ impl GrantRouter {
     ) -> Result<BTreeSet<Right>, Failure> {
         let rights = source.rights(grantee);
         let narrowed = self.narrowed_privileges(rights);
-        let mut routed = BTreeSet::new();
+        let (mut routed, mut levels) = (BTreeSet::new(), BTreeMap::new());
         for right in rights {
             match right {
                 Right::Privilege { level: Level::Global, name } if narrowed.contains(name) => {}
                 Right::Privilege { level, name } => {
-                    let level = self.route_level(level, rights, source.names)?;
-                    routed.extend(level.map(|level| Right::privilege(level, name)));
+                    let level = match levels.entry(level) {
+                        Entry::Occupied(known) => known.into_mut(),
+                        Entry::Vacant(entry) => {
+                            entry.insert(self.route_level(level, rights, source.names)?)
+                        }
+                    };
+                    routed.extend(level.clone().map(|level| Right::privilege(level, name)));
                 }
                 Right::PartialRevoke { database, name } if !narrowed.contains(name) => {
                     let main = self.route_database(database)?.unwrap_or_else(|| self.fold(database));
@@ -185,18 +199,4 @@ impl GrantRouter {
                 .map(|database| Level::Routine(TableName::new(database, &routine.table), kind.clone())),
         })
     }
-}
-
-/// Returns the database-level privileges that apply to a database. Servers use only the most specific pattern.
-fn database_privileges(rights: &BTreeSet<Right>, database: &str, names: NameMatching) -> BTreeSet<String> {
-    let mut by_pattern: BTreeMap<&str, Vec<&String>> = BTreeMap::new();
-    for right in rights {
-        if let Right::Privilege { level: Level::Database(pattern), name } = right {
-            by_pattern.entry(pattern).or_default().push(name);
-        }
-    }
-    let matching = by_pattern.into_iter().filter_map(|(pattern, privileges)| {
-        Some((names.specificity(pattern, database)?, pattern.replace('%', "").len(), privileges))
-    });
-    matching.max().into_iter().flat_map(|(_, _, privileges)| privileges).cloned().collect()
 }

@@ -9,6 +9,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     pb::CutoverCheck,
 };
+use dm_schema::quote_identifier;
 use mysql_async::{Conn, Error};
 
 use super::{
@@ -57,7 +58,7 @@ impl Connections {
         })
     }
 
-    /// Returns the snapshot, or a blocker for each server whose grant tables the task may not read.
+    /// Returns the snapshot, or a blocker for each server whose accounts the task may not read.
     pub async fn read(
         &mut self,
         subtask: &SubtaskConfig,
@@ -71,7 +72,16 @@ impl Connections {
                 (source, target) => return Ok(Err(source.err().into_iter().chain(target.err()).collect())),
             };
         let message = "cannot read which accounts the task has created";
-        let ledger = TARGET_TIMEOUT.query(message, AccountLedger::read(&mut self.target, subtask)).await?;
+        let ledger = none_if_denied(Box::pin(AccountLedger::read(&mut self.target, subtask)));
+        let Some(ledger) = TARGET_TIMEOUT.query(message, ledger).await? else {
+            let privileges = "SELECT, INSERT, DELETE, CREATE";
+            return Ok(Err(vec![privilege_blocker(
+                &target.own,
+                "the target",
+                privileges,
+                &subtask.meta_schema,
+            )]));
+        };
         let message = "cannot list the tables of the source";
         let databases = SOURCE_TIMEOUT.query(message, list_user_databases(&mut self.source)).await?;
         let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
@@ -103,24 +113,34 @@ impl Connections {
     }
 }
 
+/// Returns `None` if the account lacks a privilege for a query.
+async fn none_if_denied<T>(
+    query: impl Future<Output = mysql_async::Result<T>>,
+) -> mysql_async::Result<Option<T>> {
+    match query.await {
+        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn privilege_blocker(own: &Account, server: &str, privileges: &str, database: &str) -> CutoverCheck {
+    let database = quote_identifier(database);
+    let message = format!("Account {own} cannot read the accounts in database {database} of {server}.");
+    CutoverCheck::blocker("privileges", message, format!("Run this statement on {server}."))
+        .with_statements([format!("GRANT {privileges} ON {database}.* TO {}", own.quoted())])
+}
+
 async fn read_catalog(
     conn: &mut Conn,
     timeout: QueryTimeout,
     server: &str,
 ) -> Result<Result<AccountCatalog, CutoverCheck>, Failure> {
-    let read = async {
-        match AccountCatalog::read(conn).await {
-            Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => {}
-            result => return result.map(Ok),
-        }
-        let own: Option<String> = conn.query_first("SELECT CURRENT_USER()").await?;
-        let own = Account::parse(&own.unwrap_or_default());
-        let blocker = CutoverCheck::blocker(
-            "privileges",
-            format!("Account {own} cannot read the accounts of {server}."),
-            format!("Run this statement on {server}."),
-        );
-        Ok(Err(blocker.with_statements([format!("GRANT SELECT ON `mysql`.* TO {}", own.quoted())])))
-    };
-    timeout.query(&format!("cannot read the accounts of {server}"), read).await
+    let message = format!("cannot read the accounts of {server}");
+    if let Some(catalog) =
+        timeout.query(&message, none_if_denied(Box::pin(AccountCatalog::read(conn)))).await?
+    {
+        return Ok(Ok(catalog));
+    }
+    let own: Option<String> = timeout.query(&message, conn.query_first("SELECT CURRENT_USER()")).await?;
+    Ok(Err(privilege_blocker(&Account::parse(&own.unwrap_or_default()), server, "SELECT", "mysql")))
 }
