@@ -188,6 +188,25 @@ groups:
             `dmctl query-status '{{ $labels.task }}'` names the tables. Stop any other client that writes to them on the
             target, then run `dmctl diff '{{ $labels.task }}' --repair`.
 
+      - alert: DM_cutover_stalled
+        expr: max without (instance) (dm_master_cutover_stalled) == 1
+        for: 1m
+        labels: {severity: critical, level: critical}
+        annotations:
+          summary: The cutover of task {{ $labels.task }} is stalled
+          description: >-
+            The application may be unable to write. `dmctl cutover '{{ $labels.task }}' --status` shows the stage and
+            the error. The cutover continues automatically when the cause is fixed.
+
+      - alert: DM_cutover_foreign_write
+        expr: max without (instance) (dm_master_cutover_foreign_writes) > 0
+        labels: {severity: critical, level: critical}
+        annotations:
+          summary: The idle side of task {{ $labels.task }} has received a write after the switch
+          description: >-
+            The side in charge does not have this write. `dmctl cutover '{{ $labels.task }}' --status` shows its tables
+            and binlog position. Stop the client, and repeat the change on the side in charge if it is needed.
+
       # The delay leaves time for a daily diff to verify the tables.
       - alert: DM_verification_outdated
         expr: max without (instance, state) (max_over_time(dm_verification_tables{state="outdated"}[5m])) > 0

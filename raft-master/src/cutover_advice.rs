@@ -51,7 +51,8 @@ pub fn possible_commands(state: &State, cutover: &Cutover) -> String {
             "Follow the switch with `dmctl cutover --status`, or cancel it with `dmctl cutover --undo`."
         }
         CutoverOpening | CutoverReversing | CutoverUndoing | CutoverFinishing => {
-            "This stage completes automatically. Follow it with `dmctl cutover --status`."
+            "This stage completes automatically. Follow it with `dmctl cutover --status`. If a server is \
+             permanently lost, `dmctl cutover --finish --force` ends the cutover without changing any database."
         }
         CutoverFinished if cutover.has_ended(task) || !state.tasks.contains_key(task) => {
             let stop = if state.tasks.contains_key(task) { "`dmctl stop-task`, then " } else { "" };

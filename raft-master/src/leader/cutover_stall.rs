@@ -2,11 +2,10 @@
 use std::time::Instant;
 
 use dm_proto::{
-    error::{Code, Error, with_task},
+    error::{Code, Error},
     pb::CutoverStage,
-    worker::Stage,
 };
-use dm_state::{Binding, Channel, Condition, Cutover, State};
+use dm_state::{Binding, Condition, Cutover, State};
 
 use super::{observation::Observation, workers::ObservedWorkers};
 
@@ -24,9 +23,8 @@ pub fn cutover_stall(
         return None;
     }
     let (task, source, stage) = (&cutover.status.task, cutover.coordinating_source(), cutover.stage());
-    let stall = |message: String, advice: &str| {
-        Code::CutoverFailed.error(message).with_workaround(with_task(advice, task))
-    };
+    let stall =
+        |message: String, advice: &'static str| Code::CutoverFailed.error(message).with_workaround(advice);
     let Some((Binding { worker, epoch, .. }, observation)) = live_owner(state, workers, source) else {
         let message = format!("source {source} has no worker to run the cutover of task {task}");
         return Some(stall(message, "Start a dm-worker. It continues the cutover automatically."));
@@ -40,21 +38,13 @@ pub fn cutover_stall(
     if let Some(error) = reports.find(|report| report.id == cutover.status.id).and_then(|r| r.error.clone()) {
         return Some(error.into());
     }
-    match stage {
-        CutoverStage::CutoverFinishing => {
-            cutover.draining_channels(state).iter().find_map(|channel| blocked_drain(state, workers, channel))
-        }
-        CutoverStage::CutoverOpening | CutoverStage::CutoverUndoing
-            if now_ms.saturating_sub(cutover.stage_since_ms()) > MAX_OPENING_MS =>
-        {
-            let (stage, seconds) = (stage.label(), MAX_OPENING_MS / 1000);
-            let message = format!(
-                "the cutover of task {task} on dm-worker {worker} has been {stage} for over {seconds} s"
-            );
-            Some(stall(message, "Check the worker's log. Restarting the worker repeats the stage."))
-        }
-        _ => None,
-    }
+    let is_opening = matches!(stage, CutoverStage::CutoverOpening | CutoverStage::CutoverUndoing);
+    (is_opening && now_ms.saturating_sub(cutover.stage_since_ms()) > MAX_OPENING_MS).then(|| {
+        let (stage, seconds) = (stage.label(), MAX_OPENING_MS / 1000);
+        let message =
+            format!("the cutover of task {task} on dm-worker {worker} has been {stage} for over {seconds} s");
+        stall(message, "Check the worker's log. Restarting the worker repeats the stage.")
+    })
 }
 
 fn live_owner<'a>(
@@ -65,18 +55,4 @@ fn live_owner<'a>(
     let binding = state.binding(source)?;
     let is_dead = workers.condition(&binding.worker, Instant::now()) == Condition::Dead;
     Some((binding, workers.get(&binding.worker).filter(|_| !is_dead)?))
-}
-
-/// Returns an error if `--finish` waits for a subtask that is paused or has an error.
-fn blocked_drain(state: &State, workers: &ObservedWorkers, channel: &Channel) -> Option<Error> {
-    let Channel { task, source_id, .. } = channel;
-    let (binding, observation) = live_owner(state, workers, source_id)?;
-    let cause = match observation.subtask(source_id, binding.epoch, task).and_then(|s| s.errors.first()) {
-        Some(error) => &error.message,
-        None if state.subtask(task, source_id)?.desired != Stage::Running => "the task is paused",
-        None => return None,
-    };
-    let message = format!("task {task} cannot apply the last transactions of source {source_id}");
-    let advice = "Fix the cause and run `dmctl resume-task`, or finish without those transactions with `dmctl stop-task`.";
-    Some(Code::CutoverFailed.error(message).with_cause(cause).with_workaround(with_task(advice, task)))
 }

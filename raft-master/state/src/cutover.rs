@@ -148,7 +148,7 @@ impl Cutover {
 
     /// Returns the subtasks that have an unconfirmed drain request. `--finish` does not wait for a subtask that
     /// has been removed or can never run.
-    pub fn draining_channels(&self, state: &State) -> Vec<Channel> {
+    pub(crate) fn draining_channels(&self, state: &State) -> Vec<Channel> {
         let mut channels = self.running_channels();
         channels.retain(|c| !self.record.drained && self.record.drains.contains_key(&c.key));
         if self.stage() == CutoverStage::CutoverFinishing {

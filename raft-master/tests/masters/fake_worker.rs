@@ -24,6 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     cluster::{Cluster, free_port},
+    fake_cutover::CutoverScript,
     fake_diff::DiffScript,
     wait::until,
 };
@@ -79,6 +80,9 @@ pub struct Script {
     /// Meta stages that were seen committed, in order.
     pub metas: Vec<MetaStage>,
     pub diff: DiffScript,
+    pub cutover: CutoverScript,
+    pub findings: Vec<dm_proto::worker::ProcessError>,
+    pub lag_seconds: u64,
 }
 
 pub struct FakeWorker {
@@ -232,6 +236,8 @@ impl Script {
                     meta_wanted: wanted.into(),
                     errors: self.fail.iter().cloned().collect(),
                     shards: self.shards.clone(),
+                    findings: self.findings.clone(),
+                    drained: subtask.drain.as_ref().map_or(0, |drain| drain.id),
                     diff: subtask.diff.as_ref().map(|diff| self.diff.progress(diff)),
                     verification: self.diff.verification.clone(),
                     epoch_found: if self.epoch_in_target > source.epoch { self.epoch_in_target } else { 0 },
@@ -239,13 +245,14 @@ impl Script {
                         synced: true,
                         reached_end: true,
                         total_rows: 7,
+                        seconds_behind: self.lag_seconds,
                         ..Default::default()
                     }),
                     ..Default::default()
                 }
             });
             SourceReport {
-                cutovers: Vec::new(),
+                cutovers: source.cutovers.iter().map(|cutover| self.cutover.report(cutover)).collect(),
                 source_id: source.source_id.clone(),
                 epoch: source.epoch,
                 subtasks: subtasks.collect(),
@@ -360,9 +367,9 @@ impl WorkerSession for Service {
 
     async fn check_cutover(
         &self,
-        _: Request<AssignedCutover>,
+        request: Request<AssignedCutover>,
     ) -> Result<Response<CheckCutoverResponse>, Status> {
-        Err(Status::unimplemented("this worker runs no cutovers"))
+        Ok(Response::new(self.script.lock().cutover.check(request.into_inner())))
     }
 
     async fn diff_details(

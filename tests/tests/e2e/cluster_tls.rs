@@ -217,6 +217,7 @@ async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
     }
     let read_only = [
         "GetCfg",
+        "GetCutover",
         "GetDiff",
         "GetHistory",
         "GetMasterCfg",

@@ -7,7 +7,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Disk, TaskFile, replace_file};
+use dm_tests::{Disk, SOURCE_USER, TaskFile, replace_file};
 use mysql_async::prelude::Queryable as _;
 
 use crate::{TIMEOUT, dashboards, monitored_cluster::MonitoredCluster, prometheus, read_repo_file};
@@ -37,6 +37,7 @@ async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     check_blocked_target_alerts(w).await?;
     check_shard_lock_and_full_disk_alerts(w).await?;
     check_sync_and_validation_alerts(w).await?;
+    check_foreign_write_alert(w).await?;
     check_worker_loss_alerts(w).await?;
     check_master_loss_alerts(w).await?;
     let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/monitoring.md"));
@@ -216,6 +217,39 @@ async fn check_diff_alerts(w: &mut MonitoredCluster) -> Result<()> {
     w.wait_for_alerts(&["DM_tables_differ s1"]).await?;
     w.wait_for_value("sum(dm_diff_differences{kind='different'})", 1.0).await?;
     w.follow_advice("DM_tables_differ", "--repair").await?;
+    w.wait_for_alerts(&[]).await
+}
+
+/// Switches the task `moved` to the target, and then writes to its source.
+async fn check_foreign_write_alert(w: &mut MonitoredCluster) -> Result<()> {
+    let grant = format!("GRANT ALL ON moved.* TO {SOURCE_USER}");
+    w.sources[1].run(&["CREATE DATABASE moved", "CREATE TABLE moved.t (id INT PRIMARY KEY)", &grant]).await?;
+    w.target.create_user("mover", "secret", "ALL").await?;
+    let target_user = ("mover".to_owned(), "secret".to_owned());
+    w.cluster
+        .start_task(&TaskFile { target_user, ..TaskFile::new("moved", "s2", &w.target, &["moved"]) })
+        .await?;
+    w.cluster.wait_subtask(TIMEOUT, ("moved", "s2"), ("Running", "Sync")).await?;
+    w.cluster.dmctl(&["cutover", "moved", "--stop-writes", "manual", "--yes"]).await?.success()?;
+    w.wait_for_alerts(&[]).await?;
+
+    w.sources[1].run(&["INSERT INTO moved.t VALUES (1)"]).await?;
+    w.wait_for_alerts(&["DM_cutover_foreign_write"]).await?;
+    let status = w.follow_advice("DM_cutover_foreign_write", "--status").await?;
+    ensure!(status.replace('`', "").contains("moved.t"), "{status}");
+    check_stalled_cutover_alert(w).await
+}
+
+/// Finishes the cutover of `moved` while the task's account on the target cannot log in.
+async fn check_stalled_cutover_alert(w: &mut MonitoredCluster) -> Result<()> {
+    w.target.run(&["ALTER USER mover ACCOUNT LOCK"]).await?;
+    let finish = w.cluster.dmctl(&["--rpc-timeout=3s", "cutover", "moved", "--finish", "--yes"]).await?;
+    ensure!(finish.code != 0, "{finish:?}");
+    w.wait_for_alerts(&["DM_cutover_foreign_write", "DM_cutover_stalled"]).await?;
+    let status = w.follow_advice("DM_cutover_stalled", "--status").await?;
+    ensure!(status.contains("account is locked"), "{status}");
+
+    w.target.run(&["ALTER USER mover ACCOUNT UNLOCK"]).await?;
     w.wait_for_alerts(&[]).await
 }
 

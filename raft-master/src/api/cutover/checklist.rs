@@ -32,7 +32,7 @@ struct CheckedSubtask {
 
 impl CheckedSubtask {
     fn sentence(&self, predicate: &str) -> String {
-        format!("Task {} on source {} {predicate}.", self.view.task, self.view.source)
+        format!("task {} on source {} {predicate}", self.view.task, self.view.source)
     }
 
     fn blocker(&self, name: &str, predicate: &str, advice: &str) -> CutoverCheck {
@@ -56,7 +56,7 @@ pub fn obstacle_line(state: &State, proposed: &Cutover, reason: String) -> Cutov
         (None, Some(paused)) => with_task("Run `dmctl resume-task`.", &paused.task),
         (None, None) => advice_for_task(state, &proposed.status.task),
     };
-    CutoverCheck::blocker("task", as_sentence(&reason), advice)
+    CutoverCheck::blocker("task", reason, advice)
 }
 
 /// Returns the lines "task", "lag", "errors" and "diff".
@@ -81,9 +81,9 @@ pub async fn check_replication(
         true => vec![CutoverCheck::passed(name, message)],
         false => lines,
     };
-    let mut lines = or_passed(task, "task", "Every subtask is replicating.");
+    let mut lines = or_passed(task, "task", "every subtask is replicating");
     lines.extend(lag_line(&subtasks, options.timeout()));
-    lines.extend(or_passed(errors, "errors", "No subtask reports an error or a finding."));
+    lines.extend(or_passed(errors, "errors", "no subtask reports an error or a finding"));
     lines.extend(or_passed(diff, "diff", &verified_message(&subtasks)));
     Ok(lines)
 }
@@ -125,12 +125,12 @@ fn file_lines(ctx: &LeaderContext, proposed: &Cutover) -> Result<Vec<CutoverChec
         let config = TaskConfig::parse(&ctx.open_config(file)?)?;
         if !config.mode.syncs() {
             let message =
-                format!("Task {task} has `task-mode: {}`, which does not replicate.", config.mode.as_str());
+                format!("task {task} has `task-mode: {}`, which does not replicate", config.mode.as_str());
             lines.push(CutoverCheck::blocker("task", message, "Migrate with `task-mode: all`."));
         }
         for source in config.sources().filter(|id| !proposed.task_configs.contains_key(*id)) {
             let message =
-                format!("Task {task} is not started on source {source}, so that source is not switched.");
+                format!("task {task} is not started on source {source}, so that source is not switched");
             lines.push(CutoverCheck::warning(
                 "task",
                 message,
@@ -165,7 +165,7 @@ fn task_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
 
 fn shard_lock_line(state: &State, task: &str) -> Option<CutoverCheck> {
     let lock = listed_locks(state, task).into_iter().next()?;
-    let message = format!("Not all shards of `{}`.`{}` have applied the same DDL.", lock.schema, lock.table);
+    let message = format!("not all shards of `{}`.`{}` have applied the same DDL", lock.schema, lock.table);
     let advice =
         format!("Alter the remaining shards, which `dmctl shard-ddl-lock {}` lists.", shell_word(task));
     Some(CutoverCheck::blocker("task", message, advice))
@@ -181,7 +181,7 @@ fn lag_line(subtasks: &[CheckedSubtask], timeout: Duration) -> Option<CutoverChe
             &format!("is {lag} s behind, which exceeds the timeout of {} s", timeout.as_secs_f64()),
             "Wait until the task has caught up, or raise `--timeout`.",
         ),
-        Some(lag) => CutoverCheck::passed("lag", format!("The lag is {lag} s.")),
+        Some(lag) => CutoverCheck::passed("lag", format!("the lag is {lag} s")),
     })
 }
 
@@ -237,9 +237,9 @@ fn verified_message(subtasks: &[CheckedSubtask]) -> String {
     match results.map(|tables| tables.oldest_verified_at_ms).min() {
         Some(oldest_ms) => {
             let minutes = now_ms().saturating_sub(oldest_ms) / 60_000;
-            format!("A diff has found every table equal. The oldest result is {minutes} min old.")
+            format!("a diff has found every table equal; the oldest result is {minutes} min old")
         }
-        None => "There are no tables to compare.".to_owned(),
+        None => "there are no tables to compare".to_owned(),
     }
 }
 
@@ -249,10 +249,5 @@ fn count_tables(count: u64) -> String {
 
 fn describe(finding: &Finding) -> String {
     let parts: Vec<&str> = std::iter::once(finding.summary.as_str()).chain(finding.cause.lines()).collect();
-    as_sentence(&parts.join(": "))
-}
-
-fn as_sentence(text: &str) -> String {
-    let mut chars = text.trim_end_matches('.').chars();
-    chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).chain(['.']).collect()
+    parts.join(": ")
 }

@@ -58,7 +58,7 @@ pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCu
     request_check(ctx, proposed).await.unwrap_or_else(|error| {
         let source = proposed.coordinating_source();
         let message =
-            format!("The worker of source {source} has not checked the databases: {}.", error.message);
+            format!("the worker of source {source} has not checked the databases: {}", error.message);
         let checks = vec![CutoverCheck::blocker("servers", message, error.workaround.clone())];
         CheckCutoverResponse { checks, ..Default::default() }
     })

@@ -36,14 +36,6 @@ pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutove
         false => *id == cutover.status.reverse_source,
     };
     let message = match body {
-        // `--finish` waits for this task, so the operator must be able to fix or remove it.
-        Body::SetStage(_) | Body::SetOperator(_) | Body::RemoveSubtasks(_)
-            if stage == CutoverStage::CutoverFinishing
-                && !cutover.record.drained
-                && !cutover.has_ended(task) =>
-        {
-            return None;
-        }
         _ if !stage.is_settled() => format!("the cutover of task {owner} is {}", stage.label()),
         Body::StartTask(c) if c.remove_meta && stage == CutoverStage::CutoverFinished => return None,
         _ if writes && cutover.has_ended(task) => {
