@@ -170,7 +170,7 @@ async fn stop_task_warns_if_the_previous_worker_was_not_notified() {
     let row = &stopped.sources[0];
     assert!(stopped.result && row.result && row.worker == "w2", "{stopped:?}");
     assert!(row.msg.contains("the previous worker w1 of this source could not be notified"), "{stopped:?}");
-    assert!(two.epoch("s1").unwrap() > first);
+    two.wait_epoch_above("s1", first).await;
     // Only the new owner has run the next task, so there is no warning.
     one.with(|s| s.silent = false);
     let response = cluster.start_task(files::task("t2", &["s1"]), &[]).await;
