@@ -1,7 +1,7 @@
 //! Definitions arrive exactly, with only the privileges that the checklist asks for.
 
 use anyhow::{Result, bail, ensure};
-use dm_tests::{Database, Pair, SourceFile, TaskFile, pairs};
+use dm_tests::{Database, Pair, SourceFile, StandIn, Switch, TaskFile, pairs};
 use dm_worker::objects::{Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
 use mysql_async::prelude::Queryable as _;
 
@@ -193,6 +193,27 @@ async fn a_full_load_ends_with_objects_accounts_and_statistics() -> Result<()> {
         m.task.extra.push("ignore-checking-items: [other_objects]".to_owned());
         assert_eq!(m.blockers().await?, []);
         Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn views_are_checked_and_reach_the_tidb_stand_in() -> Result<()> {
+    with_migration(pairs::MARIADB_TO_80, 1, async |m| {
+        let tidb = StandIn::start(m.fixture.target.port(), &Switch::tidb_8()).await?;
+        m.task.target_port = tidb.port();
+        let schema = [
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE VIEW shop.v AS SELECT COUNT(*) AS n FROM shop.t",
+        ];
+        m.fixture.source.run(&schema).await?;
+        let file = m.fixture.cluster.write("checked.yaml", &m.task.yaml())?;
+        let check = m.fixture.cluster.dmctl(&["check-task", &file.display().to_string()]).await?.stdout;
+        ensure!(check.contains("SHOW VIEW ON `shop`.*") && !check.contains("not migrated"), "{check}");
+        m.grant_all().await?;
+        m.start().await?;
+        m.wait_findings(&[]).await?;
+        m.assert_target("SELECT n FROM shop.v", "0").await
     })
     .await
 }

@@ -1,7 +1,7 @@
 //! Adapts a source's definition to the target's names, SQL modes and collations.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_dial::query_until_error;
+use dm_dial::{Query as _, query_until_error};
 use dm_proto::pb::CutoverCheck;
 use dm_schema::{
     charset::{charset_of_collation, normalise_charset},
@@ -54,8 +54,11 @@ impl<'a> Translator<'a> {
             // The families expand this mode differently, and a definition lists its parts anyway.
             unknown_modes.insert("ANSI".to_owned());
         }
-        let collations = catalog::list_collations(conn).await?;
-        let collations = KnownCollations::new(collations.into_iter().map(|(_, name)| name));
+        let collations: Vec<String> = match target.is_mariadb {
+            true => catalog::list_collations(conn).await?.into_iter().map(|(_, name)| name).collect(),
+            false => conn.query("SELECT COLLATION_NAME FROM information_schema.COLLATIONS").await?,
+        };
+        let collations = KnownCollations::new(collations);
         let database_charsets = catalog::list_database_charsets(conn).await?.into_iter().collect();
         Ok(Self { routes, source, target, unknown_modes, collations, database_charsets })
     }
