@@ -74,6 +74,7 @@ pub fn describe_stage(cutover: &Cutover) -> String {
         CutoverPreparing => ", and its writes have not been stopped yet",
         CutoverClosing => ", and its writes are being stopped",
         CutoverDraining | CutoverSealing => ", but its writes are stopped",
+        CutoverOpening | CutoverUndoing if cutover.pause_ms.is_some() => " and accepts writes",
         CutoverOpening => ", but may not accept writes yet. The switch can no longer be undone",
         CutoverReversing => " and accepts writes. Replication to the old side has not started yet",
         CutoverUndoing => ", but may not accept writes yet",

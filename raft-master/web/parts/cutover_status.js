@@ -76,11 +76,18 @@ function serverDetails(cutover, server) {
 function summaryCard(cutover, error) {
   const { options, pause_ms, reverse_tasks } = cutover;
   const isReversed = isTargetInCharge(cutover) && options.reverse && inStage(cutover, "SWITCHED", "UNDONE");
+  const hasOpened = inStage(cutover, "OPENING", "UNDOING") && pause_ms !== undefined;
   const inCharge = isTargetInCharge(cutover) ? t("The target is in charge.") : t("The source is in charge.");
   return h(
     "section.card.cutover-summary",
     heading("h2", t("Switch to the {to}", sides(options.back)), stageBadge(cutover)),
-    h("p.in-charge", { role: "status" }, h("strong", inCharge), " ", STAGES[cutover.stage][2]()),
+    h(
+      "p.in-charge",
+      { role: "status" },
+      h("strong", inCharge),
+      " ",
+      hasOpened ? t("It accepts writes.") : STAGES[cutover.stage][2](),
+    ),
     processError(t("Failed"), cutover.failure),
     processError(t("Retrying"), error),
     hasSwitched(cutover) && unprovenNotice(options),

@@ -77,7 +77,9 @@ export function cutoverView(name) {
     try {
       while (location.hash === hash && !isSettled(response.cutover)) {
         await fetchCutover(WAIT_MS, options);
-        store.draw();
+        // The findings and the tasks change with the result.
+        if (isSettled(response.cutover)) await store.refresh();
+        else store.draw();
       }
     } catch (error) {
       store.error = error;

@@ -4,6 +4,7 @@
 
 mod access_control;
 mod browser;
+mod cutover;
 mod diff;
 mod incidents;
 mod task_lifecycle;
