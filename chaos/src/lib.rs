@@ -2,6 +2,7 @@
 //! benchmarks share the same servers, processes and checks.
 pub mod attack;
 pub mod bench;
+pub mod cutover;
 pub mod demo;
 pub mod deployment;
 pub mod diff;

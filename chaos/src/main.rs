@@ -86,6 +86,11 @@ enum Command {
         #[arg(long, default_value = "chaos-report")]
         out: PathBuf,
     },
+    /// Switches an application forward and back in a temporary cluster, and kills or freezes the leader, the worker
+    /// or a database at one step of each switch. Needs a worker with test switches.
+    Cutover(dm_chaos::cutover::Options),
+    /// Measures for how long `dmctl cutover` pauses writes, and how soon they resume after a failed switch.
+    BenchCutover(bench::cutover::Options),
     /// Measures failover times under write load, for a killed or frozen leader and a killed, frozen or
     /// partitioned worker.
     BenchFailover {
@@ -232,6 +237,8 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
+        Command::Cutover(options) => dm_chaos::cutover::run(&options).await.map(|()| true),
+        Command::BenchCutover(options) => bench::cutover::run(options).await.map(|()| true),
         Command::BenchFailover { servers, kills, tps, distance } => {
             bench::failover::run(servers, kills, tps, distance).await.map(|()| true)
         }

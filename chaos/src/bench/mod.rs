@@ -1,6 +1,7 @@
 //! Benchmarks that print a table of results, compared with other tools where possible.
 pub mod all;
 mod clients;
+pub mod cutover;
 pub mod ddl;
 pub mod diff;
 pub mod elections;

@@ -1,0 +1,234 @@
+//! An application that tries to write on both servers at all times, and records what they acknowledge.
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail};
+use dm_tests::Database;
+use mysql_async::{Conn, Opts, prelude::Queryable as _};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{RwLock, RwLockWriteGuard},
+    task::JoinSet,
+    time::sleep,
+};
+
+use super::Side;
+use crate::deployment::Deployment;
+
+pub const SCHEMA: &str = "shop";
+const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a transaction stays open or prepared, so that switches meet such transactions.
+const THINK_TIME: Duration = Duration::from_millis(10);
+const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+
+/// Creates the schema and the accounts. The definer is root, so the procedure and the event ignore `read_only`.
+pub async fn install(server: &Database) -> Result<()> {
+    let password = server.password();
+    server
+        .run(&[
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, token BIGINT UNIQUE)",
+            "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, order_id BIGINT NOT NULL, KEY (order_id))",
+            "CREATE TABLE canary (id INT PRIMARY KEY)",
+            "CREATE TRIGGER record AFTER INSERT ON orders FOR EACH ROW INSERT INTO history (order_id) VALUES (NEW.id)",
+            "CREATE PROCEDURE place(t BIGINT) INSERT INTO orders (token) VALUES (t)",
+            "CREATE EVENT tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO orders (token) VALUES (NULL)",
+            &format!("CREATE USER app IDENTIFIED BY '{password}', caller IDENTIFIED BY '{password}'"),
+            "GRANT SELECT, INSERT ON shop.* TO app",
+            "GRANT EXECUTE ON PROCEDURE shop.place TO caller",
+        ])
+        .await
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum WriteKind {
+    Transaction,
+    Procedure,
+    /// Counts as acknowledged once it is prepared, because a transaction manager then commits its other branches.
+    Xa,
+}
+
+/// An order that a server has acknowledged.
+#[derive(Clone, Copy)]
+pub struct Write {
+    pub token: u64,
+    pub kind: WriteKind,
+    pub side: Side,
+    pub started: Instant,
+    pub acknowledged: Instant,
+}
+
+impl std::fmt::Debug for Write {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { token, kind, side, acknowledged, .. } = self;
+        write!(f, "token {token} ({kind:?}), acknowledged by {side} {:.1?} ago", acknowledged.elapsed())
+    }
+}
+
+/// A writer's last completed attempt to log in or to write.
+struct Attempt {
+    started: Instant,
+    error: Option<String>,
+}
+
+#[derive(Default)]
+struct Shared {
+    next_token: AtomicU64,
+    is_paused: AtomicBool,
+    writes: Mutex<Vec<Write>>,
+    attempts: Mutex<BTreeMap<(Side, WriteKind), Attempt>>,
+    xa_statements: RwLock<()>,
+}
+
+/// One writer of each kind on each server. Dropping the application stops them.
+pub struct Application {
+    shared: Arc<Shared>,
+    kinds: Vec<WriteKind>,
+    _writers: JoinSet<()>,
+}
+
+impl Application {
+    pub fn start(deployment: &Deployment, uses_xa: bool) -> Self {
+        let mut kinds = vec![WriteKind::Transaction, WriteKind::Procedure];
+        kinds.extend(uses_xa.then_some(WriteKind::Xa));
+        let (shared, mut writers) = (Arc::<Shared>::default(), JoinSet::new());
+        for side in Side::BOTH {
+            let server = side.server(deployment);
+            for &kind in &kinds {
+                let user = if kind == WriteKind::Procedure { "caller" } else { "app" };
+                let (login, root) = (server.opts_for(user, server.password()), server.opts());
+                let shared = Arc::clone(&shared);
+                writers.spawn(Writer { shared, kind, side, login, root, started: Instant::now() }.run());
+            }
+        }
+        Self { shared, kinds, _writers: writers }
+    }
+
+    /// Returns all acknowledged writes in the order of their acknowledgement.
+    pub fn writes(&self) -> Vec<Write> {
+        self.shared.writes.lock().clone()
+    }
+
+    pub fn set_paused(&self, is_paused: bool) {
+        self.shared.is_paused.store(is_paused, Ordering::Relaxed);
+    }
+
+    /// Holds the XA writers between two statements. If MariaDB or MySQL before 8.0.30 crashes during XA PREPARE or
+    /// XA COMMIT, its own binlog can disagree with its tables.
+    pub async fn hold_xa_statements(&self) -> RwLockWriteGuard<'_, ()> {
+        self.shared.xa_statements.write().await
+    }
+
+    /// Returns whether every writer of `side` has started and completed an attempt after `since`.
+    pub fn has_tried(&self, side: Side, since: Instant) -> bool {
+        let attempts = self.shared.attempts.lock();
+        self.kinds.iter().all(|kind| attempts.get(&(side, *kind)).is_some_and(|last| last.started > since))
+    }
+
+    /// Fails unless the last attempt of every writer of `side` started after `since` and succeeded.
+    pub fn ensure_writing(&self, side: Side, since: Instant) -> Result<()> {
+        let attempts = self.shared.attempts.lock();
+        for kind in &self.kinds {
+            match attempts.get(&(side, *kind)).filter(|last| last.started > since) {
+                Some(Attempt { error: None, .. }) => {}
+                Some(Attempt { error: Some(error), .. }) => {
+                    bail!("the {kind:?} writer fails on {side}: {error}")
+                }
+                None => bail!("the {kind:?} writer is blocked on {side}"),
+            }
+        }
+        Ok(())
+    }
+}
+
+struct Writer {
+    shared: Arc<Shared>,
+    kind: WriteKind,
+    side: Side,
+    login: Opts,
+    root: Opts,
+    /// When the current attempt started.
+    started: Instant,
+}
+
+impl Writer {
+    async fn run(mut self) {
+        loop {
+            let Err(error) = self.write_until_error().await;
+            self.record_attempt(Some(error.to_string()));
+            sleep(RECONNECT_DELAY).await;
+        }
+    }
+
+    async fn write_until_error(&mut self) -> Result<std::convert::Infallible> {
+        self.started = Instant::now();
+        let mut conn = Conn::new(self.login.clone()).await?;
+        // From MySQL 8.0, XA RECOVER needs a privilege that other servers lack.
+        let mut root =
+            if self.kind == WriteKind::Xa { Some(Conn::new(self.root.clone()).await?) } else { None };
+        loop {
+            self.started = Instant::now();
+            if let Some(root) = &mut root {
+                self.resolve_branches(root, &mut conn).await?;
+            }
+            if !self.shared.is_paused.load(Ordering::Relaxed) {
+                self.place_order(&mut conn).await?;
+                self.record_attempt(None);
+            }
+            sleep(WRITE_INTERVAL).await;
+        }
+    }
+
+    async fn place_order(&self, conn: &mut Conn) -> Result<()> {
+        let token = self.shared.next_token.fetch_add(1, Ordering::Relaxed);
+        let insert = format!("INSERT INTO shop.orders (token) VALUES ({token})");
+        match self.kind {
+            WriteKind::Procedure => conn.query_drop(format!("CALL shop.place({token})")).await?,
+            WriteKind::Transaction => {
+                conn.query_drop("BEGIN").await?;
+                conn.query_drop(insert).await?;
+                sleep(THINK_TIME).await;
+                conn.query_drop("COMMIT").await?;
+            }
+            WriteKind::Xa => {
+                for statement in [format!("XA START '{token}'"), insert, format!("XA END '{token}'")] {
+                    conn.query_drop(statement).await?;
+                }
+                self.run_xa(conn, "PREPARE", token).await?;
+            }
+        }
+        let Self { kind, side, started, .. } = *self;
+        self.shared.writes.lock().push(Write { token, kind, side, started, acknowledged: Instant::now() });
+        if kind == WriteKind::Xa {
+            sleep(THINK_TIME).await;
+            self.run_xa(conn, "COMMIT", token).await?;
+        }
+        Ok(())
+    }
+
+    /// Commits the branches of lost connections whose XA PREPARE was acknowledged, and rolls back the others.
+    async fn resolve_branches(&self, root: &mut Conn, conn: &mut Conn) -> Result<()> {
+        for (_, _, _, id) in root.query::<(i64, i64, i64, String), _>("XA RECOVER").await? {
+            let token = id.parse()?;
+            let is_decided = self.shared.writes.lock().iter().rev().any(|write| write.token == token);
+            self.run_xa(conn, if is_decided { "COMMIT" } else { "ROLLBACK" }, token).await?;
+        }
+        Ok(())
+    }
+
+    async fn run_xa(&self, conn: &mut Conn, verb: &str, token: u64) -> Result<()> {
+        let _running = self.shared.xa_statements.read().await;
+        Ok(conn.query_drop(format!("XA {verb} '{token}'")).await?)
+    }
+
+    fn record_attempt(&self, error: Option<String>) {
+        self.shared.attempts.lock().insert((self.side, self.kind), Attempt { started: self.started, error });
+    }
+}

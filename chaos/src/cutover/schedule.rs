@@ -1,0 +1,137 @@
+//! Derives the faults of a run from its seed.
+use std::{fmt, time::Duration};
+
+use rand::{
+    RngExt as _,
+    rngs::StdRng,
+    seq::{IndexedRandom as _, SliceRandom as _},
+};
+
+/// The coordinator's hold points in a switch that succeeds.
+pub const SWITCH_POINTS: [&str; 9] = [
+    "prepared",
+    "new_side_closed",
+    "before_close",
+    "closed",
+    "drained",
+    "sealed",
+    "before_open",
+    "opened",
+    "reverse_prepared",
+];
+/// The hold points of an undo.
+pub const UNDO_POINTS: [&str; 2] = ["before_reopen", "reopened"];
+/// The hold point of `--finish`.
+pub const FINISH_POINT: &str = "cleaned_up";
+/// The length of a successful switch's timeline.
+const TIMELINE_EVENTS: usize = 9;
+const VICTIMS: [Victim; 4] = [Victim::Leader, Victim::Worker, Victim::OldSide, Victim::NewSide];
+
+/// When a fault begins.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Moment {
+    At(&'static str),
+    /// At a point of the undo of a sealed switch, which a restart of the coordinator causes, or else `--undo`.
+    InUndo {
+        point: &'static str,
+        after_restart: bool,
+    },
+    /// Without a hold, `delay` after the timeline has reached a length of `events`.
+    Random {
+        events: usize,
+        delay: Duration,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Victim {
+    Leader,
+    /// The worker that coordinates the switch.
+    Worker,
+    OldSide,
+    NewSide,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Kill,
+    Freeze,
+}
+
+/// When the victim is restarted or thawed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Healing {
+    After(Duration),
+    /// Only after the application writes again, unless the victim is the database in charge.
+    AfterRecovery,
+    /// Only after a later switch has completed. This applies to a frozen worker.
+    AfterLaterSwitch,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fault {
+    pub moment: Moment,
+    pub victim: Victim,
+    pub action: Action,
+    pub healing: Healing,
+}
+
+/// Returns every combination of moment, victim and action once, in random order. The first pass has no short faults.
+pub fn plan_pass(random: &mut StdRng, is_first: bool) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for (victim, action) in VICTIMS.into_iter().flat_map(|v| [(v, Action::Kill), (v, Action::Freeze)]) {
+        let mut moments = SWITCH_POINTS.map(Moment::At).to_vec();
+        moments.extend(UNDO_POINTS.map(|point| Moment::InUndo { point, after_restart: random.random() }));
+        moments.extend([(); 3].map(|()| Moment::Random {
+            events: random.random_range(1..=TIMELINE_EVENTS),
+            delay: Duration::from_millis(random.random_range(0..50)),
+        }));
+        for moment in moments {
+            let healing = if (victim, action) == (Victim::Worker, Action::Freeze) && random.random() {
+                Healing::AfterLaterSwitch
+            } else if is_first || random.random_ratio(1, 3) {
+                Healing::AfterRecovery
+            } else {
+                Healing::After(Duration::from_millis(random.random_range(0..1500)))
+            };
+            faults.push(Fault { moment, victim, action, healing });
+        }
+    }
+    faults.shuffle(random);
+    faults
+}
+
+/// Returns the fault during `--finish`, which a run can do only once.
+pub fn plan_finish(random: &mut StdRng) -> Fault {
+    Fault {
+        moment: Moment::At(FINISH_POINT),
+        victim: *VICTIMS.choose(random).unwrap_or(&Victim::Worker),
+        action: if random.random() { Action::Kill } else { Action::Freeze },
+        healing: Healing::AfterRecovery,
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.action == Action::Kill { "kill " } else { "freeze " })?;
+        f.write_str(match self.victim {
+            Victim::Leader => "leader",
+            Victim::Worker => "worker",
+            Victim::OldSide => "old side",
+            Victim::NewSide => "new side",
+        })?;
+        match self.moment {
+            Moment::At(point) => write!(f, " at {point}"),
+            Moment::InUndo { point, after_restart: true } => {
+                write!(f, " at {point} after a worker's restart")
+            }
+            Moment::InUndo { point, after_restart: false } => write!(f, " at {point} after --undo"),
+            Moment::Random { events, delay } => write!(f, " at random ({delay:?} after step {events})"),
+        }?;
+        match self.healing {
+            Healing::After(time) => write!(f, " for {time:?}"),
+            Healing::AfterRecovery => Ok(()),
+            Healing::AfterLaterSwitch => f.write_str(" until a later switch"),
+        }
+    }
+}
