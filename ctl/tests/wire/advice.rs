@@ -4,7 +4,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, Parser, error::ErrorKind};
 use dm_proto::error::with_task;
 use dmctl::args::{InteractiveLine, Root};
 
@@ -29,7 +29,9 @@ fn every_command_recommended_by_an_error_parses() {
                 wrong.push(format!("{}: {complete}: invalid quoting", file.display()));
                 continue;
             };
-            if let Err(error) = InteractiveLine::try_parse_from(&words) {
+            if let Err(error) = InteractiveLine::try_parse_from(&words)
+                && error.kind() != ErrorKind::DisplayHelp
+            {
                 let reason = error.to_string().lines().next().unwrap_or_default().to_owned();
                 wrong.push(format!("{}: {complete}: {reason}", file.display()));
             }
