@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Result, bail};
+use anyhow::{Error, Result, bail};
 use dm_tests::Database;
 use mysql_async::{Conn, Opts, prelude::Queryable as _};
 use parking_lot::Mutex;
@@ -22,10 +22,12 @@ use super::Side;
 use crate::deployment::Deployment;
 
 pub const SCHEMA: &str = "shop";
-const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a transaction stays open or prepared, so that switches meet such transactions.
-const THINK_TIME: Duration = Duration::from_millis(10);
-const RECONNECT_DELAY: Duration = Duration::from_millis(50);
+const THINK_TIME: Duration = Duration::from_millis(25);
+const RECONNECT_DELAY: Duration = Duration::from_millis(75);
+/// A duplicate key, a lock wait timeout and a deadlock.
+const ROW_CONFLICTS: [u16; 3] = [1062, 1205, 1213];
 
 /// Creates the schema and the accounts. The definer is root, so the procedure and the event ignore `read_only`.
 pub async fn install(server: &Database) -> Result<()> {
@@ -75,7 +77,15 @@ impl std::fmt::Debug for Write {
 /// A writer's last completed attempt to log in or to write.
 struct Attempt {
     started: Instant,
-    error: Option<String>,
+    error: Option<Error>,
+}
+
+impl Attempt {
+    /// Returns whether the write has collided with a replicated row, which does not show that the server is closed.
+    fn has_conflict(&self) -> bool {
+        let error = self.error.as_ref().and_then(Error::downcast_ref);
+        matches!(error, Some(mysql_async::Error::Server(error)) if ROW_CONFLICTS.contains(&error.code))
+    }
 }
 
 #[derive(Default)]
@@ -126,10 +136,12 @@ impl Application {
         self.shared.xa_statements.write().await
     }
 
-    /// Returns whether every writer of `side` has started and completed an attempt after `since`.
+    /// Returns whether `side` has accepted or refused an attempt of every writer that started after `since`.
     pub fn has_tried(&self, side: Side, since: Instant) -> bool {
         let attempts = self.shared.attempts.lock();
-        self.kinds.iter().all(|kind| attempts.get(&(side, *kind)).is_some_and(|last| last.started > since))
+        self.kinds.iter().all(|kind| {
+            attempts.get(&(side, *kind)).is_some_and(|last| last.started > since && !last.has_conflict())
+        })
     }
 
     /// Fails unless the last attempt of every writer of `side` started after `since` and succeeded.
@@ -162,7 +174,7 @@ impl Writer {
     async fn run(mut self) {
         loop {
             let Err(error) = self.write_until_error().await;
-            self.record_attempt(Some(error.to_string()));
+            self.record_attempt(Some(error));
             sleep(RECONNECT_DELAY).await;
         }
     }
@@ -228,7 +240,7 @@ impl Writer {
         Ok(conn.query_drop(format!("XA {verb} '{token}'")).await?)
     }
 
-    fn record_attempt(&self, error: Option<String>) {
+    fn record_attempt(&self, error: Option<Error>) {
         self.shared.attempts.lock().insert((self.side, self.kind), Attempt { started: self.started, error });
     }
 }

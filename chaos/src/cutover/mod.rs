@@ -9,7 +9,10 @@ pub mod schedule;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_proto::pb::{Cutover, CutoverStage};
+use dm_proto::{
+    cutover::DEFAULT_TIMEOUT,
+    pb::{Cutover, CutoverStage},
+};
 use dm_tests::{ClusterOptions, DatabaseOptions, DmctlOutput};
 use rand::{SeedableRng, rngs::StdRng};
 
@@ -23,7 +26,7 @@ use self::{
 use crate::{bench::Servers, deployment::Deployment};
 
 /// The first `--timeout` of a switch. It is short, because a frozen database stays frozen for longer.
-const SWITCH_TIMEOUT: Duration = Duration::from_secs(2);
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(4);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The slow checks of the idle side run after this many switches.
@@ -165,7 +168,7 @@ impl Run {
                     return Ok(());
                 }
                 // A busy machine may need more time.
-                Some(_) => timeout += SWITCH_TIMEOUT,
+                Some(_) => timeout = (timeout * 2).min(DEFAULT_TIMEOUT),
                 None => tokio::time::sleep(RETRY_DELAY).await,
             }
             ensure!(Instant::now() < deadline, "the switch keeps failing without a fault: {}", output.stdout);
