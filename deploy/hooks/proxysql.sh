@@ -1,0 +1,67 @@
+#!/bin/sh
+# A cutover hook for ProxySQL. It needs the mysql client. It has not been tested with ProxySQL; see docs/cutover-hook.md.
+#
+# The hostgroup lists both database servers, the idle one as OFFLINE_SOFT.
+#   PROXYSQL_OPTION_FILES  a client option file for the admin interface of each proxy, separated by spaces
+#   PROXYSQL_HOSTGROUP     the number of the writer hostgroup
+set -euf
+
+event=${1:?usage: proxysql.sh stop-writes|resume-writes|switched}
+group=${PROXYSQL_HOSTGROUP:?set it to the number of the writer hostgroup}
+old="hostgroup_id = $group AND hostname = '$RAFT_DM_OLD_HOST' AND port = $RAFT_DM_OLD_PORT"
+new="hostgroup_id = $group AND hostname = '$RAFT_DM_NEW_HOST' AND port = $RAFT_DM_NEW_PORT"
+
+fail() {
+    printf '%s\n' "$1" >&2
+    return 1
+}
+
+query() {
+    mysql --defaults-file="$options" --connect-timeout=3 --batch --skip-column-names --execute "$1"
+}
+
+# An UPDATE that matches no row would succeed.
+require_server() {
+    count=$(query "SELECT COUNT(*) FROM mysql_servers WHERE $1") || return 1
+    [ "$count" = 1 ] || fail "ProxySQL of $options: mysql_servers has no row with $1"
+}
+
+set_status() {
+    require_server "$1" && query "UPDATE mysql_servers SET status = '$2' WHERE $1;
+        LOAD MYSQL SERVERS TO RUNTIME; SAVE MYSQL SERVERS TO DISK"
+}
+
+# Gives open transactions about a second to complete. A session without multiplexing never releases its connection.
+wait_for_transactions() {
+    for _ in $(seq 20); do
+        used=$(query "SELECT IFNULL(SUM(ConnUsed), 0) FROM stats_mysql_connection_pool
+            WHERE hostgroup = $group AND srv_host = '$RAFT_DM_OLD_HOST' AND srv_port = $RAFT_DM_OLD_PORT") || return 1
+        [ "$used" != 0 ] || break
+        sleep 0.05
+    done
+}
+
+handle_event() {
+    case $event in
+        stop-writes)
+            # A missing new server must fail the switch while it can still be undone.
+            require_server "$new" && set_status "$old" OFFLINE_SOFT && wait_for_transactions \
+                && set_status "$old" OFFLINE_HARD
+            ;;
+        resume-writes) set_status "$old" ONLINE ;;
+        switched) set_status "$old" OFFLINE_HARD && set_status "$new" ONLINE ;;
+        *) fail "unknown event $event" ;;
+    esac
+}
+
+# The names come from source and task files, and must not be able to change the statements.
+case $RAFT_DM_OLD_HOST$RAFT_DM_NEW_HOST in
+    *[!A-Za-z0-9_.:-]*) fail "$RAFT_DM_OLD_HOST or $RAFT_DM_NEW_HOST is not a valid host name" ;;
+esac
+
+# A failing proxy must not keep the other proxies on the closed side.
+status=0
+for options in ${PROXYSQL_OPTION_FILES:?set it to an option file for each proxy}; do
+    handle_event || status=1
+done
+exit "$status"
