@@ -1,0 +1,20 @@
+#!/bin/sh
+# Unpacks Debian's Kea and HAProxy, with the libraries that this machine lacks, into a directory. Installing the
+# packages would enable a DHCP server.
+set -eu
+
+root=${1:?usage: unpack.sh DIRECTORY}
+mkdir -p "$root"
+cd "$root"
+exec 9>lock
+flock 9
+[ ! -e complete ] || exit 0
+
+set -- kea-dhcp4-server kea-common kea-admin haproxy
+plan=$(apt-get --simulate install --no-install-recommends "$@")
+echo "$plan" | awk '/^Inst/ { print $2 }' | xargs apt-get download -qq "$@"
+for package in ./*.deb; do
+    dpkg --extract "$package" .
+    rm "$package"
+done
+touch complete
