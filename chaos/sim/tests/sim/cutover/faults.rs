@@ -5,6 +5,7 @@ use dm_proto::raft::{UndoSwitch, command::Body};
 use tokio::time::Instant;
 
 use super::{
+    masters::bind_command,
     operator::finish_command,
     world::{TASK, World},
 };
@@ -43,6 +44,10 @@ impl World {
         }
     }
 
+    pub fn replication_lag(&mut self) -> Duration {
+        Duration::from_millis(self.rng.below(self.max_lag_ms))
+    }
+
     /// Returns the delay of each delivery of a message: none if it is lost, and two if it is duplicated.
     pub fn deliveries(&mut self) -> Vec<Duration> {
         match (self.is_message_fault(), self.rng.once_in(2)) {
@@ -53,7 +58,8 @@ impl World {
     }
 
     pub fn maybe_inject_fault(&mut self) {
-        if self.fault_interval.is_some_and(|interval| self.rng.once_in(interval)) {
+        let Some(interval) = self.fault_interval else { return };
+        if self.rng.once_in(if self.masters.stage() == self.fragile_stage { 7 } else { interval }) {
             let delay = Duration::from_millis(self.rng.below(8));
             self.schedule(delay, Self::inject_fault);
         }
@@ -69,12 +75,45 @@ impl World {
             13..16 => self.disturb_worker(WorkerFault::Transfer, duration),
             16..18 => self.lose_leader(duration),
             18..21 => self.crash_server(duration),
-            21..23 => {
-                let id = self.masters.cutover().map_or(0, |cutover| cutover.status.id);
-                self.propose(Body::UndoSwitch(UndoSwitch { task: TASK.to_owned(), id, reason: None }));
-            }
+            21..23 => self.request_undo(),
             _ => self.propose(finish_command()),
         }
+    }
+
+    fn request_undo(&mut self) {
+        let id = self.masters.cutover().map_or(0, |cutover| cutover.status.id);
+        self.propose(Body::UndoSwitch(UndoSwitch { task: TASK.to_owned(), id, reason: None }));
+    }
+
+    /// Sometimes moves a drained subtask just before the drain is confirmed, to a slow worker that does not learn of the
+    /// confirmation, and then undoes the switch. Independent faults almost never coincide like this.
+    pub fn maybe_overtake_drain(&mut self) {
+        if self.fault_interval.is_none() || !self.rng.once_in(8) {
+            return;
+        }
+        let source = self.masters.cutover().unwrap().running_channels().pop().unwrap().source_id;
+        let epoch = |world: &Self| world.masters.state.binding(&source).unwrap().epoch;
+        self.commit(bind_command(source.clone(), epoch(self)));
+        let worker = self.workers.get_mut(&epoch(self)).unwrap();
+        worker.assign(self.masters.log_index, self.masters.state.clone());
+        worker.frozen_until = Instant::now() + Duration::from_millis(self.rng.below(60));
+        worker.isolated_until = Instant::now() + Duration::from_secs(1);
+        let delay = Duration::from_millis(self.rng.below(50));
+        self.schedule(delay, Self::request_undo);
+    }
+
+    /// Sometimes replaces a coordinator that is about to take its gates, without its knowledge. Returns for how long
+    /// that coordinator stalls before it connects.
+    pub fn maybe_depose_coordinator(&mut self, epoch: u64) -> Duration {
+        if self.fault_interval.is_none() || !self.rng.once_in(40) {
+            return Duration::ZERO;
+        }
+        let (stall, worker) = (self.random_duration(), self.workers.get_mut(&epoch).unwrap());
+        worker.isolated_until = Instant::now() + stall + Duration::from_secs(1);
+        let source = worker.report.source_id.clone();
+        self.log(format_args!("worker {epoch} stalls for {stall:?} before it takes the gates"));
+        self.rebind(source, epoch);
+        stall
     }
 
     fn crash_server(&mut self, duration: Duration) {
@@ -100,7 +139,7 @@ impl World {
         let source = worker.report.source_id.clone();
         self.log(format_args!("{fault:?} worker {epoch} of {source} ({duration:?})"));
         // Safety must not depend on the length of the lease.
-        let lease = self.random_duration() / 16;
+        let lease = self.random_duration() / 64;
         match fault {
             WorkerFault::Freeze | WorkerFault::Isolate if duration < lease => return,
             WorkerFault::Transfer => return self.rebind(source, epoch),

@@ -22,7 +22,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 
 pub struct Masters {
     pub state: Arc<State>,
-    log_index: u64,
+    pub log_index: u64,
     leaderless_until: Instant,
     /// The last received report of each epoch, with its serial number.
     reports: BTreeMap<u64, (u64, SourceReport)>,
@@ -73,6 +73,11 @@ impl Masters {
     }
 }
 
+pub fn bind_command(source_id: String, expected_epoch: u64) -> Body {
+    let worker = WORKER.to_owned();
+    Body::Bind(raft::Bind { source_id, worker, incarnation: 1, expected_epoch, epoch_floor: 0 })
+}
+
 impl World {
     /// The next leader starts without reports.
     pub fn lose_leader(&mut self, duration: Duration) {
@@ -103,14 +108,7 @@ impl World {
     }
 
     pub fn rebind(&mut self, source_id: String, expected_epoch: u64) {
-        let worker = WORKER.to_owned();
-        self.propose(Body::Bind(raft::Bind {
-            source_id,
-            worker,
-            incarnation: 1,
-            expected_epoch,
-            epoch_floor: 0,
-        }));
+        self.propose(bind_command(source_id, expected_epoch));
     }
 
     pub fn bind_new_sources(&mut self) {
@@ -128,6 +126,9 @@ impl World {
         let reports = self.masters.reports.values().map(|(_, report)| report);
         let Some(body) = cutover_commands(&self.masters.state, reports, self.now_ms()).pop() else { return };
         self.masters.is_proposing = true;
+        if matches!(body, Body::ConfirmDrain(_)) && self.masters.stage() == CutoverStage::CutoverDraining {
+            self.maybe_overtake_drain();
+        }
         self.maybe_inject_fault();
         let deliveries = self.deliveries();
         for delay in &deliveries {
@@ -142,7 +143,7 @@ impl World {
         self.when_connected(delay, None, Box::new(plan_again));
     }
 
-    fn commit(&mut self, body: Body) {
+    pub fn commit(&mut self, body: Body) {
         let (before, command) = (self.masters.stage(), command(self.now_ms(), body));
         let outcome = apply(Arc::make_mut(&mut self.masters.state), &command).unwrap();
         let Some(outcome::Result::Done(raft::Done { changed: true, epoch, .. })) = outcome.result else {

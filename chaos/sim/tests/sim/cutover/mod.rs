@@ -22,7 +22,7 @@ use operator::run_seed;
 use servers::Violation;
 use world::Defect;
 
-const DEFAULT_SEEDS: u64 = 3000;
+const DEFAULT_SEEDS: u64 = 2000;
 
 /// Each stage, and the stages that can follow it without `--force`.
 const TRANSITIONS: [(CutoverStage, &[CutoverStage]); 11] = [

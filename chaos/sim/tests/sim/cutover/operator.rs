@@ -58,7 +58,11 @@ fn start_switch(world: &mut World) {
         back: world.masters.target_in_charge(),
         reverse: !world.rng.once_in(6),
         // The shortest timeouts expire in the middle of a switch without a fault.
-        timeout_ms: 60 + world.random_duration().as_millis() as u64 / 2,
+        timeout_ms: if world.rng.once_in(4) {
+            world.rng.between(30, 200)
+        } else {
+            world.rng.between(200, 5000)
+        },
         ..CutoverOptions::default()
     };
     world.run_application();

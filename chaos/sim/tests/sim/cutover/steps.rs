@@ -127,6 +127,8 @@ impl Databases for Steps {
     }
 
     async fn take_gates(&mut self, side: Side) -> bool {
+        let stall = self.world.lock().maybe_depose_coordinator(self.epoch);
+        tokio::time::sleep(stall).await;
         let (kills, epoch, mut runs) = (!self.has_defect(Defect::GateDoesNotKill), self.epoch, Vec::new());
         for &name in self.servers(side).iter().filter(|name| !self.gates.contains_key(*name)) {
             runs.push(send_statement(&self.world, name, move |world| {

@@ -197,10 +197,11 @@ impl Process {
             if subtask.drain.as_ref().is_some_and(|drain| drain.stop && drain.id == drained) {
                 continue;
             }
-            attachment = self.replicate(&subtask, previous).await.ok();
+            let skips_rows = reports_early && subtask.drain.is_some();
+            attachment = if skips_rows { previous } else { self.replicate(&subtask, previous).await.ok() };
             let applied = attachment.as_ref().map(|attachment| attachment.position as u64);
             if let Some(drain) = subtask.drain.filter(|drain| drain.id != drained)
-                && (reports_early || applied >= drain.position.map(|position| position.pos))
+                && (skips_rows || applied >= drain.position.map(|position| position.pos))
             {
                 drained = drain.id;
                 let (task, task_revision) = (subtask.task, subtask.revision);
@@ -229,6 +230,8 @@ impl Process {
                 Some(kept) => kept,
                 None => self.take_over(subtask).await?,
             };
+        let lag = self.world.lock().replication_lag();
+        sleep(lag).await;
         let rows = match self.world.lock().servers.get(from) {
             server if server.is_up() => server.binlog.get(attachment.position..).unwrap_or_default().to_vec(),
             _ => return Err(connection_lost(from)),

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::{
+    TRANSITIONS,
     masters::Masters,
     servers::{Servers, Violation},
     workers::Worker,
@@ -51,6 +52,10 @@ pub struct World {
     pub defect: Option<Defect>,
     /// One event in this many causes a fault. `None` after the faults have ended.
     pub fault_interval: Option<u64>,
+    /// Faults are frequent in this stage. Frequent faults in all stages would keep a run from reaching the later ones.
+    pub fragile_stage: CutoverStage,
+    /// Limits the time that a subtask needs to read the binlog.
+    pub max_lag_ms: u64,
     pub masters: Masters,
     /// The live workers, by the epoch of their binding.
     pub workers: BTreeMap<u64, Worker>,
@@ -66,7 +71,9 @@ impl World {
             Mutex::new(Self {
                 this: this.clone(),
                 started: Instant::now(),
-                fault_interval: Some(10 << rng.below(4)),
+                fault_interval: Some(25 << rng.below(4)),
+                fragile_stage: TRANSITIONS[rng.between(1, TRANSITIONS.len() as u64) as usize].0,
+                max_lag_ms: 1 << rng.below(8),
                 rng,
                 defect,
                 masters: Masters::new(servers.sources()),
