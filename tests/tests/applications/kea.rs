@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use dm_tests::{ChildProcess, Database, Scratch, wait_until, within};
@@ -23,6 +24,7 @@ const DECLINED: u32 = 1;
 const NOT_FOUND: u32 = 3;
 /// The number of leases that are written before and after each operation.
 const BATCH: usize = 30;
+const LEASE_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Creates Kea's account, which then creates the schema and so is the definer of its triggers and routines.
 pub async fn install_schema(packages: &Packages, server: &Database) -> Result<()> {
@@ -100,7 +102,9 @@ impl Kea {
 
     /// Adds leases, and declines or deletes some of them, so that all three triggers of the table fire.
     async fn write_batch(&mut self) -> Result<()> {
+        let mut pace = tokio::time::interval(LEASE_INTERVAL);
         for _ in 0..BATCH {
+            pace.tick().await;
             let address = self.next_address;
             self.next_address += 1;
             self.put_lease(address, ASSIGNED).await?;

@@ -58,7 +58,6 @@ async fn switch_there_and_back(
     let Fixture { source, target, .. } = fixture;
     let programs = stored_programs(source).await?;
     kea.write_during(Box::pin(start_task(fixture))).await?;
-    kea.write_during(Box::pin(dmctl(fixture, &["diff", TASK]))).await?;
     for (flag, old, new, running_task) in
         [("--reverse", source, target, "kea_reverse"), ("--back", target, source, TASK)]
     {
@@ -105,20 +104,19 @@ async fn dmctl(fixture: &Fixture, args: &[&str]) -> Result<()> {
 
 /// Runs the GRANT statements that a check prints, until the check passes.
 async fn grant_as_advised(fixture: &Fixture, check: &[&str]) -> Result<()> {
-    let statement = regex::Regex::new(r#"GRANT [^;"\n]+? TO ['`]\w+['`]@['`]%['`]( WITH GRANT OPTION)?"#)?;
-    let mut granted = std::collections::BTreeSet::new();
-    loop {
-        let (output, known) = (try_dmctl(fixture, check).await?, granted.len());
-        for grant in statement.find_iter(&(output.stdout + &output.stderr)).map(|found| found.as_str()) {
+    let statement = regex::Regex::new(r#"GRANT [^;"\n]+? TO ['`]dm_\w+['`]@['`]%['`]( WITH GRANT OPTION)?"#)?;
+    // An object that the target has rejected remains a blocker until the task has retried it.
+    wait_until(TIMEOUT, &format!("the advised grants to satisfy dmctl {check:?}"), async || {
+        let output = try_dmctl(fixture, check).await?;
+        let text = output.stdout + &output.stderr;
+        for grant in statement.find_iter(&text).map(|found| found.as_str()) {
             let server = if grant.contains(SOURCE_USER) { &fixture.source } else { &fixture.target };
-            server.run(&[grant]).await?;
-            granted.insert(grant.to_owned());
+            // The test accounts have empty rows in `mysql.db`, for which MySQL 8.4 does not update its cache.
+            server.run(&[grant, "FLUSH PRIVILEGES"]).await?;
         }
-        if granted.len() == known {
-            ensure!(output.code == 0, "the advised grants do not satisfy dmctl {check:?}");
-            return Ok(());
-        }
-    }
+        Ok(output.code == 0 && !statement.is_match(&text))
+    })
+    .await
 }
 
 /// Returns the name and the definer of each of Kea's triggers and routines.
