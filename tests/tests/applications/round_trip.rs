@@ -2,8 +2,8 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    ClusterOptions, Database, DatabaseOptions, DmctlOutput, Fixture, Pair, SOURCE_USER, TaskFile, pairs,
-    start_source_and_target, wait_until,
+    ClusterOptions, Database, DatabaseOptions, DmctlOutput, Fixture, Pair, SOURCE_USER, TARGET_PRIVILEGES,
+    TARGET_USER, TaskFile, pairs, start_source_and_target, wait_until,
 };
 use mysql_async::prelude::Queryable;
 
@@ -39,6 +39,7 @@ async fn migrate_kea((source, target): Pair, stop_writes: &str) -> Result<()> {
     let (source, target) =
         Box::pin(start_source_and_target((source, options.clone()), (target, options))).await?;
     install_schema(&packages, &source).await?;
+    recreate_target_account(&target).await?;
     let proxy = HaProxy::start(&packages, &source, &target).await?;
     let mut kea = Kea::start(&packages, proxy.port)?;
     let mut cluster = ClusterOptions { masters: 1, workers: 2, ..ClusterOptions::default() };
@@ -79,6 +80,21 @@ async fn switch_there_and_back(
     kea.assert_leases_on(source).await
 }
 
+/// Limits the task's account to two databases. On MySQL 8.4, the default test account cannot be granted access to `mysql`.
+async fn recreate_target_account(target: &Database) -> Result<()> {
+    let create = format!("CREATE USER {TARGET_USER} IDENTIFIED BY '{}'", target.password());
+    let grant = |database| format!("GRANT {TARGET_PRIVILEGES} ON {database}.* TO {TARGET_USER}");
+    target
+        .run(&[
+            &format!("DROP USER {TARGET_USER}"),
+            "FLUSH PRIVILEGES",
+            &create,
+            &grant("kea"),
+            &grant("dm_meta"),
+        ])
+        .await
+}
+
 async fn start_task(fixture: &Fixture) -> Result<()> {
     fixture.create_source(SOURCE).await?;
     let extra = vec!["objects: [views, routines, triggers, events, accounts]".to_owned()];
@@ -111,8 +127,7 @@ async fn grant_as_advised(fixture: &Fixture, check: &[&str]) -> Result<()> {
         let text = output.stdout + &output.stderr;
         for grant in statement.find_iter(&text).map(|found| found.as_str()) {
             let server = if grant.contains(SOURCE_USER) { &fixture.source } else { &fixture.target };
-            // The test accounts have empty rows in `mysql.db`, for which MySQL 8.4 does not update its cache.
-            server.run(&[grant, "FLUSH PRIVILEGES"]).await?;
+            server.run(&[grant]).await?;
         }
         Ok(output.code == 0 && !statement.is_match(&text))
     })
