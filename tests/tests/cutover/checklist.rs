@@ -53,7 +53,7 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
         let before = (count_changes(&m.source).await?, count_changes(&m.target).await?);
         let report = m.dry_run(&["--reverse"]).await?;
         ensure!((count_changes(&m.source).await?, count_changes(&m.target).await?) == before);
-        report.assert_check("accounts", "warning", "lacks these writing accounts: caller@%")?;
+        report.assert_check("accounts", "warning", "): caller@%, owner@%")?;
         let locked = strings(&report.json["servers"][0]["accounts"]);
         ensure!(locked == ["app@%", "caller@%", "dm_target@%", "owner@%"], "{locked:?}");
         m.switch(&["--reverse"]).await?;

@@ -8,8 +8,9 @@ use std::{
 };
 
 use dm_proto::{config::WorkerConfig, error::Code};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::process::Command;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::topology::{Channel, Topology};
 use crate::failure::Failure;
@@ -50,10 +51,19 @@ pub fn locate_hook(worker: &WorkerConfig) -> Result<&Path, Failure> {
     }
 }
 
-/// Runs the hook once for each source. A failure for one source does not skip the others.
-pub async fn run_hook(worker: &WorkerConfig, topology: &Topology, event: HookEvent) -> Result<(), Failure> {
+/// Runs the hook for the source `server`, or for each source if that is the target.
+/// A failure for one source does not skip the others.
+pub async fn run_hook(
+    worker: &WorkerConfig,
+    topology: &Topology,
+    server: &str,
+    event: HookEvent,
+) -> Result<(), Failure> {
     let (path, mut result) = (locate_hook(worker)?, Ok(()));
     for channel in &topology.forward {
+        if channel.from != server && channel.to != server {
+            continue;
+        }
         let outcome = run_once(path, worker, topology, channel, event).await.map_err(|error| {
             let command = format!("{} {}", path.display(), event.as_str());
             let message =
@@ -87,9 +97,11 @@ async fn run_once(
         .stdin(Stdio::null())
         .stdout(output.try_clone()?)
         .stderr(output.try_clone()?)
-        .kill_on_drop(true)
+        .process_group(0)
         .spawn()?;
+    let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
     let status = tokio::time::timeout(TIMEOUT, child.wait()).await;
+    group.0.take_if(|_| status.is_ok());
     let mut text = Vec::new();
     output.rewind()?;
     output.take(MAX_LOGGED_BYTES).read_to_end(&mut text)?;
@@ -97,5 +109,16 @@ async fn run_once(
     match status.map_err(|_| std::io::Error::other(format!("timed out after {TIMEOUT:?}")))?? {
         status if status.success() => Ok(()),
         status => Err(std::io::Error::other(status.to_string())),
+    }
+}
+
+/// Kills an interrupted hook together with its children, which could otherwise stop writes after the undo.
+struct ProcessGroup(Option<Pid>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.0.map(|leader| kill_process_group(leader, Signal::KILL)) {
+            warn!(%error, "cannot kill the interrupted cutover hook");
+        }
     }
 }

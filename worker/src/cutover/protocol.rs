@@ -307,7 +307,7 @@ impl<D: Databases> Coordinator<D> {
         {
             self.journal.commit(stage, stage, ends).await?;
             ended.event = match timeout(FINISH_DRAIN_TIMEOUT, self.journal.wait_until_drained()).await {
-                Ok(()) => "Replication to the idle side has caught up and ended.".to_owned(),
+                Ok(()) => "Replication to the idle side has ended.".to_owned(),
                 Err(_) => "Replication to the idle side was ended before it had caught up.".to_owned(),
             };
         }

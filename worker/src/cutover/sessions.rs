@@ -73,10 +73,10 @@ impl WriterSessions {
                 .collect();
             link.execute_tolerating("close the writers' connections", &kills, &[NO_SUCH_THREAD]).await?;
             sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
-            // Later sessions cannot be writers, because the accounts are locked.
+            // A later login cannot be a writer's, but an earlier one may have returned from a hidden routine.
             let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
             remaining = list_sessions(link).await?;
-            remaining.retain(|session| watched.contains(&session.id));
+            remaining.retain(|session| watched.contains(&session.id) || self.is_writer(session));
         }
     }
 

@@ -9,9 +9,11 @@ use crate::{
 /// The statements about one subtask's seal. A takeover returns the seal in [`crate::ResumeState::is_sealed`].
 #[derive(Debug, Clone)]
 pub struct SealSql {
-    /// Writes the seal.
-    pub insert: String,
-    /// Returns a row if the seal exists.
+    /// Writes the seal, and then invalidates the requests of every earlier takeover.
+    pub begin: [String; 2],
+    /// Records that the target is ready for the application.
+    pub complete: String,
+    /// Returns a row if the seal is complete.
     pub select: String,
     /// Removes the seal.
     pub delete: String,
@@ -20,17 +22,22 @@ pub struct SealSql {
 impl SealSql {
     /// Builds the statements for the subtask of `task` on `source_id`.
     pub fn new(meta_schema: &str, task: &str, source_id: &str) -> Self {
-        let table =
-            format!("{}.{}", quote_identifier(meta_schema), quote_identifier(&format!("{task}_checkpoint")));
-        let source = text_literal(source_id);
-        let row = format!("FROM {table} WHERE `source_id` = {source} AND `stream` = {SEAL_ROW}");
+        let table = |suffix| {
+            format!("{}.{}", quote_identifier(meta_schema), quote_identifier(&format!("{task}_{suffix}")))
+        };
+        let (checkpoint, lane, source) = (table("checkpoint"), table("lane"), text_literal(source_id));
+        let row = format!("WHERE `source_id` = {source} AND `stream` = {SEAL_ROW}");
         Self {
-            insert: format!(
-                "REPLACE INTO {table} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, \
-                 `position_proof`, `table_schemas`, `windows`) VALUES ({source}, {SEAL_ROW}, 0, '', '', '', '', '')"
-            ),
-            select: format!("SELECT 1 {row}"),
-            delete: format!("DELETE {row}"),
+            begin: [
+                format!(
+                    "REPLACE INTO {checkpoint} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, \
+                     `position_proof`, `table_schemas`, `windows`) VALUES ({source}, {SEAL_ROW}, 0, '', '', '', '', '')"
+                ),
+                format!("UPDATE {lane} SET `seq` = `seq` + 1 WHERE `source_id` = {source}"),
+            ],
+            complete: format!("UPDATE {checkpoint} SET `generation` = 1 {row}"),
+            select: format!("SELECT 1 FROM {checkpoint} {row} AND `generation` = 1"),
+            delete: format!("DELETE FROM {checkpoint} {row}"),
         }
     }
 }

@@ -7,13 +7,13 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 
-use super::{Checklist, Survey};
+use super::{Checklist, Survey, survey::NEW_TABLE};
 use crate::{
     accounts::{Account, Login, held_accounts},
     cutover::{
         gate::Link,
         plan::{Plan, ReadOnly, ServerPlan},
-        topology::{Side, Topology},
+        topology::{Channel, Side, Topology},
     },
     failure::Failure,
     guards::format_name_list,
@@ -173,21 +173,24 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
             "Use the form USER or USER@HOST.",
         ));
     }
-    for channel in
-        topology.channels().iter().filter(|channel| !channel.subtask.objects.contains(&ObjectGroup::Accounts))
-    {
-        let Some(new) = surveys.get(&channel.to) else { continue };
-        let mut absent = plan.server(&channel.from).lock;
-        absent.retain(|account| !new.logins.iter().flatten().any(|login| login.account.user == account.user));
-        if !absent.is_empty() {
-            let advice = "Create the accounts that the application needs there, or add `accounts` to the task's `objects`.";
-            checks.push(CutoverCheck::warning(
-                NAME,
-                format!("{} lacks these writing accounts: {}", new.server, list(absent)),
-                advice,
-            ));
-        }
+    for channel in topology.channels() {
+        checks.extend(surveys.get(&channel.to).and_then(|new| check_counterparts(channel, plan, new)));
     }
+}
+
+/// Warns about the old side's writers that could not log in to the new side after the switch.
+fn check_counterparts(channel: &Channel, plan: &Plan, new: &Survey) -> Option<CutoverCheck> {
+    let (mut absent, unlock) = (plan.server(&channel.from).lock, plan.server(&channel.to).unlock);
+    absent.retain(|account| {
+        let same_user: Vec<&Login> =
+            new.logins.iter().flatten().filter(|login| login.account.user == account.user).collect();
+        let will_be_copied = same_user.is_empty() && channel.subtask.objects.contains(&ObjectGroup::Accounts);
+        !will_be_copied && same_user.iter().all(|login| login.locked && !unlock.contains(&login.account))
+    });
+    let message =
+        format!("these writing accounts are missing or stay locked on {}: {}", new.server, list(&absent));
+    let advice = "Create or unlock the accounts that the application needs there, or add `accounts` to the task's `objects`.";
+    (!absent.is_empty()).then(|| CutoverCheck::warning(NAME, message, advice))
 }
 
 fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<CutoverCheck> {
@@ -215,6 +218,21 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
             CutoverCheck::passed(NAME, format!("the application cannot write on {server} before the switch"))
         }
     }];
+    if !plan.lock.is_empty() && !survey.grants.has_on_schema(NEW_TABLE, &["SELECT"]) {
+        let message = format!(
+            "account {} cannot see all databases on {server}, so their users count as writers",
+            survey.account
+        );
+        let check = CutoverCheck::warning(
+            NAME,
+            message,
+            format!("If other applications use {server}, run this statement there."),
+        );
+        checks.push(check.with_statements([format!(
+            "GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}",
+            survey.account.quoted()
+        )]));
+    }
     let keeps_admin =
         survey.logins.iter().flatten().any(|login| !login.locked && is_admin(topology, &login.account));
     if server.side == Side::Old && !plan.lock.is_empty() && !keeps_admin {

@@ -8,7 +8,7 @@ use crate::{
     cutover::{
         checklist::{StatementCounts, Survey},
         gate::{Gate, Link, binlog_end},
-        hook::{HookEvent, run_hook},
+        hook::HookEvent,
         plan::{Position, ServerPlan},
         protocol::StepResult,
         sessions::{lock_tables, try_blocking, undecided_xa, unlock_tables},
@@ -65,11 +65,10 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
 pub async fn close_old_side(steps: &mut Steps) -> StepResult {
     steps.on_each(Side::Old, |gate, plan| Box::pin(set_events(gate, plan, false))).await?;
     steps.closed_at = Some(Instant::now());
-    if steps.topology.options.stop_writes() == StopWrites::Hook {
-        steps.on_each(Side::Old, |gate, _| Box::pin(gate.verify())).await?;
-        run_hook(&steps.process.settings, &steps.topology, HookEvent::StopWrites).await?;
-    }
     let shared = &*steps;
+    if steps.topology.options.stop_writes() == StopWrites::Hook {
+        shared.on_each(Side::Old, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::StopWrites))).await?;
+    }
     let ends = shared.on_each(Side::Old, |gate, plan| Box::pin(close_server(shared, gate, plan))).await?;
     let channels = steps.topology.channels().iter();
     let drain_to = channels

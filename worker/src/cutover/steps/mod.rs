@@ -20,6 +20,7 @@ use super::{
     counters::Counters,
     foreign_writes::WriteDetector,
     gate::Gate,
+    hook::{HookEvent, run_hook},
     plan::{Plan, ServerPlan},
     protocol::{Databases, StepResult},
     topology::{Side, Topology},
@@ -44,6 +45,8 @@ pub struct Steps {
     pause_ms: Option<u64>,
     /// The result of reopening the old side, which can precede the commit that allows recording it.
     reopened: Option<CutoverStep>,
+    /// A hook may edit a file that all sources share.
+    hook_turn: tokio::sync::Mutex<()>,
     detectors: parking_lot::Mutex<BTreeMap<String, WriteDetector>>,
 }
 
@@ -62,6 +65,7 @@ impl Steps {
             closed_at: None,
             pause_ms: None,
             reopened: None,
+            hook_turn: tokio::sync::Mutex::default(),
             detectors: parking_lot::Mutex::default(),
         }
     }
@@ -92,6 +96,13 @@ impl Steps {
             runs.push(async move { Ok((server.key.clone(), run?.await?)) });
         }
         join_all(runs).await.into_iter().collect()
+    }
+
+    /// Runs the hook for the gate's server, unless this coordinator is deposed.
+    async fn run_hook(&self, gate: &Gate, event: HookEvent) -> Result<(), Failure> {
+        let _turn = self.hook_turn.lock().await;
+        gate.verify().await?;
+        run_hook(&self.process.settings, &self.topology, gate.key(), event).await
     }
 
     /// Returns a step that stores the plan and adds `event` to the timeline.

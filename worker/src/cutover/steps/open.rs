@@ -1,15 +1,10 @@
 //! Lets the application write again: on the new side after a switch, or on the old side after an undo.
 use dm_proto::{error::Code, pb::StopWrites, worker::CutoverStep};
+use tracing::warn;
 
 use super::{Steps, seal::seals};
 use crate::{
-    cutover::{
-        gate::Gate,
-        hook::{HookEvent, run_hook},
-        plan::ServerPlan,
-        protocol::StepResult,
-        topology::Side,
-    },
+    cutover::{gate::Gate, hook::HookEvent, plan::ServerPlan, protocol::StepResult, topology::Side},
     failure::Failure,
 };
 
@@ -18,15 +13,15 @@ const UNKNOWN_EVENT: u16 = 1539;
 
 pub async fn open_new_side(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
-    let opened = shared.on_each(Side::New, |gate, plan| {
-        Box::pin(async move {
-            ensure_sealed(shared, gate).await?;
-            admit_application(gate, plan).await
-        })
-    });
-    opened.await?;
-    // With a hook, the application reaches the new side only after the hook has run.
-    let pause_ms = if steps.plan.uses_hook { None } else { steps.end_pause() };
+    // No server opens unless all can, because the remedy for a lost seal is to reopen the old side.
+    shared.on_each(Side::New, |gate, _| Box::pin(ensure_sealed(shared, gate))).await?;
+    shared.on_each(Side::New, |gate, plan| Box::pin(admit_application(gate, plan))).await?;
+    // The application must wait neither for the events nor for a commit. `repoint` retries a failed hook.
+    let pause_ms = repoint(steps)
+        .await
+        .inspect_err(|error| warn!(%error, "the hook will be retried"))
+        .ok()
+        .and_then(|step| step.pause_ms);
     steps.on_each(Side::New, |gate, plan| Box::pin(set_events(gate, plan, true))).await?;
     steps.plan.new_side_is_open = true;
     let event = format!("The {} accepts writes.", steps.topology.name_of(Side::New));
@@ -34,12 +29,12 @@ pub async fn open_new_side(steps: &mut Steps) -> StepResult {
 }
 
 pub async fn repoint(steps: &mut Steps) -> StepResult {
-    let mut event = String::new();
-    if steps.plan.uses_hook {
-        steps.on_each(Side::New, |gate, _| Box::pin(gate.verify())).await?;
-        run_hook(&steps.process.settings, &steps.topology, HookEvent::Switched).await?;
-        event.push_str("The hook has run. ");
+    // The pause ends when the hook has succeeded.
+    if steps.plan.uses_hook && steps.pause_ms.or(steps.topology.cutover.pause_ms).is_none() {
+        let shared = &*steps;
+        shared.on_each(Side::New, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::Switched))).await?;
     }
+    let mut event = String::from(if steps.plan.uses_hook { "The hook has run. " } else { "" });
     event.push_str(if steps.topology.options.reverse {
         "Starting replication in the opposite direction."
     } else {
@@ -52,18 +47,19 @@ pub async fn reopen_old_side(steps: &mut Steps) -> StepResult {
     if let Some(reopened) = &steps.reopened {
         return Ok(reopened.clone());
     }
-    let reopened = steps.on_each(Side::Old, |gate, plan| {
+    let shared = &*steps;
+    let reopened = shared.on_each(Side::Old, |gate, plan| {
         Box::pin(async move {
             // An interrupted closing may have left table locks.
             gate.pool[0].close().await;
             admit_application(gate, plan.clone()).await?;
+            if shared.topology.options.stop_writes() == StopWrites::Hook {
+                shared.run_hook(gate, HookEvent::ResumeWrites).await?;
+            }
             set_events(gate, plan, true).await
         })
     });
     reopened.await?;
-    if steps.topology.options.stop_writes() == StopWrites::Hook {
-        run_hook(&steps.process.settings, &steps.topology, HookEvent::ResumeWrites).await?;
-    }
     let pause_ms = steps.end_pause();
     steps.plan.closed_at_ms = None;
     let event = format!("The {} accepts writes again.", steps.topology.name_of(Side::Old));
@@ -73,8 +69,6 @@ pub async fn reopen_old_side(steps: &mut Steps) -> StepResult {
 }
 
 async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
-    // There may be no statement to run, and a deposed coordinator must still not reach the hook.
-    gate.verify().await?;
     gate.main.execute("admit the application", &plan.durably(plan.open_sql())).await
 }
 

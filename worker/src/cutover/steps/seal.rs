@@ -50,9 +50,12 @@ pub fn seals(steps: &Steps, gate: &Gate) -> Vec<SealSql> {
 
 /// Creates the triggers and writes the seals. Returns the position from which the application's writes will follow.
 async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Option<Position>, Failure> {
+    // A worker that received the source during the drain may be running the subtask again.
+    let fences: Vec<String> = seals(steps, gate).into_iter().flat_map(|seal| seal.begin).collect();
+    gate.main.execute("fence the task", &fences).await?;
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
-    let inserts = seals(steps, gate).into_iter().map(|seal| seal.insert).collect();
-    gate.main.execute("mark the task as switched", &plan.durably(inserts)).await?;
+    let completions = seals(steps, gate).into_iter().map(|seal| seal.complete).collect();
+    gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
     if steps.survey(gate.key())?.shows_binlog_position() {
         gate.binlog_end().await.map(Some)
     } else {
@@ -62,6 +65,8 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
 
 /// Fails if a migrated table has changed since the server was closed. Otherwise returns `plan`.
 async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<ServerPlan, Failure> {
+    // A session that was running a routine may have been mistaken for its definer's.
+    steps.survey(gate.key())?.writers.disconnect(&gate.main).await?;
     let (server, closed, end) =
         (&gate.main.server, plan.position.clone().unwrap_or_default(), gate.binlog_end().await?);
     if end.in_binlog() == closed.in_binlog() {
