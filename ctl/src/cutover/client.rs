@@ -141,9 +141,9 @@ impl CutoverClient {
         let call =
             self.masters.call(request, options, async |mut c, r| catch_rejection(c.operate_cutover(r).await));
         let response = flatten(Box::pin(call).await)?;
-        if !response.checks.is_empty() {
-            self.report.checks.clone_from(&response.checks);
-        }
+        // A start repeats only the masters' lines of the checklist.
+        self.report.checks.retain(|old| !response.checks.iter().any(|new| new.name == old.name));
+        self.report.checks.splice(..0, response.checks.iter().cloned());
         if response.result { Ok(response) } else { Err(response_error(&response.msg)) }
     }
 

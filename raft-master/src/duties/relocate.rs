@@ -61,12 +61,15 @@ async fn relocate_loop(node: &Arc<Node>, leader: &LeaderState) {
 }
 
 /// Returns the sources to which their workers cannot connect. An unreachable target does not count, and
-/// neither does a source in a running cutover.
+/// neither does a source whose move would undo a switch.
 fn unreachable_sources(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
     let reports = leader.workers.reports();
     node.state(|state, _| {
         let unreachable = owner_reports(state, &reports).filter(|source| {
-            source.error.is_some() && state.unsettled_cutover_on(&source.source_id).is_none()
+            source.error.is_some()
+                && !state
+                    .unsettled_cutover_on(&source.source_id)
+                    .is_some_and(|cutover| cutover.stage().can_undo())
         });
         unreachable.map(|source| source.source_id.clone()).collect()
     })

@@ -5,6 +5,7 @@ use std::{
 };
 
 use dm_proto::{
+    UnitKind,
     error::Code,
     worker::{DrainRequest, Stage},
 };
@@ -110,7 +111,11 @@ impl SubtaskActor {
             match purpose {
                 Some(purpose) => self.start_attempt_if_due(&desired, purpose),
                 None if desired.stage == Stage::Stopped => {}
-                None if desired.switched => self.become_idle(Stage::Finished),
+                None if desired.switched => {
+                    self.status.set_unit(Some(UnitKind::Sync));
+                    self.status.set_failure(None);
+                    self.become_idle(Stage::Finished);
+                }
                 None => self.become_idle(Stage::Paused),
             }
             // Acknowledge the command after the stage has changed. A report with the new resume serial and the previous

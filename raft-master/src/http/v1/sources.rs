@@ -3,7 +3,7 @@ use axum::http::Method;
 use dm_proto::config::Role;
 use dm_proto::pb::{
     OperateRelayRequest, PurgeWorkerRelayRequest, RelayOpV2, SchemaOp, SourceOp, Stage, TaskOp,
-    TransferSourceRequest, master_server::Master,
+    TransferSourceRequest, UnitType, master_server::Master,
 };
 
 use super::{
@@ -191,7 +191,14 @@ async fn update_source(
 async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<Vec<String>, ApiError> {
     let rows = client.status("", vec![source.to_owned()]).await?;
     let tasks = rows.into_iter().flat_map(|row| row.sub_task_status);
-    let selected = tasks.filter(|status| !started_only || status.stage() != Stage::Stopped);
+    // Only a cutover finishes the sync unit, and such a task cannot be resumed.
+    let selected = tasks.filter(|status| {
+        !started_only
+            || !matches!(
+                (status.stage(), status.unit()),
+                (Stage::Stopped, _) | (Stage::Finished, UnitType::Sync)
+            )
+    });
     Ok(selected.map(|status| status.name).collect())
 }
 

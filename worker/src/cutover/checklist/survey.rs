@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::Flavor;
 use dm_proto::pb::StopWrites;
 use dm_schema::{TableName, quote_string};
-use mysql_async::Error;
 
 use super::servers::SETTINGS;
 use crate::{
@@ -23,8 +22,6 @@ use crate::{
 
 /// Stands for a table that is created later.
 pub const NEW_TABLE: &str = "\u{1}";
-/// The error numbers for a missing privilege on a database, a table, a column or the server.
-const ACCESS_DENIED: [u16; 4] = [1044, 1142, 1143, 1227];
 /// The counters of the statements that change who can write, or which objects the new side needs.
 const CATALOG_STATEMENTS: &str =
     "^Com_((create|alter|drop|rename)_(user|role|view|trigger|event|procedure|function)|grant.*)$";
@@ -108,10 +105,13 @@ impl Survey {
                 .cloned()
                 .chain(survey.schemas.iter().map(TableName::schema_only))
                 .collect();
-            let logins = link.call("read the accounts", |conn| {
-                Box::pin(async move { none_if_denied(read_logins(conn, &objects).await) })
-            });
-            survey.logins = logins.await?;
+            let logins = link
+                .call("read the accounts", |conn| Box::pin(async move { read_logins(conn, &objects).await }));
+            survey.logins = match logins.await {
+                // The checks of the privileges report this, together with everything else that is missing.
+                Err(_) if !survey.grants.has_on_schema("mysql", &["SELECT"]) => None,
+                logins => Some(logins?),
+            };
         }
         Ok((link, survey))
     }
@@ -208,14 +208,6 @@ impl Survey {
     /// Returns whether the server has nothing but the migrated tables, so that it can be closed as a whole.
     pub fn is_dedicated(&self) -> bool {
         self.all_tables.len() == self.tables.len() && self.grants.has_on_schema(NEW_TABLE, &["SELECT"])
-    }
-}
-
-/// Converts a missing privilege into `None`. The checks of the privileges report it.
-pub fn none_if_denied<T>(result: mysql_async::Result<T>) -> mysql_async::Result<Option<T>> {
-    match result {
-        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
-        result => result.map(Some),
     }
 }
 
