@@ -20,7 +20,7 @@ make_tree() {
     gzip -9n "$share"/man/man1/*
 
     # These files are not under share/doc, which minimal systems exclude.
-    cp -r deploy/{samples,kubernetes} "$share/raft-dm"
+    cp -r deploy/{samples,kubernetes,hooks} "$share/raft-dm"
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
     "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
     "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"

@@ -21,6 +21,9 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
             .map(str::to_owned),
     );
     with_migration(options, async |m| {
+        let file = m.cluster.write("objects.yaml", &m.task.yaml())?.display().to_string();
+        let pre_check = m.cluster.dmctl(&["check-task", &file]).await?.stdout;
+        ensure!(pre_check.contains("CREATE USER"), "no advice for copying accounts: {pre_check}");
         m.task.extra.clear();
         m.start_task().await?;
         m.target

@@ -11,7 +11,8 @@ async fn assert_undone(m: &Migration) -> Result<()> {
     m.wait_status("the undo", |status| status["stage"] == "undone").await?;
     ensure!(is_writable(&m.source).await && !is_writable(&m.target).await);
     ensure!((automation(&m.source).await?, automation(&m.target).await?) == ((1, 1), (0, 0)));
-    m.wait_synced(TASK).await
+    m.wait_synced(TASK).await?;
+    m.dry_run(&[]).await?.assert_check("errors", "passed", "")
 }
 
 #[tokio::test]

@@ -38,6 +38,7 @@ use crate::{
     checkpoint::check_stored_format,
     context::{ProfileCache, lane_count},
     failure::Failure,
+    objects,
     unit::added::ADDED_TABLES,
 };
 
@@ -162,6 +163,10 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         loops::check_replication_loops(request, &subtask, &mut conn, &mut target, items).await;
         tables::check_tables(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
         hazards::check_hazards(&subtask, resumes, &mut conn, Some(&mut target), items).await;
+        let obstacles = Box::pin(objects::preview_accounts(&source, &mut conn, &subtask)).await;
+        for obstacle in obstacles.unwrap_or_else(|failure| vec![failure]) {
+            items.warn_about(objects::ITEM, &obstacle);
+        }
         definitions::check_target_definitions(&subtask, &profile, resumes, &mut conn, &mut target, items)
             .await;
         start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;

@@ -42,7 +42,8 @@ pub async fn diff_objects(
         let definers = SourceObjects::definers(&mut conn, subtask).await?;
         let (accounts, different) = Box::pin(diff_accounts(source, subtask, &definers)).await?;
         count += accounts;
-        differences.extend(different);
+        // A missing definer is the cause of other differences.
+        differences.splice(..0, different);
     }
     Ok((count, differences))
 }

@@ -59,6 +59,16 @@ pub async fn preview_objects(source: &mut Conn, target: &mut Conn, subtask: &Sub
     }
 }
 
+/// Returns what would keep the selected accounts from being migrated. Changes nothing.
+pub async fn preview_accounts(source: &SourceConfig, conn: &mut Conn, subtask: &SubtaskConfig) -> Result<Vec<Failure>, Failure> {
+    if !subtask.objects.contains(&ObjectGroup::Accounts) {
+        return Ok(Vec::new());
+    }
+    let definers = SourceObjects::definers(conn, subtask).await?;
+    let lines = Box::pin(review_accounts(source, subtask, &definers)).await?;
+    Ok(lines.iter().filter(|line| line.is_blocker()).map(to_failure).collect())
+}
+
 /// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
 /// triggers that the target lacks, in the order of their creation, after it has accepted each on a scratch table.
 pub async fn prepare_switch(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Vec<Trigger>, Failure> {

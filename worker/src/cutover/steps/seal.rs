@@ -1,5 +1,5 @@
 //! Completes the new side while no side accepts writes, and undoes that.
-use dm_proto::{error::Code, worker::CutoverStep};
+use dm_proto::{error::Code, pb::CutoverStage, worker::CutoverStep};
 use dm_schema::TableName;
 use dm_target::SealSql;
 
@@ -83,9 +83,11 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
 }
 
 pub async fn unseal(steps: &Steps) -> StepResult {
+    // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
+    let began_sealing = steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
     let restored = steps.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
-            let names = plan.triggers.iter().map(|(schema, name)| TableName::new(schema, name)).collect();
+            let names = plan.triggers.iter().filter(|_| began_sealing).map(|(schema, name)| TableName::new(schema, name)).collect();
             drop_triggers(&gate.main, names).await?;
             let statements =
                 seals(steps, gate).into_iter().map(|seal| seal.delete).chain(plan.unlock_sql()).collect();
