@@ -1,7 +1,7 @@
 //! The dry run: what it reports, and that its advice works.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Database, StandIn, Switch, pairs};
+use dm_tests::{Database, StandIn, Switch, TARGET_PRIVILEGES, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::application::{PASSWORD, is_writable, value};
@@ -21,9 +21,18 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
             .map(str::to_owned),
     );
     with_migration(options, async |m| {
+        // On MySQL 8.4, a grant on `mysql` has no effect for the default account, whose grants use a pattern.
+        let create = format!("CREATE USER dm_target IDENTIFIED BY '{}'", m.target.password());
+        let grant = |database| format!("GRANT {TARGET_PRIVILEGES} ON {database}.* TO dm_target");
+        m.target
+            .run(&["DROP USER dm_target", "FLUSH PRIVILEGES", &create, &grant("shop"), &grant("dm_meta")])
+            .await?;
         let file = m.cluster.write("objects.yaml", &m.task.yaml())?.display().to_string();
         let pre_check = m.cluster.dmctl(&["check-task", &file]).await?.stdout;
-        ensure!(pre_check.contains("CREATE USER"), "no advice for copying accounts: {pre_check}");
+        ensure!(
+            pre_check.contains("cannot read the accounts"),
+            "no advice for copying accounts: {pre_check}"
+        );
         m.task.extra.clear();
         m.start_task().await?;
         m.target

@@ -67,6 +67,9 @@ async fn there_and_back(m: &Migration) -> Result<()> {
     let findings = m.cluster.dmctl(&["doctor"]).await?.stdout;
     ensure!(findings.contains("foreign-write"), "{findings}");
 
+    m.cluster.dmctl(&["diff", "shop_reverse", "--repair", "--yes"]).await?.success()?;
+    m.wait_status("the repair to resolve the write", |status| status["foreignWrites"][0].is_null()).await?;
+
     m.target.run(&["INSERT INTO shop.t1 VALUES (3)"]).await?;
     m.cutover(&["--finish"]).await?.expect("finished", true)?;
     ensure!(value::<u32>(&m.source, "SELECT MAX(id) FROM shop.t1").await? == 3);
@@ -96,10 +99,12 @@ async fn there_and_back(m: &Migration) -> Result<()> {
 }
 
 #[tokio::test]
-async fn mariadb_there_and_back() -> Result<()> {
+async fn mariadb_there_and_back_with_relay_log_and_validation() -> Result<()> {
     with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
         m.grant_everything().await?;
         m.start_task().await?;
+        m.cluster.dmctl(&["start-relay", "-s", SOURCES[0]]).await?.success()?;
+        m.cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
         there_and_back(m).await
     })
     .await
@@ -155,6 +160,7 @@ async fn switched_task_never_runs_again() -> Result<()> {
             is_writable(&m.target).await
                 && value::<u64>(&m.target, "SELECT NEXTVAL(shop.numbers)").await? > issued
         );
+        m.cluster.dmctl(&["diff", TASK, "--tables", "shop.orders"]).await?.success()?;
         let audit = m.cluster.dmctl(&["audit"]).await?.stdout;
         ensure!(
             ["cutover shop", "ACCOUNT LOCK", "read_only = ON", "ACCOUNT UNLOCK"]
@@ -192,6 +198,22 @@ async fn switched_task_never_runs_again() -> Result<()> {
         ensure!(reopen.iter().all(|statement| report.stderr.contains(statement)), "{}", report.stderr);
         m.source.run(&reopen).await?;
         ensure!(is_writable(&m.source).await && automation(&m.source).await? == (1, 1));
+        Ok(())
+    })
+    .await
+}
+
+/// Commits take a second, so the event falls due during the ALTER EVENT that disables it.
+#[tokio::test]
+async fn event_that_falls_due_while_it_is_disabled_stays_disabled() -> Result<()> {
+    with_migration(between(pairs::MYSQL_84_TO_80), async |m| {
+        m.grant_everything().await?;
+        m.source.run(&["ALTER DEFINER = owner EVENT shop.tick DO DO 0"]).await?;
+        m.start_task().await?;
+        let slow_commits =
+            async || m.source.run(&["SET GLOBAL binlog_group_commit_sync_delay = 1000000"]).await;
+        m.switch_held_at("before_close", &[], slow_commits).await?.expect("switched", true)?;
+        ensure!((automation(&m.source).await?, automation(&m.target).await?) == ((1, 0), (1, 1)));
         Ok(())
     })
     .await

@@ -97,7 +97,7 @@ impl Reporter<'_> {
         let target = &self.snapshot.target;
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_essential(step));
         let missing: BTreeSet<Right> = steps.flat_map(|step| missing_rights(step, target)).collect();
-        let message = format!("Account {} lacks privileges to copy accounts to the target.", target.own);
+        let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
         let line =
             CutoverCheck::blocker("privileges", message, "Run the SQL on the target as an administrator.");
         (!missing.is_empty()).then(|| line.with_statements(grant_statements(&missing, target)))
@@ -114,7 +114,7 @@ impl Reporter<'_> {
             }
             (PasswordState::Unknown, Progress::Planned) => {
                 let message = format!(
-                    "The passwords of account {account} on the source and the target cannot be compared."
+                    "the passwords of account {account} on the source and the target cannot be compared"
                 );
                 return Some(CutoverCheck::warning(
                     CHECK_NAME,
@@ -130,7 +130,7 @@ impl Reporter<'_> {
                 format!("the target rejects its hash ({})", describe_error(error))
             }
         };
-        let message = format!("Account {account} cannot log in on the target: {cause}.");
+        let message = format!("account {account} cannot log in on the target: {cause}");
         Some(self.line(
             self.is_writer(account) && !definition.locked,
             message,
@@ -170,7 +170,7 @@ impl Reporter<'_> {
             None if was_attempted => ("The statement had no effect".to_owned(), self.run_advice(account)),
             None => ("The task's account may not grant that".to_owned(), self.run_advice(account)),
         };
-        let message = format!("On the target, account {account} {}. {cause}.", summarize(&steps));
+        let message = format!("on the target, account {account} {}. {cause}", summarize(&steps));
         Some(self.line(blocking.is_some(), message, advice, account, &steps))
     }
 
@@ -180,11 +180,11 @@ impl Reporter<'_> {
         let message = match &plan.shadows {
             _ if steps.is_empty() => return None,
             Some(other) => format!(
-                "Account {account} is not created on the target, because it would lock out clients of {other}."
+                "account {account} is not created on the target, because it would lock out clients of {other}"
             ),
             None => format!(
-                "On the target, account {account} {}. The task changes only what it has copied from \
-                 source {}, and only until the account is unlocked.",
+                "on the target, account {account} {}. The task changes only what it has copied from \
+                 source {}, and only until the account is unlocked",
                 summarize(&steps),
                 self.snapshot.source_id
             ),
@@ -203,7 +203,7 @@ impl Reporter<'_> {
         let unsupported: Vec<&str> =
             self.snapshot.wanted.get(account)?.unsupported.iter().map(String::as_str).collect();
         let message = format!(
-            "Account {account} is copied without what the target does not support: {}.",
+            "account {account} is copied without what the target does not support: {}",
             unsupported.join(", ")
         );
         let advice = "If the account needs any of this, grant an equivalent on the target.";
@@ -218,7 +218,7 @@ impl Reporter<'_> {
                 .accounts
                 .get(account)
                 .is_some_and(|actual| actual.has_secondary_password);
-        let message = format!("The secondary password of account {account} is not copied.");
+        let message = format!("the secondary password of account {account} is not copied");
         let advice = format!(
             "Change its clients to the primary password, then run ALTER USER {} DISCARD OLD PASSWORD on the source.",
             account.quoted()
@@ -285,6 +285,6 @@ pub fn not_compared(blocker: &CutoverCheck) -> DiffObject {
         kind: "account".to_owned(),
         name: "*".to_owned(),
         state: DiffObjectState::DiffObjectNotCompared.into(),
-        reason: format!("{} Run there: {}", blocker.message, blocker.statements.join("; ")),
+        reason: format!("{}. Run there: {}", blocker.message, blocker.statements.join("; ")),
     }
 }

@@ -125,7 +125,7 @@ async fn none_if_denied<T>(
 
 fn privilege_blocker(own: &Account, server: &str, privileges: &str, database: &str) -> CutoverCheck {
     let database = quote_identifier(database);
-    let message = format!("Account {own} cannot read the accounts in database {database} of {server}.");
+    let message = format!("account {own} cannot read the accounts in database {database} of {server}");
     CutoverCheck::blocker("privileges", message, format!("Run this statement on {server}."))
         .with_statements([format!("GRANT {privileges} ON {database}.* TO {}", own.quoted())])
 }

@@ -201,3 +201,27 @@ fn alter_accounts_sql(accounts: &BTreeSet<Account>, verb: &str) -> Vec<String> {
         (!names.is_empty()).then(|| format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", names.join(", "))),
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_plan_keeps_its_meaning() {
+        let server = r#"{"lock":[{"user":"app","host":"%"}],"unlock":[{"user":"app","host":"%"}],"events":[],
+            "read_only":"super_read_only","lax_settings":{"sync_binlog":0},"triggers":[["shop","record"]],
+            "position":{"server":"mysql:a","file":"binlog.000001","pos":4,"gtid":""}}"#;
+        let json = format!(
+            r#"{{"switch_id":7,"servers":{{"s":{server}}},"uses_hook":true,"closed_at_ms":5,"new_side_is_open":true,
+            "reverse":{{"s":{{"databases":{{"b":"a"}},"ignored":[["b","x"]],"tables":[[["b","u"],["a","t"]]]}}}},
+            "idle_switch_id":7,"idle":{{"s":{server}}}}}"#
+        );
+        let plan = Plan::parse(&json).unwrap();
+        assert_eq!(plan.to_json(), json.replace([' ', '\n'], ""));
+        assert_eq!(
+            plan.server("s").durably(plan.server("s").open_sql()).join("; "),
+            "SET GLOBAL sync_binlog = 1; SET GLOBAL read_only = OFF; ALTER USER IF EXISTS `app`@`%` ACCOUNT UNLOCK; \
+             SET GLOBAL sync_binlog = 0"
+        );
+    }
+}

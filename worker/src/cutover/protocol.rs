@@ -48,12 +48,14 @@ pub trait Databases: Send {
     /// Closes all gates.
     fn release_gates(&mut self);
 
-    /// Runs the checklist, copies objects and counters, and returns the plan.
+    /// Runs the checklist, copies objects, reads the counters, and returns the plan.
     async fn prepare(&mut self) -> StepResult;
     /// Locks out the new side's writers.
     async fn close_new_side(&mut self) -> Result<(), Failure>;
     /// Returns the binlog ends of the side in charge in `drain_to`. Needs no gate.
     async fn binlog_ends(&mut self) -> StepResult;
+    /// Raises the new side's counters to the values that `prepare` has read.
+    async fn raise_counters(&mut self) -> Result<(), Failure>;
     /// Returns the plan with the intent to close the old side.
     async fn announce_closing(&mut self) -> StepResult;
     /// Stops all writes on the old side, and returns its binlog ends in `drain_to`.
@@ -171,9 +173,12 @@ impl<D: Databases> Coordinator<D> {
         let expired = |what: &str, limit| retryable(format!("{what} within {limit:?}"));
         let prepared = timeout(PREPARE_TIMEOUT, self.prepare()).await;
         prepared.map_err(|_| expired("the preparation did not complete", PREPARE_TIMEOUT))??;
-        let caught_up = timeout(limit, self.wait_for_low_lag(limit)).await;
-        caught_up
-            .map_err(|_| expired("writes were not stopped, because replication did not catch up", limit))??;
+        let lags = |_| expired("writes were not stopped, because replication did not catch up", limit);
+        // While replication lags, almost every counter is behind.
+        timeout(limit, self.wait_for_low_lag(limit)).await.map_err(lags)??;
+        let raised = timeout(PREPARE_TIMEOUT, self.databases.raise_counters()).await;
+        raised.map_err(|_| expired("the counters were not raised", PREPARE_TIMEOUT))??;
+        timeout(limit, self.wait_for_low_lag(limit)).await.map_err(lags)??;
         let sealed = timeout(limit, Box::pin(self.close_drain_and_seal())).await;
         let stage = self.journal.stage().label();
         sealed.map_err(|_| {

@@ -151,3 +151,54 @@ fn connection_block(Endpoint { host, port, user, password, tls }: &Endpoint) -> 
     }
     block
 }
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::worker::AssignedCutover;
+
+    use super::*;
+
+    fn name(text: &str) -> TableName {
+        let (schema, table) = text.split_once('.').unwrap();
+        TableName::new(schema, table)
+    }
+
+    #[test]
+    fn files_keep_the_credentials_and_select_only_this_sources_tables() {
+        let files = SubtaskFiles {
+            source_config: "{source-id: s, from: {host: old, port: 1, user: 'no', password: '0012'}}"
+                .to_owned(),
+            task_config: "{name: t, task-mode: all, mysql-instances: [{source-id: s}], \
+                          target-database: {host: new, port: 2, user: 'null', password: '#a: \"\\ü'}}"
+                .to_owned(),
+        };
+        let mut assigned =
+            AssignedCutover { forward: [("s".to_owned(), files)].into(), ..AssignedCutover::default() };
+        let topology = Topology::parse(&assigned).unwrap();
+        let tables = [("own.a", "db.a"), ("shared.b", "db.2019"), ("mixed.c", "mixed.c")]
+            .map(|(to, from)| (name(to), name(from)));
+        let databases =
+            [("own", "db"), ("mixed", "mixed")].map(|(to, from)| (to.to_owned(), from.to_owned()));
+        let rules = ReverseRules::invert(
+            &tables.clone().into(),
+            databases.into(),
+            &[name("mixed.c"), name("mixed.other")],
+        );
+        let start = Position { file: "binlog.000002".to_owned(), pos: 9, ..Position::default() };
+        assigned
+            .reverse
+            .insert("s".to_owned(), reverse_files(&topology, &topology.forward[0], &rules, &start).unwrap());
+
+        let Topology { forward, reverse, .. } = Topology::parse(&assigned).unwrap();
+        assert_eq!(
+            (&reverse[0].source.from, &reverse[0].subtask.target),
+            (&forward[0].subtask.target, &forward[0].source.from)
+        );
+        for (target, source) in tables.into_iter().chain([(name("own.new"), name("db.new"))]) {
+            assert_eq!(reverse[0].rules.target_of(&target).unwrap(), Some(source));
+        }
+        for foreign in ["mixed.other", "shared.other", "db.a"] {
+            assert!(!reverse[0].rules.migrates(&name(foreign)), "{foreign}");
+        }
+    }
+}

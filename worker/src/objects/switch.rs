@@ -60,7 +60,11 @@ pub async fn preview_objects(source: &mut Conn, target: &mut Conn, subtask: &Sub
 }
 
 /// Returns what would keep the selected accounts from being migrated. Changes nothing.
-pub async fn preview_accounts(source: &SourceConfig, conn: &mut Conn, subtask: &SubtaskConfig) -> Result<Vec<Failure>, Failure> {
+pub async fn preview_accounts(
+    source: &SourceConfig,
+    conn: &mut Conn,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<Failure>, Failure> {
     if !subtask.objects.contains(&ObjectGroup::Accounts) {
         return Ok(Vec::new());
     }

@@ -101,7 +101,9 @@ pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Ve
                  restored, and the meta tables remain."
                 .to_owned()
         }
-        false => format!("The meta tables are removed. The {idle} gets its triggers back, and stays closed."),
+        false => {
+            format!("The meta tables are removed. The {idle} gets its triggers back, and is not reopened.")
+        }
     };
     let text = format!(
         "{} Finishing ends replication, so you can no longer switch to the {idle}. {effect}",

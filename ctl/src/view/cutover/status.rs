@@ -114,7 +114,7 @@ pub fn summarise(task: &str, cutover: &Cutover) -> String {
 pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     let Some(cutover) = &report.cutover else { return Vec::new() };
     let mut lines = paragraph(Tone::Strong, &summarise(&report.task, cutover), screen);
-    if let Some(ms) = cutover.pause_ms {
+    if let Some(ms) = cutover.pause_ms.filter(|_| cutover.stage() != CutoverFinished) {
         lines.push(Line::plain(format!("Writes were paused for {:.3} s.", ms as f64 / 1000.0)));
     }
     lines.extend(cutover.servers.iter().filter_map(|server| {

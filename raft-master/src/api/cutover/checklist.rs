@@ -192,8 +192,10 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
     subtask.findings.iter().filter_map(move |finding| {
         let is_blocker = match (finding.kind()?, Code::from_number(finding.code)) {
             (TaskError | TaskRetrying | RowsDiffer | ValidationError, _) => true,
-            // The line "diff" covers these.
-            (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded)) => return None,
+            // The lines "diff" and "objects" cover these.
+            (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded | Code::ObjectNotMigrated)) => {
+                return None;
+            }
             (TaskFinding, Some(Code::TargetAutomation | Code::CascadeNotReplicated)) => is_outdated,
             (TaskFinding | RowsMissed, _) => false,
             _ => return None,

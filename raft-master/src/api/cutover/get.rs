@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_proto::{
     error::{Code, Error},
-    pb::{GetCutoverRequest, GetCutoverResponse},
+    pb::{Cutover, GetCutoverRequest, GetCutoverResponse},
 };
 use dm_state::State;
 use tokio::time::{Instant, sleep_until};
@@ -29,7 +29,10 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
     Ok(ctx.state(|state| {
         let (cutover, now_ms) = (state.cutover_of(task), now_ms());
         let error = cutover.and_then(|cutover| cutover_stall(state, &ctx.leader.workers, cutover, now_ms));
-        let cutover = cutover.map(|cutover| cutover.status.clone());
+        let cutover = cutover.map(|cutover| Cutover {
+            foreign_writes: cutover.unresolved_writes(state).into_iter().cloned().collect(),
+            ..cutover.status.clone()
+        });
         GetCutoverResponse { result: true, msg: String::new(), cutover, error: error.map(Into::into), now_ms }
     }))
 }

@@ -56,7 +56,8 @@ pub fn plan_closing(topology: &Topology, survey: &mut Survey) -> ServerPlan {
     let users: BTreeSet<String> = connected.map(|login| login.account.user.clone()).collect();
     let names = survey.logins.iter().flatten().map(|login| login.account.user.clone());
     survey.writers.named_users = users.contains("").then(|| names.collect());
-    survey.writers.users = users;
+    // A TiDB node lists only its own sessions.
+    survey.writers.users = if survey.is_tidb { BTreeSet::new() } else { users };
     let closes_server = survey.server.side == Side::Old
         && topology.options.stop_writes() == StopWrites::Accounts
         && survey.is_dedicated()
@@ -210,7 +211,7 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
         (Side::New, false) => CutoverCheck::warning(
             NAME,
             format!(
-                "these accounts can already write on {server}, and will be locked and disconnected during the switch: {locked}"
+                "these accounts can already write on {server}, and will be locked during the switch: {locked}"
             ),
             "Lock the application's accounts there now; the switch unlocks them. Name administrators with `--admin`.",
         ),

@@ -173,8 +173,7 @@ impl<'a> Missing<'a> {
         let grant = |(object, privileges): (String, BTreeSet<&str>)| {
             format!("GRANT {} ON {object} TO {}", Vec::from_iter(privileges).join(", "), account.quoted())
         };
-        let check =
-            CutoverCheck::blocker(name, message, format!("Run these statements on {server}.{alternative}"));
+        let check = CutoverCheck::blocker(name, message, format!("Run this SQL on {server}.{alternative}"));
         (!self.purposes.is_empty()).then(|| check.with_statements(self.privileges.into_iter().map(grant)))
     }
 }
@@ -190,7 +189,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     if is_blind || !plan.unlock.is_empty() {
         missing.global("CREATE USER", "lock and unlock accounts");
     }
-    if is_blind || !survey.writers.users.is_empty() {
+    if (is_blind && !survey.is_tidb) || !survey.writers.users.is_empty() {
         missing.global("PROCESS", "close connections");
         if survey.writers.kill_procedure.is_none() {
             missing.part_of_super(survey.kill_privilege(), "close connections");

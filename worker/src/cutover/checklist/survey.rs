@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::Flavor;
 use dm_proto::pb::StopWrites;
 use dm_schema::{TableName, quote_string};
+use mysql_async::{Conn, Error};
 
 use super::servers::SETTINGS;
 use crate::{
@@ -22,6 +23,8 @@ use crate::{
 
 /// Stands for a table that is created later.
 pub const NEW_TABLE: &str = "\u{1}";
+/// The error numbers for a missing privilege on a database, a table or a column.
+const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
 /// The counters of the statements that change who can write, or which objects the new side needs.
 const CATALOG_STATEMENTS: &str =
     "^Com_((create|alter|drop|rename)_(user|role|view|trigger|event|procedure|function)|grant.*)$";
@@ -105,13 +108,9 @@ impl Survey {
                 .cloned()
                 .chain(survey.schemas.iter().map(TableName::schema_only))
                 .collect();
-            let logins = link
-                .call("read the accounts", |conn| Box::pin(async move { read_logins(conn, &objects).await }));
-            survey.logins = match logins.await {
-                // The checks of the privileges report this, together with everything else that is missing.
-                Err(_) if !survey.grants.has_on_schema("mysql", &["SELECT"]) => None,
-                logins => Some(logins?),
-            };
+            survey.logins = link
+                .call("read the accounts", |conn| Box::pin(read_logins_if_allowed(conn, objects)))
+                .await?;
         }
         Ok((link, survey))
     }
@@ -208,6 +207,17 @@ impl Survey {
     /// Returns whether the server has nothing but the migrated tables, so that it can be closed as a whole.
     pub fn is_dedicated(&self) -> bool {
         self.all_tables.len() == self.tables.len() && self.grants.has_on_schema(NEW_TABLE, &["SELECT"])
+    }
+}
+
+/// Returns `None` if a grant table is not readable. The checks of the privileges report that, with all else that is missing.
+async fn read_logins_if_allowed(
+    conn: &mut Conn,
+    objects: Vec<TableName>,
+) -> mysql_async::Result<Option<Vec<Login>>> {
+    match read_logins(conn, &objects).await {
+        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
+        result => result.map(Some),
     }
 }
 

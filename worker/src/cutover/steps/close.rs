@@ -63,7 +63,10 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
 }
 
 pub async fn close_old_side(steps: &mut Steps) -> StepResult {
-    steps.on_each(Side::Old, |gate, plan| Box::pin(set_events(gate, plan, false))).await?;
+    // If an event falls due during its ALTER EVENT, MySQL's scheduler writes the previous status back.
+    for _ in 0..2 {
+        steps.on_each(Side::Old, |gate, plan| Box::pin(set_events(gate, plan, false))).await?;
+    }
     steps.closed_at = Some(Instant::now());
     let shared = &*steps;
     if steps.topology.options.stop_writes() == StopWrites::Hook {

@@ -159,9 +159,7 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
         obsolete.extend(names);
         saved_tables.push((link, plan, saved.table));
     }
-    step.event = format!(
-        "The meta tables are removed, and the idle side stays closed. Triggers restored there: {restored}."
-    );
+    step.event = format!("The meta tables are removed. Triggers restored on the idle side: {restored}.");
     // Sources on one server share the table, so it is dropped only after all of them are restored.
     for (link, plan, table) in saved_tables {
         let drop = obsolete.is_empty().then(|| format!("DROP TABLE IF EXISTS {}", table.quoted()));

@@ -188,6 +188,10 @@ impl Databases for Steps {
         close::binlog_ends(self).await
     }
 
+    async fn raise_counters(&mut self) -> Result<(), Failure> {
+        prepare::raise_counters(self).await.map(drop)
+    }
+
     async fn announce_closing(&mut self) -> StepResult {
         close::announce_closing(self).await
     }

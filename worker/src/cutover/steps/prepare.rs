@@ -49,9 +49,8 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
         steps.plan.servers.insert(server.key.clone(), plan);
     }
     read_counters(steps).await?;
-    let raised = raise_counters(steps).await?;
-    let step =
-        steps.step(format!("The checks have passed, and the objects are ready. Counters raised: {raised}."));
+    let step = steps
+        .step("The checks have passed, and the objects are ready. The application still writes.".to_owned());
     for server in step.servers.iter().filter(|server| server.old_side) {
         info!(
             server = server.address,

@@ -66,7 +66,12 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
 /// Fails if a migrated table has changed since the server was closed. Otherwise returns `plan`.
 async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<ServerPlan, Failure> {
     // A session that was running a routine may have been mistaken for its definer's.
-    steps.survey(gate.key())?.writers.disconnect(&gate.main).await?;
+    let survey = steps.survey(gate.key())?;
+    survey.writers.disconnect(&gate.main).await?;
+    if let Some(event) = survey.read_events(&gate.main).await?.iter().find(|event| event.enabled) {
+        let message = format!("event {} was enabled on {} during the switch", event.name, gate.main.server);
+        return Err(Failure::new(Code::CutoverFailed, message).workaround("Start the switch again."));
+    }
     let (server, closed, end) =
         (&gate.main.server, plan.position.clone().unwrap_or_default(), gate.binlog_end().await?);
     if end.in_binlog() == closed.in_binlog() {
@@ -84,10 +89,16 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
 
 pub async fn unseal(steps: &Steps) -> StepResult {
     // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
-    let began_sealing = steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
+    let began_sealing =
+        steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
     let restored = steps.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
-            let names = plan.triggers.iter().filter(|_| began_sealing).map(|(schema, name)| TableName::new(schema, name)).collect();
+            let names = plan
+                .triggers
+                .iter()
+                .filter(|_| began_sealing)
+                .map(|(schema, name)| TableName::new(schema, name))
+                .collect();
             drop_triggers(&gate.main, names).await?;
             let statements =
                 seals(steps, gate).into_iter().map(|seal| seal.delete).chain(plan.unlock_sql()).collect();

@@ -189,6 +189,10 @@ impl Databases for Steps {
         Ok(self.drain_step(&self.closed_at))
     }
 
+    async fn raise_counters(&mut self) -> Result<(), Failure> {
+        self.execute(Side::New, "raise the counters", |_| {}).await.map(drop)
+    }
+
     async fn read_counters(&mut self) -> Result<(), Failure> {
         self.execute(Side::Old, "read the counters", |_| {}).await.map(drop)
     }
