@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Diff, Pair, SourceFile, TaskFile, compare_databases,
-    wait_until, wait_until_value, within,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Diff, Pair, Server, SourceFile, TaskFile,
+    compare_databases, wait_until, wait_until_value, within,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -124,5 +124,28 @@ impl Deployment {
             Ok(()) => last.await,
             Err(e) => last.await.context(e),
         }
+    }
+}
+
+/// The server versions on the command line.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Servers {
+    /// The source: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8.
+    #[arg(long, default_value = "mariadb", value_parser = Server::parse_source)]
+    pub source: Server,
+    /// The target, with the same names; mysql means 8.4.
+    #[arg(long, default_value = "mariadb", value_parser = Server::parse_target)]
+    pub target: Server,
+}
+
+impl Default for Servers {
+    fn default() -> Self {
+        Self { source: Server::MariaDb, target: Server::MariaDb }
+    }
+}
+
+impl Servers {
+    pub(crate) fn pair(self) -> Pair {
+        (self.source, self.target)
     }
 }

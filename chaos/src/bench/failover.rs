@@ -8,10 +8,7 @@ use dm_tests::{
 };
 use mysql_async::prelude::Queryable as _;
 
-use super::{
-    percentile,
-    setting::{ServerLink, Servers},
-};
+use super::{Servers, percentile, setting::ServerLink};
 use crate::{
     deployment::{Deployment, LANES, SOURCE, TASK},
     probe::{self, Probe},

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use dm_tests::DatabaseOptions;
 
-pub use setting::Servers;
+pub use crate::deployment::Servers;
 
 /// Returns server options that are sized for the benchmark data. With a test server's 32 MiB redo log, every
 /// tool would only measure page flushing.

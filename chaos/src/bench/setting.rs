@@ -2,30 +2,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use dm_tests::{Database, DatabaseOptions, Flavor, Flush, Pair, Proxy, Server};
-
-/// The server versions of a benchmark.
-#[derive(Debug, Clone, Copy, clap::Args)]
-pub struct Servers {
-    /// The source: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8.
-    #[arg(long, default_value = "mariadb", value_parser = Server::parse_source)]
-    pub source: Server,
-    /// The target, with the same names; mysql means 8.4.
-    #[arg(long, default_value = "mariadb", value_parser = Server::parse_target)]
-    pub target: Server,
-}
-
-impl Default for Servers {
-    fn default() -> Self {
-        Self { source: Server::MariaDb, target: Server::MariaDb }
-    }
-}
-
-impl Servers {
-    pub(super) fn pair(self) -> Pair {
-        (self.source, self.target)
-    }
-}
+use dm_tests::{Database, DatabaseOptions, Flavor, Flush, Proxy, Server};
 
 /// The options shared by `bench-load` and `bench-sync`.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]

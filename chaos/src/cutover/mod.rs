@@ -23,7 +23,7 @@ use self::{
     holds::{Holds, WORKERS},
     schedule::Fault,
 };
-use crate::{bench::Servers, deployment::Deployment};
+use crate::deployment::{Deployment, Servers};
 
 /// The first `--timeout` of a switch. It is short, because a frozen database stays frozen for longer.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(4);

@@ -123,9 +123,15 @@ fn resolve_foreign_writes(state: &State, cutover: &Cutover, reports: &OwnerRepor
     let found_at_ms = cutover.unresolved_writes(state).last()?.found_at_ms;
     let is_equal = |channel: &Channel| {
         let diff = &state.diff(&channel.task)?.desired;
-        let result =
-            subtask_report(state, reports, channel)?.diff.as_ref().filter(|result| result.id == diff.id)?;
-        let is_complete = diff.tables.is_empty() && result.stage() == DiffStage::DiffFinished;
+        let report = subtask_report(state, reports, channel)?;
+        let result = report.diff.as_ref().filter(|result| result.id == diff.id)?;
+        // A repair selects only the tables that the diff before it has found different.
+        let all_verified = report.verification.as_ref().is_some_and(|tables| {
+            [tables.never_verified, tables.outdated, tables.different] == [0; 3]
+                && tables.oldest_verified_at_ms > found_at_ms
+        });
+        let is_complete =
+            (diff.tables.is_empty() || all_verified) && result.stage() == DiffStage::DiffFinished;
         Some(is_complete && diff.started_at_ms > found_at_ms && result.tables_equal == result.tables)
     };
     let channels = cutover.running_channels();

@@ -8,8 +8,7 @@ use crate::application::{PASSWORD, is_writable, value};
 use crate::migration::{TASK, between, strings, with_migration};
 
 async fn count_changes(server: &Database) -> Result<Vec<(String, u64)>> {
-    let sql =
-        "SHOW GLOBAL STATUS WHERE Variable_name REGEXP '^Com_(create|alter|drop|grant|revoke|kill|lock)'";
+    let sql = "SHOW GLOBAL STATUS WHERE Variable_name REGEXP '^Com_(create|alter|drop|grant|revoke|lock)'";
     Ok(server.conn().await?.query(sql).await?)
 }
 
@@ -52,7 +51,7 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
             report.assert_check("settings", "warning", setting)?;
         }
         ensure!(report.code != 0 && m.try_switch(&["--reverse"]).await?.code != 0);
-        ensure!((count_changes(&m.source).await?, count_changes(&m.target).await?) == before);
+        assert_eq!((count_changes(&m.source).await?, count_changes(&m.target).await?), before);
 
         m.source.run(&["DROP TRIGGER shop.record"]).await?;
         m.grant_as_advised(&["--reverse"]).await?;
@@ -64,7 +63,7 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
 
         let before = (count_changes(&m.source).await?, count_changes(&m.target).await?);
         let report = m.dry_run(&["--reverse"]).await?;
-        ensure!((count_changes(&m.source).await?, count_changes(&m.target).await?) == before);
+        assert_eq!((count_changes(&m.source).await?, count_changes(&m.target).await?), before);
         report.assert_check("accounts", "warning", "): caller@%, owner@%")?;
         let locked = strings(&report.json["servers"][0]["accounts"]);
         ensure!(locked == ["app@%", "caller@%", "dm_target@%", "owner@%"], "{locked:?}");

@@ -160,7 +160,13 @@ async fn switched_task_never_runs_again() -> Result<()> {
             is_writable(&m.target).await
                 && value::<u64>(&m.target, "SELECT NEXTVAL(shop.numbers)").await? > issued
         );
-        m.cluster.dmctl(&["diff", TASK, "--tables", "shop.orders"]).await?.success()?;
+        // Triggers and events are compared only after the switch.
+        m.target.run(&["DROP TRIGGER shop.record"]).await?;
+        let diff = m.cluster.dmctl(&["diff", TASK]).await?.json()?;
+        ensure!(
+            diff["objectDifferences"][0]["name"] == "shop.record" && diff["objectDifferences"][1].is_null(),
+            "{diff:#}"
+        );
         let audit = m.cluster.dmctl(&["audit"]).await?.stdout;
         ensure!(
             ["cutover shop", "ACCOUNT LOCK", "read_only = ON", "ACCOUNT UNLOCK"]

@@ -14,8 +14,9 @@ use self::{
     shape::{Table, fill, schemas},
 };
 use super::{
+    Servers,
     server_usage::ServerUsage,
-    setting::{ServerLink, Servers, Setting},
+    setting::{ServerLink, Setting},
     usage::ProcessUsage,
 };
 
