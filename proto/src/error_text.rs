@@ -39,7 +39,7 @@ pub fn has_origin_sql(message: &str) -> bool {
 impl StopPoint {
     /// Creates the stop point for the transaction at `file:pos`. `gtid` is empty if the source has no GTIDs.
     pub fn new(file: String, pos: u64, gtid: String) -> Self {
-        Self { file, pos, gtid, commands: String::new() }
+        Self { file, pos, gtid, ..Self::default() }
     }
 
     /// Returns `workaround` followed by the `dmctl binlog skip` and `dmctl binlog replace` commands for this

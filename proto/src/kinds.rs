@@ -125,6 +125,10 @@ wire_enum! {
         Paused = "paused",
         /// The replication lag is high.
         Lag = "lag",
+        /// A subtask is waiting for a lock on the target.
+        TargetLock = "target-lock",
+        /// The worker cannot query a source.
+        SourceUnhealthy = "source-unhealthy",
         /// Validation found rows that differ.
         RowsDiffer = "rows-differ",
         /// Row changes matched no row on the target.
@@ -264,6 +268,7 @@ impl pb::SubtaskState {
             Self::Loading => "loading",
             Self::Replicating => "replicating",
             Self::WaitsAtLock => "waiting for shards",
+            Self::Blocked => "blocked",
             Self::Retrying => "retrying",
             Self::Failed => "failed",
             Self::PausedByUser => "paused",

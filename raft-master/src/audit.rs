@@ -211,5 +211,6 @@ fn binlog_subcommand(kind: OperatorKind) -> &'static str {
         OperatorKind::OperatorSkip => "skip",
         OperatorKind::OperatorReplace => "replace",
         OperatorKind::OperatorInject => "inject",
+        OperatorKind::OperatorOverwrite => "overwrite",
     }
 }

@@ -20,6 +20,9 @@ const EXIT_USAGE: u8 = 2;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
+    if let Err(error) = dm_process::exit_with_parent() {
+        return report_failure(&error);
+    }
     let options = Options::from_args(std::env::args_os());
     if let Some(action) = options.action {
         return run_subcommand(action);

@@ -4,6 +4,7 @@ use std::fmt;
 use dm_dial::{ServerErrorClass, classify_server_error};
 use dm_proto::{
     error::{Code, Error, Scope, Verdict},
+    pb::MissingGrant,
     worker::StopPoint,
 };
 
@@ -38,7 +39,7 @@ pub enum RetryPolicy {
 ///
 /// The message says what failed on which object, the cause is the server's own error, and the workaround says
 /// what to do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Failure {
     pub error: Error,
     pub retry_policy: RetryPolicy,
@@ -48,7 +49,12 @@ pub struct Failure {
     pub owner_cluster: Option<String>,
     /// Whether the workaround tells the operator to empty the target tables and copy them again.
     pub advises_reload: bool,
+    /// The GRANT statements that the workaround advises.
+    pub grants: Vec<MissingGrant>,
 }
+
+// The generated `StopPoint` lacks `Eq`, although it has no floating-point field.
+impl Eq for Failure {}
 
 /// The codes whose default workaround is to copy the tables again.
 const RELOAD_CODES: [Code; 6] = [
@@ -107,6 +113,15 @@ impl Failure {
     pub fn at(mut self, at: StopPoint) -> Self {
         self.stop_point = Some(Box::new(at));
         self
+    }
+
+    /// Records the GRANT statements that fix the failure on `server`, and advises them.
+    #[must_use]
+    pub fn advise_grants(mut self, server: Scope, statements: Vec<String>) -> Self {
+        let advice = format!("Run \"{};\" on the {}.", statements.join("; "), server_role(server));
+        let on_target = server == Scope::Downstream;
+        self.grants = statements.into_iter().map(|statement| MissingGrant { on_target, statement }).collect();
+        self.scope(server).workaround(advice)
     }
 
     /// Creates a failure for a violated invariant, which is a bug in this program.
@@ -174,7 +189,14 @@ impl From<Error> for Failure {
             Verdict::NeedsPerson | Verdict::Fatal => RetryPolicy::Manual,
         };
         let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
-        Self { error, retry_policy, stop_point: None, owner_cluster: None, advises_reload }
+        Self {
+            error,
+            retry_policy,
+            stop_point: None,
+            owner_cluster: None,
+            advises_reload,
+            grants: Vec::new(),
+        }
     }
 }
 

@@ -26,6 +26,7 @@ fn main() -> ExitCode {
 /// Loads the configuration, starts logging and runs the worker until it shuts down. Returns early for flags
 /// that only print or check something.
 fn start(args: &Args) -> anyhow::Result<()> {
+    dm_process::exit_with_parent()?;
     if let Some(manual) = &args.manual {
         return Ok(manual.write(Args::command())?);
     }

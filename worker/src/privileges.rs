@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use dm_schema::{
     SqlMode, TableName,
     lex::{Token, tokenize},
-    quote_string,
+    quote_identifier, quote_string,
 };
 
 use crate::connection::BatchQuery;
@@ -195,6 +195,47 @@ impl Grants {
     /// Returns whether the server is TiDB, which has no triggers, events or stored routines.
     pub fn is_tidb(&self) -> bool {
         self.version.contains("TiDB")
+    }
+
+    /// Returns the statement that adds global privileges.
+    pub fn grant_globally(&self, privileges: &[&str]) -> String {
+        format!("GRANT {} ON *.* TO {}", privileges.join(", "), self.account)
+    }
+
+    /// Returns the statement that adds privileges on a database. The server uses only the most specific grant, so
+    /// the statement extends an exact grant, or repeats the privileges that the account has through a wildcard.
+    pub fn grant_on_schema(&self, privileges: &[&str], schema: &str) -> String {
+        const USED: [&str; 17] = [
+            "SELECT",
+            "INSERT",
+            "UPDATE",
+            "DELETE",
+            "CREATE",
+            "ALTER",
+            "DROP",
+            "INDEX",
+            "REFERENCES",
+            "LOCK TABLES",
+            "TRIGGER",
+            "EVENT",
+            "EXECUTE",
+            "SHOW VIEW",
+            "CREATE VIEW",
+            "CREATE ROUTINE",
+            "ALTER ROUTINE",
+        ];
+        let mut patterns = self.databases.iter().map(|(pattern, _)| pattern.as_str());
+        let exact = patterns.find(|pattern| self.names.specificity(pattern, schema) == Some(usize::MAX));
+        let is_repeated =
+            |name: &str| exact.is_none() && self.has_on_schema(schema, &[name]) && !self.has_global(&[name]);
+        let names: Vec<&str> =
+            USED.into_iter().filter(|name| privileges.contains(name) || is_repeated(name)).collect();
+        format!(
+            "GRANT {} ON {}.* TO {}",
+            names.join(", "),
+            quote_identifier(exact.unwrap_or(schema)),
+            self.account
+        )
     }
 
     /// Returns the databases on which a global privilege is partially revoked.

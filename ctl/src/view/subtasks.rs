@@ -28,7 +28,7 @@ fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
         SubtaskState::Failed => (0, Tone::Bad),
         SubtaskState::NoWorker => (0, Tone::Bad),
         SubtaskState::Retrying => (1, Tone::Warning),
-        SubtaskState::WaitsAtLock => (1, Tone::Warning),
+        SubtaskState::WaitsAtLock | SubtaskState::Blocked => (1, Tone::Warning),
         SubtaskState::StateUnknown => (1, Tone::Warning),
         SubtaskState::PausedByUser => (2, Tone::Warning),
         SubtaskState::SourceDisabled => (2, Tone::Warning),

@@ -411,6 +411,8 @@ master! {
     }
     get_overview(pb::GetOverviewRequest) -> pb::GetOverviewResponse;
     get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
+    inspect_source(pb::InspectSourceRequest) -> pb::InspectSourceResponse;
+    get_failed_transactions(pb::GetFailedTransactionsRequest) -> pb::GetFailedTransactionsResponse;
     inspect_task(pb::InspectTaskRequest) -> pb::InspectTaskResponse;
     diagnose(pb::DiagnoseRequest) -> pb::DiagnoseResponse;
     update_task(pb::UpdateTaskRequest) -> pb::UpdateTaskResponse;

@@ -6,6 +6,7 @@ mod log_format;
 mod manual;
 pub mod metrics;
 mod open_files;
+mod parent;
 #[cfg(target_os = "linux")]
 mod process_metrics;
 mod rotating_file;
@@ -15,4 +16,5 @@ pub use announce::{Port, Protection, log_data_dir, warn_of_empty_data_dir};
 pub use log::start_log;
 pub use manual::Manual;
 pub use open_files::raise_open_files_limit;
+pub use parent::{PARENT_PID_VARIABLE, exit_with_parent};
 pub use signals::{Signals, stop_on_signal};

@@ -26,6 +26,7 @@ mod security_tests;
 mod server_verifier;
 pub mod source;
 mod source_edit;
+mod suggestion;
 pub mod task;
 mod tls;
 mod tls_files;
@@ -53,9 +54,10 @@ pub use quantity::{parse_duration, parse_size};
 pub use rules::{BlockAllowConfig, ExtractConfig, ExtractFrom, RouteConfig, TablePattern};
 pub use secret::Secret;
 pub use secret_key::SecretKey;
-pub use security::DatabaseTls;
+pub use security::{DatabaseTls, SslMode};
 pub use source::{CheckerConfig, Flavor, RelayConfig, SourceConfig};
 pub use source_edit::{with_flavor, with_relay};
+pub use suggestion::did_you_mean;
 pub use task::{
     EXCLUDED_SQL_MODES, ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig,
     TaskMode, foreign_key_checks,

@@ -30,12 +30,17 @@ impl DatabaseTls {
     /// Returns the CA, certificate and private key in PEM format, each with DM's key name. The private key is
     /// a secret.
     pub fn pem(&self) -> [(&'static str, Option<&[u8]>); 3] {
-        let TlsMaterial { ca, cert, key, names: _ } = &self.material;
+        let TlsMaterial { ca, cert, key, .. } = &self.material;
         [
             ("ssl-ca-bytes", ca.as_deref()),
             ("ssl-cert-bytes", cert.as_deref()),
             ("ssl-key-bytes", key.as_deref()),
         ]
+    }
+
+    /// Returns the value of `ssl-mode`, if the file sets it.
+    pub fn mode(&self) -> Option<SslMode> {
+        self.material.mode
     }
 
     /// Returns the common names that the server's certificate may have. Empty means any name.
@@ -65,12 +70,44 @@ struct TlsMaterial {
     cert: Option<Vec<u8>>,
     key: Option<Vec<u8>>,
     names: Vec<String>,
+    mode: Option<SslMode>,
+}
+
+/// The values of MySQL's `--ssl-mode` that require TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SslMode {
+    /// The connection is encrypted. The server's certificate is verified only if a CA is given.
+    Required,
+    /// The CA must have signed the server's certificate.
+    VerifyCa,
+    /// The certificate must also name the host.
+    VerifyIdentity,
+}
+
+impl SslMode {
+    /// Returns MySQL's name of the mode.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Required => "REQUIRED",
+            Self::VerifyCa => "VERIFY_CA",
+            Self::VerifyIdentity => "VERIFY_IDENTITY",
+        }
+    }
+
+    /// Parses MySQL's name of a mode, in any letter case.
+    pub fn parse(text: &str) -> Option<Self> {
+        let modes = [Self::Required, Self::VerifyCa, Self::VerifyIdentity];
+        modes.into_iter().find(|mode| mode.as_str().eq_ignore_ascii_case(text))
+    }
 }
 
 /// TLS settings for a database. DM's dmctl fills in the byte lists.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SecurityYaml {
+    /// As in MySQL: `REQUIRED` encrypts the connections, `VERIFY_CA` also requires `ssl-ca`, and `VERIFY_IDENTITY`
+    /// also requires that the server's certificate names `host`. Default: `REQUIRED` if any other key is set.
+    ssl_mode: Option<String>,
     /// File with the CA certificates that verify the server's certificate. dmctl reads the file and sends its
     /// contents. Default: the server is not verified.
     ssl_ca: Option<Secret>,
@@ -103,7 +140,8 @@ impl SecurityYaml {
         let key = PemInput::new("ssl-key", self.ssl_key, self.ssl_key_bytes, self.ssl_key_base64)?;
         let names = self.cert_allowed_cn.unwrap_or_default().into_iter().map(|n| n.trim().to_owned());
         let names: Vec<String> = names.filter(|n| !n.is_empty()).collect();
-        if ca.is_none() && cert.is_none() && key.is_none() && names.is_empty() {
+        let mode = parse_mode(self.ssl_mode, ca.is_some())?;
+        if ca.is_none() && cert.is_none() && key.is_none() && names.is_empty() && mode.is_none() {
             return Ok(None);
         }
         // The ring provider is deprecated because it lacks post-quantum algorithms, but the alternative has
@@ -117,7 +155,7 @@ impl SecurityYaml {
             )
             .with_workaround("Set `ssl-ca`, or remove `cert-allowed-cn`."));
         }
-        if roots.is_none() {
+        if roots.is_none() && mode.is_none() {
             warnings.push(
                 "`security` without `ssl-ca`: connections are encrypted, but the server's identity is not \
              verified"
@@ -125,7 +163,8 @@ impl SecurityYaml {
             );
         }
         let authorities = ca.as_ref().map(PemInput::certificates).transpose()?.unwrap_or_default();
-        let check = DatabaseCertVerifier::new(roots, authorities, names.clone(), &provider);
+        let check = DatabaseCertVerifier::new(roots, authorities, names.clone(), &provider)
+            .verifying_host(mode == Some(SslMode::VerifyIdentity));
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .map_err(|e| tls_config_error("cannot initialise TLS").with_cause(e))?
@@ -144,7 +183,21 @@ impl SecurityYaml {
             (None, Some(one)) => return Err(tls_config_error(format!("{} needs `ssl-cert`", one.name))),
         };
         let [ca, cert, key] = [ca, cert, key].map(|given| given.map(|g| g.pem));
-        Ok(Some(DatabaseTls { material: TlsMaterial { ca, cert, key, names }, client: Arc::new(client) }))
+        Ok(Some(DatabaseTls {
+            material: TlsMaterial { ca, cert, key, names, mode },
+            client: Arc::new(client),
+        }))
+    }
+}
+
+fn parse_mode(text: Option<String>, has_ca: bool) -> Result<Option<SslMode>, Error> {
+    let Some(text) = text.filter(|text| !text.is_empty()) else { return Ok(None) };
+    match SslMode::parse(&text) {
+        Some(mode) if has_ca || mode == SslMode::Required => Ok(Some(mode)),
+        Some(mode) => Err(tls_config_error(format!("`ssl-mode` {} needs `ssl-ca`", mode.as_str()))
+            .with_workaround("Set `ssl-ca` to the file with the server's CA certificate.")),
+        None => Err(tls_config_error("`ssl-mode` must be REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
+            .with_workaround("Correct `ssl-mode`. To disable TLS, remove the `security` block.")),
     }
 }
 

@@ -6,7 +6,7 @@ use rustls::{
     CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
     client::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor,
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
@@ -15,7 +15,7 @@ use rustls::{
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
 /// Requires a certificate that chains to the CA and, if common names are configured, has one of them. As in
-/// DM, the host name is not verified, because MySQL's auto-generated certificates have none.
+/// DM, the host name is not verified by default, because MySQL's auto-generated certificates have none.
 #[derive(Debug)]
 pub(super) struct DatabaseCertVerifier {
     /// `None` accepts any issuer.
@@ -23,6 +23,7 @@ pub(super) struct DatabaseCertVerifier {
     /// The certificates of `roots`, as they appear in the file.
     authorities: Vec<CertificateDer<'static>>,
     names: Vec<String>,
+    verifies_host: bool,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -35,7 +36,18 @@ impl DatabaseCertVerifier {
         names: Vec<String>,
         provider: &CryptoProvider,
     ) -> Self {
-        Self { roots, authorities, names, algorithms: provider.signature_verification_algorithms }
+        Self {
+            roots,
+            authorities,
+            names,
+            verifies_host: false,
+            algorithms: provider.signature_verification_algorithms,
+        }
+    }
+
+    /// Sets whether the certificate must also name the host.
+    pub(super) fn verifying_host(self, verifies_host: bool) -> Self {
+        Self { verifies_host, ..self }
     }
 
     /// Returns whether `certificate` is itself in `ssl-ca` and is valid at `now`. A server may present such a
@@ -55,7 +67,7 @@ impl ServerCertVerifier for DatabaseCertVerifier {
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
-        _host: &ServerName<'_>,
+        host: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
@@ -70,6 +82,9 @@ impl ServerCertVerifier for DatabaseCertVerifier {
                 now,
                 self.algorithms.all,
             )?;
+        }
+        if self.verifies_host && !has_only_common_name(certificate, host) {
+            verify_server_name(&ParsedCertificate::try_from(certificate)?, host)?;
         }
         if !self.names.is_empty() {
             let found = common_names(certificate);
@@ -102,6 +117,14 @@ impl ServerCertVerifier for DatabaseCertVerifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+/// Returns true if the certificate has no subject alternative name and its common name is `host`, which MySQL's
+/// clients accept.
+fn has_only_common_name(certificate: &CertificateDer<'_>, host: &ServerName<'_>) -> bool {
+    X509Certificate::from_der(certificate)
+        .is_ok_and(|(_, parsed)| matches!(parsed.subject_alternative_name(), Ok(None)))
+        && common_names(certificate).iter().any(|name| name.eq_ignore_ascii_case(&host.to_str()))
 }
 
 fn common_names(certificate: &CertificateDer<'_>) -> Vec<String> {

@@ -48,6 +48,8 @@ pub struct SourceConfig {
     pub session: BTreeMap<String, String>,
     /// Whether rules match names case-sensitively.
     pub case_sensitive: bool,
+    /// Whether a server without a binlog is rejected.
+    pub require_binlog: bool,
     /// Filters that apply to every task, after the task's own. Each is named after its index in the file.
     pub filters: Vec<FilterConfig>,
     pub checker: CheckerConfig,
@@ -129,6 +131,9 @@ struct SourceYaml {
     checker: Option<CheckerYaml>,
     /// Match names case-sensitively in the rules of every task. Default: `false`.
     case_sensitive: Option<bool>,
+    /// Reject a server without a binlog. With `false`, such a source can serve tasks with `task-mode: full`. Default:
+    /// `true`.
+    require_binlog: Option<bool>,
     /// Binlog event filters for every task, applied after the task's own filters.
     filters: Option<Vec<FilterYaml>>,
 }
@@ -267,6 +272,7 @@ impl SourceYaml {
             from,
             session,
             case_sensitive: self.case_sensitive.unwrap_or(false),
+            require_binlog: self.require_binlog.unwrap_or(true),
             filters,
             checker,
             relay,

@@ -14,10 +14,22 @@ pub(crate) fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -
         // expected type.
         let message = match (message.strip_prefix("invalid "), message.rsplit_once(", expected ")) {
             (Some(_), Some((_, expected))) => format!("the value should be {expected}"),
-            _ => message.lines().next().unwrap_or_default().to_owned(),
+            _ => with_suggestion(message.lines().next().unwrap_or_default()),
         };
         code.error(format!("{label}: {at}{message}"))
     })
+}
+
+/// Replaces the list of all keys in the message about an unknown key with the most similar key, if there is one. The
+/// library provides these names only as text.
+fn with_suggestion(message: &str) -> String {
+    let suggested = message.strip_prefix("unknown field ").and_then(|rest| {
+        let mut names = rest.split('`').skip(1).step_by(2);
+        let unknown = names.next()?;
+        let suggestion = super::did_you_mean(unknown, names);
+        (!suggestion.is_empty()).then(|| format!("unknown field `{unknown}`{suggestion}"))
+    });
+    suggested.unwrap_or_else(|| message.to_owned())
 }
 
 /// Parses the setting `key` as `host:port`. The host may be empty. As in DM, an `http://` or `https://`

@@ -75,7 +75,10 @@ fn to_config_error(text: &str, label: &str, error: &Yaml) -> Error {
     };
     // Never quote a value, because it could be a misplaced password.
     Code::ConfigYaml.error(match error {
-        Yaml::SerdeUnknownField { field, .. } => format!("{label}: {at}unknown key `{field}`"),
+        Yaml::SerdeUnknownField { field, expected, .. } => format!(
+            "{label}: {at}unknown key `{field}`{}",
+            super::did_you_mean(field, expected.iter().copied())
+        ),
         Yaml::DuplicateMappingKey { key: Some(key), .. } => {
             format!("{label}: {at}key `{key}` is given twice")
         }
@@ -177,8 +180,14 @@ mod tests {
 
     #[test]
     fn errors_name_key_and_line() {
-        assert_eq!(message("the-name: a\nthe-prot: 1\n"), "file: line 2: unknown key `the-prot`");
-        assert_eq!(message("map:\n  a:\n    pass: x\n"), "file: line 3: unknown key `pass`");
+        assert_eq!(
+            message("the-name: a\nthe-prot: 1\n"),
+            "file: line 2: unknown key `the-prot`; did you mean `the-port`?"
+        );
+        assert_eq!(
+            message("map:\n  a:\n    pass: x\n"),
+            "file: line 3: unknown key `pass`; did you mean `password`?"
+        );
         assert_eq!(message("on: true\non: true\n"), "file: line 2: key `on` is given twice");
         assert_eq!(
             message("the-port: hunter2\n"),

@@ -569,4 +569,13 @@ codes! {
     CutoverHookFailed 51126 "cutover" Internal High NeedsPerson,
         "The worker's `cutover-hook` is missing, has failed or has timed out.",
         "Fix the program on the reported worker. The worker's log has its output.";
+    MigrateArguments 51130 "dmctl" Internal Medium NeedsPerson,
+        "A URL, a flag or an option file of `dmctl migrate` is invalid, or contradicts the migration that has already started.",
+        "Correct the command. `dmctl migrate --help` has examples.";
+    PrivateCluster 51131 "dmctl" Internal High NeedsPerson,
+        "The private master or worker of `dmctl migrate` cannot start, or has exited.",
+        "Fix the reported cause, then run the same command again to resume.";
+    MigrationStopped 51132 "dmctl" Internal High NeedsPerson,
+        "`dmctl migrate` cannot continue, because a check or the task has failed.",
+        "Fix the reported cause, then run the same command again.";
 }

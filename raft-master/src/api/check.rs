@@ -3,7 +3,7 @@ use dm_proto::{
     CheckState,
     config::Flavor,
     error::{Code, Error},
-    worker::{CheckItem, CheckRequest, worker_session_client::WorkerSessionClient},
+    worker::{CheckItem, CheckRequest, CheckResponse, worker_session_client::WorkerSessionClient},
 };
 use tokio::time::timeout;
 use tonic::{Code as GrpcCode, transport::Channel};
@@ -18,12 +18,12 @@ use crate::{
 #[derive(Debug)]
 pub struct CheckNotRun(pub Error);
 
-/// Runs a pre-check on `worker` within the RPC timeout, and returns its items.
+/// Runs a pre-check on `worker` within the RPC timeout.
 pub async fn run_on_worker(
     ctx: &LeaderContext,
     worker: &str,
     request: CheckRequest,
-) -> Result<Vec<CheckItem>, CheckNotRun> {
+) -> Result<CheckResponse, CheckNotRun> {
     let source = request.source_id.clone();
     let Some(channel) = ctx.leader.workers.get(worker).and_then(|observation| observation.channel) else {
         let message =
@@ -34,7 +34,7 @@ pub async fn run_on_worker(
     };
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, worker_client(channel).check(request)).await {
-        Ok(Ok(response)) => Ok(response.into_inner().items),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => Err(CheckNotRun(
             Error::new(
                 Code::CheckFailed,
@@ -138,7 +138,7 @@ async fn run_source_checks(
         source_config: config.to_owned(),
         ..CheckRequest::default()
     };
-    let mut items = run_on_worker(ctx, worker, request).await.map_err(|CheckNotRun(error)| error)?;
+    let mut items = run_on_worker(ctx, worker, request).await.map_err(|CheckNotRun(error)| error)?.items;
     items.retain(is_relevant);
     match first_failure(&items) {
         Some(error) => Err(error.annotate(format!("source {source_id}")).into()),

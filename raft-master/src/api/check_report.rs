@@ -91,7 +91,7 @@ pub fn build_report(items: &[CheckItem], limits: ReportLimits) -> CheckReport {
 /// Formats a warning or failure as an entry of DM's `results` list.
 fn item_json(id: usize, item: &CheckItem) -> Value {
     let state = if is_failure(item) { "fail" } else { "warn" };
-    let short = match &item.error {
+    let short = match item.error.as_ref().filter(|_| is_failure(item)) {
         Some(error) => Error::from(error.clone()).to_string(),
         None => item.message.clone(),
     };

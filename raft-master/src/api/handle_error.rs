@@ -47,7 +47,7 @@ async fn operate(
         ErrorOp::Replace => Some(OperatorKind::OperatorReplace),
         ErrorOp::Inject => Some(OperatorKind::OperatorInject),
         ErrorOp::Revert => None,
-        ErrorOp::List | ErrorOp::InvalidErrorOp => {
+        ErrorOp::List | ErrorOp::Overwrite | ErrorOp::InvalidErrorOp => {
             let message = format!("op {} not supported", op.as_str_name());
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
@@ -212,6 +212,7 @@ fn operator_json(task: &str, operator: &ErrorOperator) -> serde_json::Value {
         OperatorKind::OperatorSkip => ErrorOp::Skip,
         OperatorKind::OperatorReplace => ErrorOp::Replace,
         OperatorKind::OperatorInject => ErrorOp::Inject,
+        OperatorKind::OperatorOverwrite => ErrorOp::Overwrite,
         OperatorKind::OperatorInvalid => ErrorOp::InvalidErrorOp,
     };
     let mut value = json!({

@@ -12,8 +12,11 @@ use futures::future::join_all;
 
 use super::{
     check::is_failure,
+    source_access::SourceAccess,
     tables,
-    tasks::{check_sources_exist, check_start_time, pre_check, stored_config, wait_for_owners},
+    tasks::{
+        check_sources_exist, check_start_time, owner_access, pre_check_on, stored_config, wait_for_owners,
+    },
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
@@ -31,23 +34,22 @@ pub async fn handle(
         file = restore_secrets(&file, &ctx.open_config(&stored)?)?;
     }
     let config = TaskConfig::parse(&file)?;
-    let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
-    check_sources_exist(&ctx, &sources)?;
     check_start_time(&config, &request.start_time)?;
-    let owners = wait_for_owners(&ctx, &sources).await?;
-    let items = pre_check(&ctx, &name, &file, (request.remove_meta, &request.start_time), &owners).await?;
+    let sources = task_sources(&ctx, &config, &request.source_files).await?;
+    let items =
+        pre_check_on(&ctx, &name, &file, (request.remove_meta, &request.start_time), &sources).await?;
     let mut response = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
     response.lines = items.into_iter().map(to_check_line).collect();
     response.lines.extend(config.warnings.into_iter().map(|text| warning_line("task_config", text)));
-    let listed = join_all(sources.iter().map(|id| tables::fetch_tables(&ctx, file.clone(), id))).await;
+    let listed =
+        join_all(sources.iter().map(|source| tables::list_on_worker(&ctx, source, file.clone()))).await;
     for (source, listed) in sources.iter().zip(listed) {
-        match listed.and_then(|(_, listed)| listed.error.map_or(Ok(listed.tables), |error| Err(error.into())))
-        {
+        match listed.and_then(|listed| listed.error.map_or(Ok(listed.tables), |error| Err(error.into()))) {
             Ok(tables) => {
                 let room = MAX_TABLES - response.tables.len();
                 response.tables_left_out += tables.len().saturating_sub(room) as u64;
                 response.tables.extend(tables.into_iter().take(room).map(|t| TableRoute {
-                    source: source.clone(),
+                    source: source.id.clone(),
                     schema: t.schema,
                     table: t.table,
                     target_schema: t.target_schema,
@@ -64,18 +66,50 @@ pub async fn handle(
     Ok(response)
 }
 
-fn warning_line(name: &str, message: String) -> CheckLine {
+/// Returns the sources of a task. Each of the `files` takes the place of the stored source with its ID.
+async fn task_sources(
+    ctx: &LeaderContext,
+    config: &TaskConfig,
+    files: &[String],
+) -> Result<Vec<SourceAccess>, HandlerError> {
+    let mut stored: BTreeSet<String> = config.sources().map(str::to_owned).collect();
+    let mut sources = Vec::new();
+    for file in files {
+        let source = SourceAccess::from_file(ctx, file).await?;
+        if stored.remove(&source.id) {
+            sources.push(source);
+        }
+    }
+    check_sources_exist(ctx, &stored)?;
+    sources.extend(owner_access(ctx, &wait_for_owners(ctx, &stored).await?)?);
+    Ok(sources)
+}
+
+/// Creates a warning without an instruction.
+pub fn warning_line(name: &str, message: String) -> CheckLine {
     CheckLine { name: name.to_owned(), state: CheckState::Warning.into(), message, ..Default::default() }
 }
 
-fn to_check_line(item: CheckItem) -> CheckLine {
+/// Converts a worker's result, and appends the database's own error to its message.
+pub fn to_check_line(item: CheckItem) -> CheckLine {
     let setting = related_setting(&item).into_iter().map(str::to_owned).collect();
     let state = item.state().into();
-    let message = match item.error.filter(|error| !error.raw_cause.is_empty()) {
+    let code = item.error.as_ref().map_or(0, |error| error.code);
+    // The message of a warning already ends with its cause.
+    let has_failed = is_failure(&item);
+    let message = match item.error.filter(|error| has_failed && !error.raw_cause.is_empty()) {
         Some(error) => format!("{}: {}", item.message, error.raw_cause),
         None => item.message,
     };
-    CheckLine { name: item.name, state, message, instruction: item.instruction, setting }
+    CheckLine {
+        name: item.name,
+        state,
+        message,
+        instruction: item.instruction,
+        setting,
+        grants: item.grants,
+        code,
+    }
 }
 
 /// Returns the path of keys to the task setting that the operator would change to fix `item`.

@@ -4,8 +4,9 @@ use dm_net::Caller;
 use dm_proto::{
     config::Role,
     pb::{
-        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, OperateCutoverRequest,
-        OperateDocumentRequest, OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
+        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, InspectSourceRequest,
+        InspectTaskRequest, OperateCutoverRequest, OperateDocumentRequest, OperateSchemaRequest,
+        OperateSourceRequest, SchemaOp, SourceOp,
     },
 };
 use tonic::{Request, Status};
@@ -58,6 +59,16 @@ pub fn document(request: &OperateDocumentRequest) -> Role {
 /// Requires a viewer to show sources, and an admin to change them.
 pub fn source(request: &OperateSourceRequest) -> Role {
     if request.op() == SourceOp::ShowSource { Role::Viewer } else { Role::Admin }
+}
+
+/// Requires an operator to check a stored source, and an admin to check a source file.
+pub fn source_inspection(request: &InspectSourceRequest) -> Role {
+    if request.file.is_empty() { Role::Operator } else { Role::Admin }
+}
+
+/// Requires an operator to check a task on stored sources, and an admin to check it with source files.
+pub fn task_inspection(request: &InspectTaskRequest) -> Role {
+    if request.source_files.is_empty() { Role::Operator } else { Role::Admin }
 }
 
 /// Returns the caller of `request` if it has the `needed` role. `command` names the operation in the error.

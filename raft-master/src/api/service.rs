@@ -5,10 +5,10 @@ use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    audit, binlog_schema, check_task, cutover, diff, doctor, export,
+    audit, binlog_schema, check_task, cutover, diff, doctor, export, failed_transactions,
     forward::{Forwarder, ServiceResponse},
-    get_cfg, handle_error, inspect_task, limit_load, list_member, offline_member, operate_document,
-    operate_leader, operate_source, operate_task, overview, query_status, register, relay,
+    get_cfg, handle_error, inspect_source, inspect_task, limit_load, list_member, offline_member,
+    operate_document, operate_leader, operate_source, operate_task, overview, query_status, register, relay,
     roles::{self, authorize},
     show_locks, start_task, transfer_source, unlock_lock, update_task, validation,
 };
@@ -78,7 +78,9 @@ rpcs! {
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
-        inspect_task(InspectTaskRequest) -> InspectTaskResponse, operator("check-task"), inspect_task::handle;
+        inspect_task(InspectTaskRequest) -> InspectTaskResponse, task_inspection("check-task"), inspect_task::handle;
+        inspect_source(InspectSourceRequest) -> InspectSourceResponse, source_inspection("checking a source"), inspect_source::handle;
+        get_failed_transactions(GetFailedTransactionsRequest) -> GetFailedTransactionsResponse, operator("binlog show"), failed_transactions::handle;
         diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), doctor::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;

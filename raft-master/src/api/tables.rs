@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use dm_proto::{
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSchemaRequest, SchemaOp},
-    worker::{TableTarget, TablesRequest, TablesResponse, worker_session_client::WorkerSessionClient},
+    worker::{TableTarget, TablesRequest, TablesResponse},
 };
 use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
-    forward::MAX_MESSAGE_BYTES,
+    check::worker_client,
+    source_access::SourceAccess,
     source_results::{source_failure, source_result},
 };
 use crate::{context::LeaderContext, handler_error::RETRY_WHEN_WORKER_ONLINE};
@@ -70,33 +71,30 @@ pub async fn fetch_tables(
     task: String,
     source: &str,
 ) -> Result<(String, TablesResponse), Error> {
-    let stored = ctx.state(|state| state.sources.get(source).map(|s| s.config.clone()));
-    let stored = stored.ok_or_else(|| {
-        Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
-    })?;
-    let binding = ctx.binding(source);
-    let channel = binding.as_ref().and_then(|b| ctx.owner(b)?.channel);
-    let (Some(binding), Some(channel)) = (binding, channel) else {
-        let message = format!("cannot list the tables of source {source}: the source has no worker");
-        return Err(Error::new(Code::SourcesUnbound, message));
-    };
-    let request = TablesRequest {
-        source_id: source.to_owned(),
-        source_config: ctx.open_config(&stored)?,
-        task_config: task,
-    };
-    let mut client = WorkerSessionClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let worker = binding.worker;
+    let source = SourceAccess::stored(ctx, source)?;
+    let listed = list_on_worker(ctx, &source, task).await?;
+    Ok((source.worker, listed))
+}
+
+/// Lists the tables as [`fetch_tables`] does, for a source that need not be stored.
+pub async fn list_on_worker(
+    ctx: &LeaderContext,
+    access: &SourceAccess,
+    task: String,
+) -> Result<TablesResponse, Error> {
+    let SourceAccess { id: source, config, worker } = access;
+    let request =
+        TablesRequest { source_id: source.clone(), source_config: config.clone(), task_config: task };
     let request_error = |cause: String| {
         let message =
             format!("cannot list the tables of source {source}: the request to dm-worker {worker} failed");
         Error::new(Code::WorkerTimeout, message).with_workaround(RETRY_WHEN_WORKER_ONLINE).with_cause(cause)
     };
+    let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
+    let mut client = worker_client(channel.ok_or_else(|| request_error("not connected".to_owned()))?);
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     match timeout(rpc_timeout, client.tables(request)).await {
-        Ok(Ok(response)) => Ok((worker, response.into_inner())),
+        Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(request_error(status.message().to_owned())),
         Err(_) => Err(request_error(format!("timed out after {} s", rpc_timeout.as_secs()))),
     }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{
     check::{self, CheckNotRun},
     shared_rules,
+    source_access::SourceAccess,
 };
 use crate::{
     context::LeaderContext,
@@ -158,13 +159,32 @@ pub async fn pre_check(
     ctx: &LeaderContext,
     name: &str,
     task: &str,
-    (remove_meta, start_time): (bool, &str),
+    start: (bool, &str),
     owners: &[(String, Binding)],
 ) -> Result<Vec<CheckItem>, HandlerError> {
-    let running = &running_subtasks(ctx, name);
-    let checks = owners.iter().map(|(id, binding)| async move {
+    pre_check_on(ctx, name, task, start, &owner_access(ctx, owners)?).await
+}
+
+/// Returns the stored sources of `owners` with their workers.
+pub fn owner_access(ctx: &LeaderContext, owners: &[(String, Binding)]) -> Result<Vec<SourceAccess>, Error> {
+    let access = |(id, binding): &(String, Binding)| {
         let stored = ctx.state(|state| state.sources.get(id).map(|s| s.config.clone()).unwrap_or_default());
-        let source_config = ctx.open_config(&stored)?;
+        Ok(SourceAccess { id: id.clone(), config: ctx.open_config(&stored)?, worker: binding.worker.clone() })
+    };
+    owners.iter().map(access).collect()
+}
+
+/// Runs [`pre_check`] on sources that need not be stored.
+pub async fn pre_check_on(
+    ctx: &LeaderContext,
+    name: &str,
+    task: &str,
+    (remove_meta, start_time): (bool, &str),
+    sources: &[SourceAccess],
+) -> Result<Vec<CheckItem>, HandlerError> {
+    let running = &running_subtasks(ctx, name);
+    let checks = sources.iter().map(|SourceAccess { id, config, worker }| async move {
+        let source_config = config.clone();
         let task_config = task.to_owned();
         let removes_meta = remove_meta || ctx.state(|state| state.removes_meta(name, id));
         let request = CheckRequest {
@@ -175,7 +195,7 @@ pub async fn pre_check(
             start_time: start_time.to_owned(),
             running: running.clone(),
         };
-        let items = check::run_on_worker(ctx, &binding.worker, request).await;
+        let items = check::run_on_worker(ctx, worker, request).await.map(|response| response.items);
         items.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
     });
     Ok(shared_rules::merge_rule_warnings(try_join_all(checks).await?.into_iter().flatten().collect()))

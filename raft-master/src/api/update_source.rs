@@ -1,6 +1,6 @@
 //! `operate-source update`: replaces the configuration of a source.
 use dm_proto::{
-    config::{SourceConfig, is_same_config, restore_secrets, with_flavor, with_stored_tls},
+    config::{SourceConfig, is_same_config, with_flavor},
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSourceRequest},
     raft::{PutSource, command::Body},
@@ -9,6 +9,7 @@ use tracing::info;
 
 use super::{
     check,
+    source_access::with_stored_secrets,
     source_results::source_result,
     sources::{UNCHECKED_WARNING, find_worker_for_check, lock_sources},
 };
@@ -34,16 +35,14 @@ pub async fn update(
                 Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
             })?;
         let stored = ctx.open_config(&stored)?;
-        // An operator who edits the output of `config source` may not have the certificate files.
-        let read =
-            ctx.resolve_config(yaml).or_else(|_| ctx.resolve_config(&with_stored_tls(yaml, &stored)?))?;
-        let yaml = restore_secrets(&read, &stored)?;
+        let yaml = with_stored_secrets(ctx, yaml, &stored)?;
         let mut warnings = SourceConfig::parse(&yaml)?.warnings;
         let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
         let owner = owner.unwrap_or_default();
         let yaml = match find_worker_for_check(ctx, &owner).await? {
             Some(worker) => {
                 let found = check::check_source(ctx, &worker, &id, &yaml).await?;
+                warnings.extend(found.warnings);
                 found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))
             }
             None => {

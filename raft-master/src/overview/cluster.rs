@@ -66,6 +66,7 @@ fn add_observed(
             enabled: sources.get(id).is_none_or(|summary| summary.enabled),
             worker: observed.map(|observed| observed.binding.worker.clone()).unwrap_or_default(),
             relay: observed.and_then(ObservedSource::relay),
+            ..Default::default()
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
         overview

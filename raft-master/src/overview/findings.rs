@@ -3,7 +3,7 @@
 use dm_proto::{
     FindingKind,
     error::{Error, shell_word},
-    error_text::{has_origin_sql, strip_locations},
+    error_text::strip_locations,
     pb::{
         Finding, LockView, MasterView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView,
         WorkerView,
@@ -11,7 +11,7 @@ use dm_proto::{
     worker::SubtaskReport,
 };
 
-use super::remedy::remedy;
+use super::{failed_subtask::add_stop_point, remedy::remedy};
 
 /// A lag of at least this many seconds causes a warning.
 const LAG_WARNING_SECONDS: u64 = 60;
@@ -118,18 +118,7 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
                 finding(Severity::Critical, FindingKind::TaskError, format!("{subject} has failed"));
             let mut stopped = Finding { remedies: vec![resume], ..with_error(stopped, error()?) };
             if let Some(at) = &report?.stopped_at {
-                let position = format!("{}:{}", at.file, at.pos);
-                stopped
-                    .remedies
-                    .push(remedy("skip", &["binlog", "skip", task, "-s", source, "-b", &position]));
-                // Only a statement can be replaced.
-                if has_origin_sql(&stopped.cause) {
-                    let words = ["binlog", "replace", task, "-s", source, "-b", &position, "STATEMENT"];
-                    stopped.remedies.push(remedy("replace", &words));
-                }
-                // The remedies already contain the skip and replace commands.
-                stopped.advice = at.strip_commands(&stopped.advice);
-                stopped.place = position;
+                add_stop_point(&mut stopped, view, at);
             }
             stopped
         }

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod cutovers;
+mod failed_subtask;
 mod findings;
 mod locks;
 mod members;

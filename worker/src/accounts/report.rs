@@ -1,7 +1,10 @@
 //! Describes the differences of accounts, as lines of the checklist and as results of the diff.
 use std::collections::BTreeSet;
 
-use dm_proto::pb::{CutoverCheck, DiffObject, DiffObjectState};
+use dm_proto::{
+    error::Scope,
+    pb::{CutoverCheck, DiffObject, DiffObjectState},
+};
 use mysql_async::ServerError;
 
 use super::{
@@ -100,7 +103,7 @@ impl Reporter<'_> {
         let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
         let line =
             CutoverCheck::blocker("privileges", message, "Run the SQL on the target as an administrator.");
-        (!missing.is_empty()).then(|| line.with_statements(grant_statements(&missing, target)))
+        (!missing.is_empty()).then(|| line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
     }
 
     fn password_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {

@@ -16,6 +16,21 @@ pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Re
         ("checkpoint", format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),
         ("syncer_checkpoint", format!("id = {id}")),
     ];
+    any_row_exists(subtask, target, &conditions).await
+}
+
+/// Returns whether a load of this subtask has started, and may have written rows.
+pub async fn load_has_started(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
+    any_row_exists(subtask, target, &[("load", format!("source_id = {}", quote_string(&subtask.source_id)))])
+        .await
+}
+
+/// Searches the task's meta tables, which are given by the suffixes of their names.
+async fn any_row_exists(
+    subtask: &SubtaskConfig,
+    target: &mut Conn,
+    conditions: &[(&str, String)],
+) -> Result<bool, Failure> {
     for (suffix, condition) in conditions {
         let table = TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task));
         let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());

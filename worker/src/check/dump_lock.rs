@@ -20,13 +20,13 @@ pub fn check_dump_lock(
     identity: &SourceIdentity,
     subtask: &SubtaskConfig,
     grants: &Grants,
-    user: &str,
     items: &mut CheckItems,
 ) {
     let reads = matches!(subtask.task_mode, TaskMode::Full | TaskMode::All | TaskMode::Dump);
     if !reads || identity.flavor != dm_binlog::Flavor::MySql {
         return;
     }
+    let user = grants.account();
     let kind = subtask.mydumper.consistency;
     let can_use = |lock: Consistency, names: &[&str]| {
         (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
@@ -43,7 +43,10 @@ pub fn check_dump_lock(
         );
     }
     let privilege = if kind == Consistency::Flush { "RELOAD" } else { "LOCK TABLES" };
-    let remedy = format!("Run 'GRANT {privilege} ON *.* TO {user};' on the source.");
+    let lacking = |message: String| {
+        Failure::new(Code::CheckFailed, message)
+            .advise_grants(Scope::Upstream, vec![grants.grant_globally(&[privilege])])
+    };
     let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
     if allows_no_lock && identity.enforces_gtids() {
         let prefix =
@@ -54,7 +57,7 @@ pub fn check_dump_lock(
         );
         return match kind {
             Consistency::None => items.pass_with_message(ITEM, message),
-            _ => items.warn(ITEM, message, remedy),
+            _ => items.warn_about(ITEM, &lacking(message)),
         };
     }
     let message = match kind {
@@ -71,18 +74,13 @@ pub fn check_dump_lock(
             format!("account {user} lacks LOCK TABLES on the source, which `--consistency lock` needs")
         }
     };
-    let remedy = match kind {
-        Consistency::None => {
-            "Remove the argument from `extra-args`, or run 'SET GLOBAL gtid_mode=ON;' on the source."
-                .to_owned()
-        }
-        _ => remedy,
+    let failure = match kind {
+        Consistency::None => Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(
+            "Remove the argument from `extra-args`, or run 'SET GLOBAL gtid_mode=ON;' on the source.",
+        ),
+        _ => lacking(message),
     };
-    if grants.has_roles() {
-        items.warn(ITEM, format!("{message}, unless a role grants it"), remedy);
-    } else {
-        items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
-    }
+    items.fail_unless_role_grants(ITEM, grants, failure);
 }
 
 #[cfg(test)]
@@ -107,7 +105,7 @@ mod tests {
             let grants =
                 Grants::parse([format!("GRANT SELECT{grant} ON *.* TO `u`@`%`").as_str()].into_iter());
             let mut items = CheckItems::default();
-            check_dump_lock(&identity(gtids), &subtask, &grants, "'u'@'%'", &mut items);
+            check_dump_lock(&identity(gtids), &subtask, &grants, &mut items);
             let item = items.into_list().remove(0);
             (item.state, item.message, item.instruction)
         };

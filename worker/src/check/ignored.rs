@@ -22,7 +22,8 @@ const MANDATORY_ITEMS: [&str; 9] = [
     START_TIME_ITEM,
 ];
 /// Pairs of a name in `ignore-checking-items` and an additional item that the name covers.
-const ITEM_ALIASES: [(&str, &str); 6] = [
+const ITEM_ALIASES: [(&str, &str); 7] = [
+    ("downstream_table_empty", super::target_rows::ITEM),
     ("table_schema", "table_keys"),
     ("primary_key", "table_keys"),
     ("table_schema", "target_columns"),

@@ -1,9 +1,13 @@
 //! Collects the results of a pre-check.
 use std::time::{Duration, Instant};
 
-use dm_proto::{CheckState, worker::CheckItem};
+use dm_proto::{
+    CheckState,
+    pb::ServerFacts,
+    worker::{CheckItem, CheckResponse},
+};
 
-use crate::failure::Failure;
+use crate::{failure::Failure, privileges::Grants};
 
 /// Limits the pre-check of one subtask, so that a hung database cannot block the response.
 pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -19,11 +23,12 @@ pub const TARGET_CONNECTION: &str = "target_connection";
 pub struct CheckItems {
     started: Instant,
     list: Vec<CheckItem>,
+    source: Option<ServerFacts>,
 }
 
 impl Default for CheckItems {
     fn default() -> Self {
-        Self { started: Instant::now(), list: Vec::new() }
+        Self { started: Instant::now(), list: Vec::new(), source: None }
     }
 }
 
@@ -76,6 +81,10 @@ impl CheckItems {
     /// Records an error as a warning.
     pub fn warn_about(&mut self, name: &str, failure: &Failure) {
         self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
+        if let Some(item) = self.list.last_mut() {
+            item.grants.clone_from(&failure.grants);
+            item.error = Some((&failure.error).into());
+        }
     }
 
     /// Records that a rule of the task matches something on this source. The master needs this because other
@@ -100,8 +109,18 @@ impl CheckItems {
             message: failure.error.message.clone(),
             instruction: failure.error.workaround.to_string(),
             error: Some((&failure.error).into()),
+            grants: failure.grants.clone(),
             ..CheckItem::default()
         });
+    }
+
+    /// Fails the item `name` for a missing privilege, or only warns if the account has roles that may grant it.
+    pub fn fail_unless_role_grants(&mut self, name: &str, grants: &Grants, mut failure: Failure) {
+        if grants.has_roles() {
+            failure.error.message.push_str(", unless a role grants it");
+            return self.warn_about(name, &failure);
+        }
+        self.fail(name, &failure);
     }
 
     /// Downgrades the failures of the item `name` to warnings, and appends `explanation` to their messages.
@@ -118,6 +137,15 @@ impl CheckItems {
     /// Passes the item `name` if `condition` is true, and otherwise fails it with the result of `failure`.
     pub fn require(&mut self, name: &str, condition: bool, failure: impl FnOnce() -> Failure) {
         if condition { self.pass(name) } else { self.fail(name, &failure()) }
+    }
+
+    /// Records the source's version and settings.
+    pub fn set_source_facts(&mut self, facts: ServerFacts) {
+        self.source = Some(facts);
+    }
+
+    pub fn into_response(self) -> CheckResponse {
+        CheckResponse { items: self.list, source: self.source }
     }
 
     pub fn into_list(self) -> Vec<CheckItem> {

@@ -1,17 +1,19 @@
 //! Pre-check of the source privileges that only some loads need.
+use std::collections::BTreeSet;
+
 use dm_binlog::Flavor;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_schema::{TableName, becomes_innodb, quote_identifier};
+use dm_schema::{TableName, becomes_innodb};
 use mysql_async::Conn;
 
 use super::CheckItems;
 use crate::{
     catalog,
     failure::{Failure, from_mysql},
-    guards::format_name_list,
+    guards::{format_name_list, visibility::MAX_ADVISED_GRANTS},
     privileges::Grants,
     rules::Rules,
     source::SourceIdentity,
@@ -37,8 +39,9 @@ pub async fn check_load_privileges(
     {
         let message =
             format!("account {account} lacks PROCESS on the source, which `max-history-length` needs");
-        let remedy = format!("Run \"GRANT PROCESS ON *.* TO {account};\" on the source.");
-        items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
+        let statements = vec![grants.grant_globally(&["PROCESS"])];
+        items
+            .fail(ITEM, &Failure::new(Code::CheckFailed, message).advise_grants(Scope::Upstream, statements));
     }
     if grants.has_global(&["LOCK TABLES"]) {
         return Ok(());
@@ -54,20 +57,20 @@ pub async fn check_load_privileges(
             rules.selects_for_load(table) && !grants.has_on_schema(&table.schema, &["LOCK TABLES"])
         })
         .collect();
-    if let Some(first) = tables.first() {
+    if !tables.is_empty() {
         // Whether a table needs the lock depends on its keys and on the target. The load stops before it copies a row.
         let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
-        items.warn(
+        let message = format!(
+            "account {account} lacks LOCK TABLES on the source, which the load may need for these \
+             non-transactional tables: {}",
+            format_name_list(&names)
+        );
+        let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+        let grant = |schema| grants.grant_on_schema(&["LOCK TABLES"], schema);
+        let statements = schemas.into_iter().take(MAX_ADVISED_GRANTS).map(grant).collect();
+        items.warn_about(
             ITEM,
-            format!(
-                "account {account} lacks LOCK TABLES on the source, which the load may need for these \
-                 non-transactional tables: {}",
-                format_name_list(&names)
-            ),
-            format!(
-                "Run \"GRANT LOCK TABLES ON {}.* TO {account};\" on the source, for each of their databases.",
-                quote_identifier(&first.schema)
-            ),
+            &Failure::new(Code::CheckFailed, message).advise_grants(Scope::Upstream, statements),
         );
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to a scratch table in the meta schema.
 mod added_tables;
+mod base_privileges;
 mod binlog_db;
 mod checkpoint;
 mod collations;
@@ -24,6 +25,7 @@ mod start_point;
 mod table_map;
 mod tables;
 mod target;
+mod target_rows;
 
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
@@ -65,7 +67,7 @@ pub async fn run_pre_check(request: &CheckRequest, checked_target: &ProfileCache
             ),
         );
     }
-    CheckResponse { items: items.into_list() }
+    items.into_response()
 }
 
 /// Runs every check that applies to the request, and adds the results to `items`.
@@ -152,6 +154,12 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
         (source_conn, target, subtask.task_mode == TaskMode::Load)
     {
+        let has_run = has_checkpoint == Ok(true)
+            || checkpoint::load_has_started(&subtask, &mut target).await == Ok(true);
+        if has_run {
+            // The web page offers to start over only if this item is present.
+            items.pass("checkpoint");
+        }
         let resumes = match has_checkpoint {
             Ok(exists) => exists && !request.begins_anew,
             Err(failure) => {
@@ -182,6 +190,9 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
                 items,
             )
             .await;
+        } else if request.begins_anew || !has_run {
+            let servers = (&mut conn, &mut target);
+            Box::pin(target_rows::check_target_rows(&subtask, request.begins_anew, servers, items)).await;
         }
     }
     ignored::apply_ignored_items(&subtask.ignore_checks, items);

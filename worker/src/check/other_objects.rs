@@ -82,7 +82,13 @@ pub async fn check_unmigrated_objects(
         })
         .collect();
     let what = "all triggers, events and stored routines, which are not migrated,";
-    findings.extend(visibility_finding(grants, Scope::Upstream, what, "TRIGGER, EVENT, EXECUTE", &hidden));
+    findings.extend(visibility_finding(
+        grants,
+        Scope::Upstream,
+        what,
+        &["TRIGGER", "EVENT", "EXECUTE"],
+        &hidden,
+    ));
     if !lists.is_empty() {
         items.warn(
             ITEM,

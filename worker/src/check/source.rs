@@ -1,14 +1,13 @@
 //! Pre-checks of the source.
 use dm_binlog::Flavor;
-use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
+    pb::ServerFacts,
 };
-use dm_schema::quote_string;
 use mysql_async::Conn;
 
-use super::{CheckItems, dump_lock, items::SOURCE_CONNECTION};
+use super::{CheckItems, base_privileges::check_source_privileges, dump_lock, items::SOURCE_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
@@ -37,13 +36,16 @@ pub async fn check_source(
             return None;
         }
     };
+    items.set_source_facts(server_facts(&identity));
     check_version_and_server_id(&identity, items);
     if subtask.is_none() {
         // The masters store the flavour with the source.
         let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
         items.pass_with_message("flavor", flavor.to_owned());
     }
-    let syncs = subtask.is_none_or(|s| !matches!(s.task_mode, TaskMode::Full | TaskMode::Load));
+    let syncs = subtask.map_or(source.require_binlog || source.relay.enable, |s| {
+        !matches!(s.task_mode, TaskMode::Full | TaskMode::Load)
+    });
     if syncs {
         check_binlog_settings(&identity, subtask, items);
         check_gtid_mode(source, &identity, items);
@@ -54,15 +56,9 @@ pub async fn check_source(
     }
     match Grants::read(&mut conn).await {
         Ok(grants) => {
-            check_source_privileges(source, subtask, &grants, syncs, items);
+            check_source_privileges(subtask, &grants, syncs, items);
             if let Some(subtask) = subtask {
-                dump_lock::check_dump_lock(
-                    &identity,
-                    subtask,
-                    &grants,
-                    &current_account(&mut conn, source).await,
-                    items,
-                );
+                dump_lock::check_dump_lock(&identity, subtask, &grants, items);
             }
         }
         Err(error) => {
@@ -75,13 +71,22 @@ pub async fn check_source(
     Some((conn, identity))
 }
 
-/// Returns the connected account as `'user'@'host'`, or the configured user name if the query fails.
-async fn current_account(conn: &mut Conn, source: &SourceConfig) -> String {
-    let found: Result<Option<String>, _> = conn.query_first("SELECT CURRENT_USER()").await;
-    match found.ok().flatten().as_deref().and_then(|account| account.rsplit_once('@')) {
-        Some((user, host)) => format!("{}@{}", quote_string(user), quote_string(host)),
-        None => source.from.user.clone(),
+fn server_facts(identity: &SourceIdentity) -> ServerFacts {
+    ServerFacts {
+        version: identity.version.clone(),
+        mariadb: identity.flavor == Flavor::MariaDb,
+        row_binlog: identity.is_on("log_bin")
+            && identity.variable("binlog_storage_engine").is_empty()
+            && logs_rows(identity),
+        gtid: identity.enforces_gtids(),
+        case_sensitive: identity.variable("lower_case_table_names") == "0",
     }
+}
+
+fn logs_rows(identity: &SourceIdentity) -> bool {
+    // A server without this variable supports only ROW.
+    let format = identity.variable("binlog_format");
+    format.is_empty() || format.eq_ignore_ascii_case("ROW")
 }
 
 fn source_check_failure(message: String, remedy: &str) -> Failure {
@@ -136,8 +141,7 @@ fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConf
         return;
     }
     let format = identity.variable("binlog_format");
-    // A server without this variable supports only ROW.
-    let in_rows = format.is_empty() || format.eq_ignore_ascii_case("ROW");
+    let in_rows = logs_rows(identity);
     let message = format!("binlog_format is {format}, and should be ROW");
     let remedy = "Run 'SET GLOBAL binlog_format=ROW;' on the source, and have all its clients reconnect.";
     if !in_rows && subtask.is_none() {
@@ -204,51 +208,6 @@ fn check_gtid_mode(source: &SourceConfig, identity: &SourceIdentity, items: &mut
     let mode = identity.variable(ITEM);
     let message = format!("enable-gtid is set, but gtid_mode of the source is {mode}");
     items.fail(ITEM, &Failure::new(Code::CheckGtidMode, message));
-}
-
-/// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
-fn check_source_privileges(
-    source: &SourceConfig,
-    subtask: Option<&SubtaskConfig>,
-    grants: &Grants,
-    syncs: bool,
-    items: &mut CheckItems,
-) {
-    let user = &source.from.user;
-    let mut missing = Vec::new();
-    if syncs && !grants.has_global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]) {
-        missing.push("REPLICATION SLAVE");
-    }
-    if syncs && !grants.has_global(&["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"]) {
-        missing.push("REPLICATION CLIENT");
-    }
-    report_missing_privileges(items, "replication_privilege", user, &missing, "*.*", grants.has_roles());
-    let loads = subtask.is_some_and(|s| s.task_mode != TaskMode::Incremental);
-    let missing: &[&str] = if grants.has_anywhere(&["SELECT"]) { &[] } else { &["SELECT"] };
-    let name = if loads { "dump_privilege" } else { "select_privilege" };
-    report_missing_privileges(items, name, user, missing, "the migrated schemas", grants.has_roles());
-}
-
-/// Passes the item `name` if no privilege is missing. Otherwise fails the item, or only warns if the account
-/// has `roles` that may grant the privileges.
-fn report_missing_privileges(
-    items: &mut CheckItems,
-    name: &str,
-    user: &str,
-    missing: &[&str],
-    object: &str,
-    roles: bool,
-) {
-    if missing.is_empty() {
-        return items.pass(name);
-    }
-    let message = format!("account {user} lacks {} on {object}", missing.join(", "));
-    let remedy = format!("Run 'GRANT {} ON ... TO {user};' on the source.", missing.join(", "));
-    if roles {
-        items.warn(name, format!("{message}, unless a role grants it"), remedy);
-    } else {
-        items.fail(name, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
-    }
 }
 
 #[cfg(test)]

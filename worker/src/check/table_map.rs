@@ -17,9 +17,15 @@ const MAX_LINES: usize = 100;
 
 /// Reports where each source table is routed or why it is skipped. Warns about rules that match nothing, and
 /// reports a failure for names that differ only in letter case.
-pub fn check_table_map(subtask: &SubtaskConfig, rules: &Rules, tables: &[TableName], items: &mut CheckItems) {
+pub fn check_table_map(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    tables: &[TableName],
+    views: &[TableName],
+    items: &mut CheckItems,
+) {
     let (mut lines, mut replicated) = (Vec::new(), 0);
-    let mut warnings = unused_list_entries(subtask, rules, tables, items);
+    let mut warnings = unused_list_entries(subtask, rules, &[tables, views].concat(), items);
     let (mut routes, mut filters) = (BTreeSet::new(), BTreeSet::new());
     let mut targets: BTreeMap<TableName, BTreeSet<TableName>> = BTreeMap::new();
     let mut names: BTreeMap<(String, String), BTreeSet<TableName>> = BTreeMap::new();

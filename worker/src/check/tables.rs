@@ -1,6 +1,6 @@
 //! Runs the pre-checks that need the list of migrated tables.
 use dm_proto::{
-    config::{SubtaskConfig, TaskMode},
+    config::{ObjectGroup, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::TableName;
@@ -9,7 +9,7 @@ use mysql_async::Conn;
 
 use super::{CheckItems, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
-    catalog,
+    catalog::{self, StoredObjectKind},
     failure::{Failure, from_mysql},
     rules::{OnlineDdlRole, Rules},
 };
@@ -37,7 +37,17 @@ pub async fn check_tables(
             return items.fail("table_schema", &failure);
         }
     };
-    table_map::check_table_map(subtask, &rules, &tables, items);
+    let mut views = Vec::new();
+    if subtask.objects.contains(&ObjectGroup::Views) {
+        match catalog::list_stored_objects(source, StoredObjectKind::View).await {
+            Ok(rows) => views.extend(rows.into_iter().map(|(schema, name, _)| TableName::new(schema, name))),
+            Err(error) => items.warn_about(
+                "table_schema",
+                &from_mysql(&error, Scope::Upstream, "cannot list the source's views"),
+            ),
+        }
+    }
+    table_map::check_table_map(subtask, &rules, &tables, &views, items);
     let pairs: Result<Vec<(TableName, TableName)>, Failure> = tables
         .iter()
         .filter_map(|name| rules.target_of(name).transpose().map(|to| to.map(|to| (name.clone(), to))))

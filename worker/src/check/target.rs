@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{CheckItems, items::TARGET_CONNECTION};
+use super::{CheckItems, base_privileges::check_target_privileges, items::TARGET_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
@@ -31,37 +31,6 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
         );
     }
     Some(conn)
-}
-
-/// No write is possible without these privileges, because each write also updates the meta tables.
-const REQUIRED_PRIVILEGES: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
-/// These privileges are needed only to replicate DDL.
-const DDL_PRIVILEGES: [&str; 3] = ["ALTER", "DROP", "INDEX"];
-/// MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
-const FOREIGN_KEY_PRIVILEGES: [&str; 1] = ["REFERENCES"];
-
-/// Reports a failure if the target account lacks any of [`REQUIRED_PRIVILEGES`]. Only warns if it lacks just
-/// privileges for DDL, or has roles that may grant the missing ones.
-fn check_target_privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut CheckItems) {
-    let lacks = |names: &[&'static str]| {
-        names.iter().copied().filter(|p| !grants.has_anywhere(&[*p])).collect::<Vec<_>>()
-    };
-    let (required, for_ddl) = (lacks(&REQUIRED_PRIVILEGES), lacks(&DDL_PRIVILEGES));
-    let for_foreign_keys = if is_mariadb { Vec::new() } else { lacks(&FOREIGN_KEY_PRIVILEGES) };
-    let missing = [required.clone(), for_ddl, for_foreign_keys].concat().join(", ");
-    if missing.is_empty() {
-        items.pass("target_privilege");
-        return;
-    }
-    let message = format!("account {user} lacks {missing} on the target");
-    let remedy = format!("Run 'GRANT {missing} ON *.* TO {user};' on the target.");
-    // A role may grant privileges that are not visible here.
-    if required.is_empty() || grants.has_roles() {
-        items.warn("target_privilege", message, remedy);
-    } else {
-        let failure = Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy);
-        items.fail("target_privilege", &failure);
-    }
 }
 
 /// Checks InnoDB support, `binlog_format`, `read_only` and the account's privileges on the target.
@@ -103,6 +72,6 @@ async fn check_target_settings(
         );
     }
     let grants = Grants::read(conn).await?;
-    check_target_privileges(&grants, &subtask.target.user, value("version").contains("MariaDB"), items);
+    check_target_privileges(subtask, &grants, value("version").contains("MariaDB"), items);
     Ok(())
 }

@@ -148,6 +148,9 @@ fn connection_block(Endpoint { host, port, user, password, tls }: &Endpoint) -> 
     if let Some(tls) = tls {
         block["security"] = tls.pem().into_iter().filter_map(|(key, pem)| Some((key, json!(pem?)))).collect();
         block["security"]["cert-allowed-cn"] = json!(tls.allowed_names());
+        if let Some(mode) = tls.mode() {
+            block["security"]["ssl-mode"] = json!(mode.as_str());
+        }
     }
     block
 }

@@ -5,7 +5,7 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_schema::{TableName, quote_identifier};
+use dm_schema::TableName;
 
 use super::{hazard::format_name_list, migrated::MigratedTables};
 use crate::{
@@ -18,7 +18,9 @@ use crate::{
 
 /// The name in `ignore-checking-items`.
 pub const ITEM: &str = "catalog_visibility";
-/// Stands for any name that neither a filter nor a grant mentions.
+/// Limits the size of a finding. The next check advises the remaining statements.
+pub const MAX_ADVISED_GRANTS: usize = 50;
+/// Represents any name that neither a filter nor a grant mentions.
 const ANY_NAME: &str = "\u{1}";
 
 /// Reads the privileges of the connected account. `scope` names the server in an error.
@@ -40,20 +42,21 @@ pub fn visibility_finding(
     grants: &Grants,
     scope: Scope,
     what: &str,
-    privileges: &str,
+    privileges: &[&str],
     objects: &[TableName],
 ) -> Option<Failure> {
     let server = server_role(scope);
-    let first = objects.first()?;
-    let first =
-        if first.is_schema() { format!("{}.*", quote_identifier(&first.schema)) } else { first.quoted() };
+    objects.first()?;
     let names: Vec<String> = objects.iter().map(ToString::to_string).collect();
     let account = grants.account();
-    let others = if objects.len() > 1 { ", and likewise for the other names" } else { "" };
     let message =
         format!("account {account} cannot see {what} of {} on the {server}", format_name_list(&names));
-    let remedy = format!("Run \"GRANT {privileges} ON {first} TO {account};\" on the {server}{others}.");
-    Some(Failure::new(Code::CatalogNotVisible, message).scope(scope).workaround(remedy))
+    let grant = |object: &TableName| match object.is_schema() {
+        true => grants.grant_on_schema(privileges, &object.schema),
+        false => format!("GRANT {} ON {} TO {account}", privileges.join(", "), object.quoted()),
+    };
+    let statements = objects.iter().take(MAX_ADVISED_GRANTS).map(grant).collect();
+    Some(Failure::new(Code::CatalogNotVisible, message).advise_grants(scope, statements))
 }
 
 /// Returns findings for the migrated databases in which the target account cannot see triggers or events.
@@ -66,7 +69,7 @@ pub fn hidden_triggers_and_events(grants: &Grants, migrated: &MigratedTables) ->
     [("the triggers", "TRIGGER", triggers), ("the events", "EVENT", events)]
         .iter()
         .filter_map(|(what, privilege, schemas)| {
-            visibility_finding(grants, Scope::Downstream, what, privilege, schemas)
+            visibility_finding(grants, Scope::Downstream, what, &[privilege], schemas)
         })
         .collect()
 }
@@ -83,8 +86,7 @@ pub fn hidden_tables(
 ) -> Option<Failure> {
     let list = &subtask.block_allow;
     let same = |a: &str, b: &str| a == b || (!subtask.case_sensitive && a.to_lowercase() == b.to_lowercase());
-    let named = list.do_dbs.iter().chain(list.do_tables.iter().map(|table| &table.schema));
-    let invisible = named.filter(|name| is_literal(name) && !schemas.iter().any(|schema| same(schema, name)));
+    let invisible = named_schemas(subtask).filter(|name| !schemas.iter().any(|schema| same(schema, name)));
     let candidates: BTreeSet<&str> =
         schemas.iter().chain(invisible).map(String::as_str).chain(grants.revoked_schemas()).collect();
     let mut hidden = BTreeSet::new();
@@ -111,7 +113,8 @@ pub fn hidden_tables(
         }
     }
     let hidden: Vec<TableName> = hidden.into_iter().collect();
-    let failure = visibility_finding(grants, Scope::Upstream, "all tables and columns", "SELECT", &hidden)?;
+    let failure =
+        visibility_finding(grants, Scope::Upstream, "all tables and columns", &["SELECT"], &hidden)?;
     let remedy = format!(
         "{} The load would skip hidden tables. To migrate only some tables, list them in `do-tables`.",
         failure.error.workaround
@@ -146,6 +149,12 @@ pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Fail
         "Name the databases in `do-dbs`, or run \"GRANT SELECT ON *.* TO {account};\" on the source."
     );
     Some(Failure::new(Code::CatalogNotVisible, message).scope(Scope::Upstream).workaround(remedy))
+}
+
+/// Returns the source databases that the block-allow-list names without a wildcard.
+pub fn named_schemas(subtask: &SubtaskConfig) -> impl Iterator<Item = &String> {
+    let list = &subtask.block_allow;
+    list.do_dbs.iter().chain(list.do_tables.iter().map(|table| &table.schema)).filter(|name| is_literal(name))
 }
 
 /// Returns whether a filter pattern is a plain name, without wildcards or a regular expression.

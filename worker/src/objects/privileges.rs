@@ -21,35 +21,6 @@ use crate::{accounts::Account, guards::format_name_list};
 /// The errors for a table or a column that the account may not read.
 pub const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
 
-/// Returns the statement that adds privileges on a database. The server uses only the most specific grant, so
-/// the statement repeats the privileges that the account may have through a wildcard.
-fn grant_on(server: &ServerFacts, privileges: &[&str], schema: &str) -> String {
-    const USED: [&str; 17] = [
-        "SELECT",
-        "INSERT",
-        "UPDATE",
-        "DELETE",
-        "CREATE",
-        "ALTER",
-        "DROP",
-        "INDEX",
-        "REFERENCES",
-        "LOCK TABLES",
-        "TRIGGER",
-        "EVENT",
-        "EXECUTE",
-        "SHOW VIEW",
-        "CREATE VIEW",
-        "CREATE ROUTINE",
-        "ALTER ROUTINE",
-    ];
-    let grants = &server.grants;
-    let is_held = |name: &str| grants.has_on_schema(schema, &[name]) && !grants.has_global(&[name]);
-    let names: Vec<&str> =
-        USED.into_iter().filter(|name| privileges.contains(name) || is_held(name)).collect();
-    format!("GRANT {} ON {}.* TO {}", names.join(", "), quote_identifier(schema), grants.account())
-}
-
 fn reads_routine_bodies(server: &ServerFacts) -> bool {
     server.grants.has_global(&["SELECT", "SHOW_ROUTINE"])
         || (!server.is_mysql_since(&[8])
@@ -65,9 +36,11 @@ fn read_grant(server: &ServerFacts, group: ObjectGroup, schema: &str) -> String 
         }
         ObjectGroup::Routines if server.is_mysql_since(&[8]) => format!("GRANT SELECT ON *.* TO {account}"),
         ObjectGroup::Routines => format!("GRANT SELECT ON mysql.proc TO {account}"),
-        ObjectGroup::Triggers => grant_on(server, &["TRIGGER"], schema),
-        ObjectGroup::Events => grant_on(server, &["EVENT"], schema),
-        ObjectGroup::Views | ObjectGroup::Accounts => grant_on(server, &["SELECT", "SHOW VIEW"], schema),
+        ObjectGroup::Triggers => server.grants.grant_on_schema(&["TRIGGER"], schema),
+        ObjectGroup::Events => server.grants.grant_on_schema(&["EVENT"], schema),
+        ObjectGroup::Views | ObjectGroup::Accounts => {
+            server.grants.grant_on_schema(&["SELECT", "SHOW VIEW"], schema)
+        }
     }
 }
 
@@ -78,7 +51,7 @@ pub fn unreadable(server: &ServerFacts, scope: Scope, key: &ObjectKey, reason: &
 
 /// Returns a problem unless the grants prove that the source lists all migrated objects of a group.
 pub fn hidden_on_source(source: &ServerFacts, routes: &Routes, group: ObjectGroup) -> Option<CutoverCheck> {
-    /// Stands for any name that no filter mentions.
+    /// Represents any name that no filter mentions.
     const ANY_NAME: &str = "\u{1}";
     let (grants, allow) = (&source.grants, &routes.rules.allow);
     let sees = |schema: &str| match group {
@@ -154,8 +127,9 @@ fn missing_database_grants(
         needed.extend((key.kind == ObjectKind::Trigger).then_some((subtask.meta_schema.as_str(), "TRIGGER")));
     }
     needed.retain(|(schema, privilege)| !target.grants.has_on_schema(schema, &[privilege]));
-    let grant =
-        |same: &[(&str, &str)]| grant_on(target, &Vec::from_iter(same.iter().map(|pair| pair.1)), same[0].0);
+    let grant = |same: &[(&str, &str)]| {
+        target.grants.grant_on_schema(&Vec::from_iter(same.iter().map(|pair| pair.1)), same[0].0)
+    };
     Vec::from_iter(needed).chunk_by(|a, b| a.0 == b.0).map(grant).collect()
 }
 

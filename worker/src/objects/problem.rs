@@ -1,7 +1,7 @@
 //! Describes why an object is not migrated. A problem is a line of the cutover's checklist.
 use dm_proto::{
     error::{Code, Scope},
-    pb::CutoverCheck,
+    pb::{CutoverCheck, MissingGrant},
 };
 use mysql_async::{Error, Result};
 
@@ -90,7 +90,7 @@ pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String
     let server = server_role(scope);
     let message = format!("the task's account on the {server} cannot {what}");
     CutoverCheck::blocker(PRIVILEGES, message, format!("Run this SQL on the {server}."))
-        .with_statements(grants)
+        .with_grants(scope, grants)
 }
 
 /// Keeps the most severe problems, and counts the others.
@@ -112,7 +112,10 @@ pub fn to_failure(problem: &CutoverCheck) -> Failure {
             format!("{}: \"{};\"", problem.advice.trim_end_matches(['.', ':']), statements.join("; "))
         }
     };
-    Failure::new(Code::ObjectNotMigrated, &problem.message).workaround(advice)
+    let grant =
+        |sql: &String| Some(MissingGrant { on_target: problem.grants_on_target?, statement: sql.clone() });
+    let grants = problem.statements.iter().filter_map(grant).collect();
+    Failure { grants, ..Failure::new(Code::ObjectNotMigrated, &problem.message).workaround(advice) }
 }
 
 /// Converts a failed step into a problem.

@@ -308,6 +308,7 @@ impl SubtaskStatus {
             task: self.task.clone(),
             task_revision: s.task_revision,
             drained: s.drained,
+            lock_wait: None,
             resume_serial: s.resume_serial,
             stage: s.stage.into(),
             unit: s.unit.map(String::from).unwrap_or_default(),

@@ -355,6 +355,7 @@ impl SyncStats {
             recent_tps,
             total_rps: Some(rows / uptime),
             recent_rps: Some(recent_rps),
+            rows_missed_by_table: Default::default(),
             synced: synced && trusted,
             reached_end: reached_end && trusted,
             seconds_behind: s.seconds_behind(),

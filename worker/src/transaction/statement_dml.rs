@@ -54,9 +54,9 @@ impl StatementDml {
             self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
         let schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
         let schemas: Vec<TableName> = schemas.map(TableName::schema_only).collect();
-        let hidden = visibility_finding(grants, Scope::Upstream, "the triggers", "TRIGGER", &tables)
+        let hidden = visibility_finding(grants, Scope::Upstream, "the triggers", &["TRIGGER"], &tables)
             .or_else(|| {
-                visibility_finding(grants, Scope::Upstream, "the stored functions", "EXECUTE", &schemas)
+                visibility_finding(grants, Scope::Upstream, "the stored functions", &["EXECUTE"], &schemas)
             })?;
         let message = format!(
             "a change was logged as a statement and may have changed migrated tables indirectly: {}, origin SQL: [{}]",

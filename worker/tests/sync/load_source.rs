@@ -89,7 +89,7 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
     };
     let refused = lock().await?;
     assert_eq!(refused.state, "failure", "{refused:?}");
-    let advice = refused.instruction.split_once("Run '").and_then(|(_, rest)| rest.split_once(";'"));
+    let advice = refused.instruction.split_once("Run \"").and_then(|(_, rest)| rest.split_once(";\""));
     let (grant, _) = advice.with_context(|| format!("no statement in {refused:?}"))?;
     assert!(grant.starts_with("GRANT LOCK TABLES"), "{grant}");
     fixture.source.run(&[grant]).await?;

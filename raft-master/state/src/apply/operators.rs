@@ -21,7 +21,7 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
         .map_err(|_| Incompatible::UnknownValue { field: "operator kind", value: requested.kind })?;
     let needs_statements = match kind {
         OperatorKind::OperatorInvalid => return Ok(refused(code::OPERATION_INVALID, "no kind of operator")),
-        OperatorKind::OperatorSkip => false,
+        OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite => false,
         OperatorKind::OperatorReplace | OperatorKind::OperatorInject => true,
     };
     if needs_statements == requested.sqls.is_empty() || requested.sqls.len() > MAX_STATEMENTS {

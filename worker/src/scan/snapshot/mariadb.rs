@@ -41,6 +41,19 @@ pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot
     })
 }
 
+/// Starts a snapshot on a single connection. Without a binlog, nothing shows whether two snapshots are equal.
+pub async fn open_without_binlog(mut conn: Conn) -> Result<Snapshot, Failure> {
+    QUERY_TIMEOUT.run("cannot open a snapshot on the source", begin_snapshot(&mut conn)).await?;
+    Ok(Snapshot {
+        conn,
+        extra_conns: Vec::new(),
+        location: BinlogLocation::default(),
+        upper_bound: None,
+        method: "MariaDB consistent snapshot, one reader",
+        fingerprints: TableFingerprints::default(),
+    })
+}
+
 /// Starts a consistent snapshot on one connection, and returns its binlog position.
 async fn begin_with_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
     begin_snapshot(conn).await?;

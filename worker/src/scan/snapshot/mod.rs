@@ -57,7 +57,10 @@ impl Snapshot {
         let opened = match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.acquire(source).await?;
-                mariadb::open(conn, extra_conns).await?
+                match needs_no_position(context) {
+                    true => mariadb::open_without_binlog(conn).await?,
+                    false => mariadb::open(conn, extra_conns).await?,
+                }
             }
             Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
         };
@@ -98,8 +101,16 @@ impl Snapshot {
     }
 }
 
+/// Returns true for a one-time copy of a source without a binlog.
+fn needs_no_position(context: &SubtaskContext) -> bool {
+    !context.subtask.task_mode.syncs() && !context.identity.is_on("log_bin")
+}
+
 /// Returns the current end of the source's binlog, with its GTIDs.
 pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, Failure> {
+    if needs_no_position(context) {
+        return Ok(BinlogLocation::default());
+    }
     let mut conn = connect(&context.source).await?;
     let query = async {
         match context.identity.flavor {

@@ -68,7 +68,9 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
                 self.plan_statements(operator, txn, transaction).await?
             }
-            OperatorKind::OperatorSkip | OperatorKind::OperatorInvalid => Vec::new(),
+            OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
+                Vec::new()
+            }
         };
         // The risks are stored first, because a transaction in the executed set is never read again.
         let risks =
@@ -121,7 +123,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                     }
                 }
             }
-            OperatorKind::OperatorInvalid => {
+            OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
                 return Err(Failure::new(
                     Code::InvalidOperation,
                     "the dmctl binlog command for this event is not skip, replace or inject",

@@ -25,7 +25,7 @@ pub async fn operator_risks(
     let reason = match kind {
         OperatorKind::OperatorInject => format!("statements were injected before transaction {txn}"),
         OperatorKind::OperatorReplace => format!("transaction {txn} was replaced"),
-        OperatorKind::OperatorSkip | OperatorKind::OperatorInvalid => {
+        OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
             format!("transaction {txn} was skipped")
         }
     };
