@@ -246,7 +246,11 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
         }
     });
     let list = items.collect::<Result<Vec<_>, _>>()?;
-    if list.is_empty() { Err(Failure::message("--master-addr not provided")) } else { Ok(list) }
+    if list.is_empty() {
+        Err(Failure::message("--master-addr not provided: add it, or set DM_MASTER_ADDR"))
+    } else {
+        Ok(list)
+    }
 }
 
 #[cfg(test)]

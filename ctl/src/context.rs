@@ -4,9 +4,11 @@ use crate::args::OutputFormat;
 use crate::client::{CallOptions, ClusterClient};
 use crate::failure::Failure;
 use crate::interrupts::Interrupts;
-use crate::output::write_stderr;
-use crate::terminal::{Progress, is_interactive_job};
+use crate::output::{write_stderr, write_stdout};
+use crate::table::format_text;
+use crate::terminal::{Progress, Screen, is_interactive_job};
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
+use serde_json::Value;
 use std::io::IsTerminal;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Stdin};
@@ -25,6 +27,8 @@ pub struct Context {
     /// The progress indicator of the running command.
     pub(crate) progress: Progress,
     pub(crate) interrupts: Interrupts,
+    /// A command has failed in a way that changes the exit code only with `--exit-code`.
+    pub(crate) has_failed: bool,
     /// The interactive mode and confirmations share one buffer, so that neither loses a line to the other.
     pub(crate) input: BufReader<Stdin>,
 }
@@ -35,7 +39,36 @@ pub(crate) fn shows_progress(output: Option<OutputFormat>) -> bool {
     is_interactive_job() || output.is_some_and(OutputFormat::is_table)
 }
 
+/// Returns true if a response, or its part for any task or source, has `"result": false`.
+fn reports_failure(response: &Value) -> bool {
+    match response {
+        Value::Object(fields) => response["result"] == false || fields.values().any(reports_failure),
+        Value::Array(items) => items.iter().any(reports_failure),
+        _ => false,
+    }
+}
+
 impl Context {
+    /// Returns true if standard output must be valid JSON, which DM's default output is not always.
+    pub fn prints_strict_json(&self) -> bool {
+        self.output == Some(OutputFormat::Json)
+    }
+
+    /// Records for `--exit-code` whether the response `json` reports a failure. Other text is ignored.
+    pub(crate) fn record_response(&mut self, json: &str) {
+        self.has_failed |= serde_json::from_str(json).is_ok_and(|response| reports_failure(&response));
+    }
+
+    /// Prints a line before the response: on standard output as in DM, unless that must be valid JSON.
+    pub(crate) fn print_notice(&self, text: &str) {
+        let screen = if self.prints_tables() { Screen::detect() } else { Screen::PIPE };
+        let line = format_text(text, &screen) + "\n";
+        self.progress.suspend(|| match self.prints_strict_json() {
+            true => write_stderr(&line),
+            false => _ = write_stdout(&line),
+        });
+    }
+
     /// Returns true if responses are printed as tables rather than JSON.
     pub fn prints_tables(&self) -> bool {
         self.output.is_some_and(OutputFormat::is_table)

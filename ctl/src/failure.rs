@@ -1,8 +1,13 @@
 //! The ways in which a command can fail, with their output and exit codes.
 
-use crate::terminal::escape_controls;
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use crate::args::OutputFormat;
+use crate::error_parts::split_error_lines;
+use crate::jsonpb::format_value;
+use crate::passwords::mask_quoted_arguments;
+use crate::terminal::{Screen, escape_controls, wrap_lines};
 use dm_proto::error::Error;
+use dm_proto::error_text::code_numbers;
+use serde_json::json;
 use tonic::{Code, Status};
 
 /// The outcome of a command that did not produce a regular response.
@@ -10,8 +15,8 @@ use tonic::{Code, Status};
 pub enum Failure {
     /// An error message, which is printed after `Error: `.
     Message(String),
-    /// The arguments are invalid. Holds the command's help, which goes to standard output.
-    Usage(String),
+    /// The arguments are invalid. The command's help goes to standard output.
+    Usage { help: String, reason: String },
     /// The command does not exist.
     UnknownCommand(String),
     /// The user requested help. The exit code is 0.
@@ -32,7 +37,9 @@ impl Failure {
     /// Returns the error message, for use within other output.
     pub fn text(&self) -> String {
         match self {
-            Self::Message(message) => message.clone(),
+            Self::Message(text) | Self::UnknownCommand(text) | Self::Usage { reason: text, .. } => {
+                text.clone()
+            }
             other => other.stdout_and_stderr().1,
         }
     }
@@ -41,9 +48,11 @@ impl Failure {
     pub fn stdout_and_stderr(&self) -> (String, String) {
         match self {
             Self::Message(text) => (String::new(), format!("Error: {}\n", escape_controls(text))),
-            Self::Usage(help) => (help.clone(), format!("Error: {USAGE_ERROR}\n")),
+            Self::Usage { help, reason } => {
+                (format!("{help}\n"), format!("Error: {USAGE_ERROR}\n{}\n", escape_controls(reason)))
+            }
             Self::UnknownCommand(text) => {
-                (String::new(), format!("Error: {text}\nRun 'dmctl --help' for usage.\n"))
+                (String::new(), format!("Error: {}\nRun 'dmctl --help' for usage.\n", escape_controls(text)))
             }
             Self::Report { stdout, error: Some(error), .. } => {
                 (stdout.clone(), Self::message(error).stdout_and_stderr().1)
@@ -60,57 +69,24 @@ impl Failure {
         match self {
             Self::Help(_) => 0,
             Self::Report { code, .. } => *code,
-            Self::Message(_) | Self::Usage(_) | Self::UnknownCommand(_) => error_code,
+            Self::Message(_) | Self::Usage { .. } | Self::UnknownCommand(_) => error_code,
         }
     }
 
-    /// Converts a command-line parsing error to the wording of DM's dmctl. `root` and the arguments `words`
-    /// select the help text.
-    pub fn from_clap(error: &clap::Error, mut root: clap::Command, words: &[String]) -> Self {
-        let context = |kind| match error.get(kind) {
-            Some(ContextValue::String(text)) => text.clone(),
-            _ => String::new(),
-        };
-        root.build();
-        let command =
-            words.iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
-        let usage = || Self::Usage(command.clone().render_help().to_string());
-        let flag = context(ContextKind::InvalidArg);
-        match error.kind() {
-            ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-                Self::Help(error.render().to_string())
+    /// Returns the texts for standard output and standard error in the format `output`, without the passwords
+    /// in the arguments `words`.
+    pub fn format(&self, output: Option<OutputFormat>, words: &[String]) -> (String, String) {
+        let (out, error) = self.stdout_and_stderr();
+        let (error, screen) = (mask_quoted_arguments(&error, words), Screen::detect());
+        match (self, output) {
+            (Self::Help(_) | Self::Report { .. }, _) | (_, None) => (out, error),
+            (_, Some(OutputFormat::Json)) => {
+                let message = mask_quoted_arguments(&self.text(), words);
+                let code = code_numbers(&message).next();
+                (format_value(&json!({ "result": false, "msg": message, "code": code })) + "\n", error)
             }
-            ErrorKind::InvalidSubcommand if command.get_name() == root.get_name() => {
-                let name = context(ContextKind::InvalidSubcommand);
-                let mut text = format!("unknown command \"{name}\" for \"dmctl\"");
-                if let Some(ContextValue::Strings(near)) = error.get(ContextKind::SuggestedSubcommand) {
-                    let near: String = near.iter().rev().map(|n| format!("\t{n}\n")).collect();
-                    text.push_str(&format!("\n\nDid you mean this?\n{near}"));
-                }
-                Self::UnknownCommand(text)
-            }
-            ErrorKind::UnknownArgument if flag.starts_with('-') => {
-                let kind = if flag.starts_with("--") { "flag" } else { "shorthand flag" };
-                Self::Message(format!("unknown {kind}: {flag}"))
-            }
-            ErrorKind::TooManyValues if flag.starts_with('-') => {
-                let value = context(ContextKind::InvalidValue);
-                Self::Message(format!(
-                    "invalid argument \"{value}\" for \"{flag}\" flag: expected true or false"
-                ))
-            }
-            ErrorKind::InvalidSubcommand
-            | ErrorKind::MissingSubcommand
-            | ErrorKind::MissingRequiredArgument
-            | ErrorKind::UnknownArgument
-            | ErrorKind::TooManyValues => usage(),
-            _ => {
-                // The first paragraph has the error and the valid values.
-                let text = error.render().to_string();
-                let lines: Vec<&str> =
-                    text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
-                Self::Message(lines.join(" ").trim_start_matches("error: ").to_owned())
-            }
+            _ if screen.is_pipe() => (out, error),
+            _ => (out, wrap_lines(&split_error_lines(error.trim_end()), screen.columns).join("\n") + "\n"),
         }
     }
 }

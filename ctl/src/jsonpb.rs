@@ -193,6 +193,11 @@ pub fn format_struct(value: &impl serde::Serialize) -> Result<String, Failure> {
     Ok(out)
 }
 
+/// Formats a JSON value like [`format_struct`], and escapes terminal control characters.
+pub fn format_value(value: &serde_json::Value) -> String {
+    crate::terminal::escape_controls_in_json(&format_struct(value).unwrap_or_else(|_| value.to_string()))
+}
+
 fn encode_base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut out = String::new();

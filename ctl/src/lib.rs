@@ -6,13 +6,17 @@ pub mod commands;
 pub mod context;
 mod cutover;
 mod diff;
+mod error_parts;
 pub mod failure;
 mod files;
+mod help;
 mod interactive;
 mod interrupts;
 pub mod jsonpb;
 mod manual;
 mod output;
+mod parse_error;
+mod passwords;
 mod shell_words;
 mod table;
 mod terminal;
@@ -54,15 +58,13 @@ pub async fn run(words: Vec<String>) -> u8 {
             let root = Root::command();
             let name = words.iter().find(|word| root.find_subcommand(word).is_some());
             let code = if name.is_some_and(|name| name == "diff") { DIFF_ERROR_CODE } else { ERROR_CODE };
-            return print_result(Err(Failure::from_clap(&error, root, &words)), code);
+            let output = OutputFormat::from_invalid_arguments(&words);
+            return print_result(Err(Failure::from_clap(&error, root, &words)), code, output, &words);
         }
     };
-    if root.version {
-        eprintln!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
-        return 0;
-    }
-    if let Some(done) = root.command.as_ref().and_then(commands::run_locally) {
-        return print_result(done, ERROR_CODE);
+    let output = root.output;
+    if let Some(done) = run_without_masters(&root, &words) {
+        return print_result(done, ERROR_CODE, output, &words);
     }
     let interactive = root.command.is_none();
     let is_diff = matches!(root.command, Some(Command::Diff(_)));
@@ -70,7 +72,7 @@ pub async fn run(words: Vec<String>) -> u8 {
     let signal_code = match root.command {
         Some(Command::Diff(_)) => Some(DIFF_ERROR_CODE),
         Some(Command::Cutover(_)) => Some(ERROR_CODE),
-        _ => None,
+        _ => (root.exit_code == Some(true)).then_some(ERROR_CODE),
     };
     let interrupts = Interrupts::default();
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
@@ -79,7 +81,7 @@ pub async fn run(words: Vec<String>) -> u8 {
         && is_interactive_job();
     tokio::select! {
         result = run_command(root, interrupts.clone()) => {
-            let code = print_result(result, if is_diff { DIFF_ERROR_CODE } else { ERROR_CODE });
+            let code = print_result(result, if is_diff { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words);
             if hint && code == 0 {
                 // A closed standard error must not fail the command.
                 let _ = writeln!(std::io::stderr(), "{}", Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour));
@@ -90,12 +92,34 @@ pub async fn run(words: Vec<String>) -> u8 {
     }
 }
 
+/// Handles a command line that needs no master. Returns `None` for any other.
+fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, Failure>> {
+    if root.version {
+        let version = env!("CARGO_PKG_VERSION");
+        if root.output == Some(OutputFormat::Json) {
+            write_stdout(&commands::wrap_in_json("version", version));
+        }
+        write_stderr(&format!("Release Version: v{version}\n"));
+        return Some(Ok(String::new()));
+    }
+    if words.is_empty() && std::env::var_os("DM_MASTER_ADDR").is_none_or(|list| list.is_empty()) {
+        write_stdout(&help::render_help(Root::command(), &[]));
+        // A script that sends commands without an address must still fail.
+        return (std::io::stdin().is_terminal() && is_interactive_job()).then(|| Ok(String::new()));
+    }
+    commands::run_locally(root.command.as_ref()?, root.output)
+}
+
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.
 async fn run_command(root: Root, interrupts: Interrupts) -> Result<String, Failure> {
     let mut context = connect(&root.connection, root.output, interrupts).await?;
-    match root.command {
+    let stdout = match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
+    }?;
+    match context.has_failed && root.exit_code == Some(true) {
+        true => Err(Failure::Report { code: ERROR_CODE, stdout, error: None }),
+        false => Ok(stdout),
     }
 }
 
@@ -142,16 +166,22 @@ async fn connect(
         output,
         progress,
         interrupts,
+        has_failed: false,
         input: tokio::io::BufReader::new(tokio::io::stdin()),
     })
 }
 
 /// Prints the output or the error of a command, and returns the exit code.
-fn print_result(result: Result<String, Failure>, error_code: u8) -> u8 {
+fn print_result(
+    result: Result<String, Failure>,
+    error_code: u8,
+    output: Option<OutputFormat>,
+    words: &[String],
+) -> u8 {
     let (out, error, code) = match result {
         Ok(out) => (out, String::new(), 0),
         Err(failure) => {
-            let (out, error) = failure.stdout_and_stderr();
+            let (out, error) = failure.format(output, words);
             (out, error, failure.exit_code(error_code))
         }
     };

@@ -19,7 +19,7 @@ pub fn write_man_pages(dir: &Path) -> Result<String, Failure> {
         |error| Failure::message(format!("cannot write the manual pages to {}: {error}", dir.display())),
     )?;
     Ok(format!(
-        "wrote the manual pages to {}; read them with `man -l {}`\n",
+        "wrote the manual pages to {}; read them with `man -l {}`",
         dir.display(),
         dir.join("dmctl.1").display()
     ))

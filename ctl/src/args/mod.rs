@@ -11,7 +11,7 @@ mod validation;
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand, ValueEnum, builder::FalseyValueParser};
 use clap_complete::Shell;
 
 pub use booleans::normalise_bool_flags;
@@ -26,7 +26,7 @@ pub use validation::*;
 pub const SINGLE_DASH_FLAGS: [&str; 7] =
     ["master-addr", "config", "rpc-timeout", "ssl-ca", "ssl-cert", "ssl-key", "version"];
 
-/// Manages a raft-dm cluster.
+/// Migrates MySQL databases, and manages a raft-dm cluster.
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", disable_version_flag = true, infer_long_args = false)]
 pub struct Root {
@@ -38,10 +38,16 @@ pub struct Root {
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else json (`cutover`, `diff` and
-    /// `doctor`: auto).
+    /// Output format. Default: the environment variable `DMCTL_OUTPUT`, else DM's output (`cutover`, `diff`
+    /// and `doctor`: auto).
     #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
     pub output: Option<OutputFormat>,
+    /// Exit with 1 instead of DM's 0 if a response has `"result": false`. Default: the environment variable
+    /// `DMCTL_EXIT_CODE`.
+    #[arg(long, global = true, env = "DMCTL_EXIT_CODE", hide_env = true, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = FalseyValueParser::new(), hide_possible_values = true)]
+    pub exit_code: Option<bool>,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
@@ -49,15 +55,24 @@ pub struct Root {
 /// The format in which responses are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// DM's JSON, for scripts
+    /// always valid JSON, for scripts
     Json,
     /// human-readable tables
     Table,
-    /// table on a terminal, json elsewhere
+    /// table on a terminal, DM's output elsewhere
     Auto,
 }
 
 impl OutputFormat {
+    /// Finds the format in the environment, or in a command line that cannot be parsed.
+    pub fn from_invalid_arguments(words: &[String]) -> Option<Self> {
+        let flag = words.iter().enumerate().find_map(|(n, word)| match word.strip_prefix("--output")? {
+            "" => words.get(n + 1).cloned(),
+            rest => rest.strip_prefix('=').map(str::to_owned),
+        });
+        Self::from_str(&flag.or_else(|| std::env::var("DMCTL_OUTPUT").ok())?, false).ok()
+    }
+
     /// Returns true if responses are printed as tables. `Auto` depends on whether standard output is a
     /// terminal.
     pub fn is_table(self) -> bool {
@@ -75,7 +90,7 @@ pub struct ConnectionArgs {
     #[arg(long, global = true, default_value = "10m", value_name = "DURATION")]
     pub rpc_timeout: String,
     /// No effect: the file must exist, but its content is ignored
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub config: Option<String>,
     /// File with the CA certificates that verify the masters. Enables TLS.
     #[arg(long, global = true, value_name = "FILE")]
@@ -95,6 +110,7 @@ pub struct ConnectionArgs {
 /// One command of the interactive mode, which accepts no connection or output flags.
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", no_binary_name = true, disable_version_flag = true)]
+#[command(bin_name = "dmctl", about = "Type a command, or `help COMMAND` for its flags and examples.")]
 pub struct InteractiveLine {
     /// Comma-separated IDs of the sources to which the command applies (`source-id`)
     #[arg(short, long, global = true, value_delimiter = ',')]

@@ -1,11 +1,13 @@
 //! `doctor`: reports current problems and risks.
 
-use super::overview::unsupported_command_error;
+use super::overview::{fetch_overview_or_quorum_loss, quorum_loss_failure, unsupported_command_error};
 use crate::client::{CallOptions, none_if_unimplemented};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::terminal::{Screen, escape_controls_in_json};
 use crate::{jsonpb, view};
+use dm_proto::error::Code;
+use dm_proto::error_text::has_code;
 use dm_proto::pb::{DiagnoseRequest, Severity};
 
 /// Has the masters check the cluster and returns the report. A report with a critical finding is returned as
@@ -18,7 +20,10 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
     let call = context
         .masters
         .call(DiagnoseRequest {}, options, async |mut c, r| none_if_unimplemented(c.diagnose(r).await));
-    let response = call.await?.ok_or_else(|| unsupported_command_error("doctor"))?;
+    let response = match call.await {
+        Ok(response) => response.ok_or_else(|| unsupported_command_error("doctor"))?,
+        Err(failure) => return Err(explain_failure(context, failure).await),
+    };
     if !response.result {
         return Err(Failure::message(response.msg));
     }
@@ -30,5 +35,16 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
     match response.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
         true => Err(Failure::Report { code: 2, stdout: text, error: None }),
         false => Ok(text),
+    }
+}
+
+/// Replaces the error about a missing leader by a report of the masters, if the output is a table.
+async fn explain_failure(context: &mut Context, failure: Failure) -> Failure {
+    if !context.output_or_auto().is_table() || !has_code(&failure.text(), Code::NotLeader) {
+        return failure;
+    }
+    match fetch_overview_or_quorum_loss(&mut context.masters, "", &[], context.rpc_timeout).await {
+        Ok(Some(response)) if response.quorum_loss.is_some() => quorum_loss_failure(&response),
+        _ => failure,
     }
 }

@@ -24,11 +24,14 @@ mod task;
 mod top;
 mod validation;
 
-use crate::args::{Command, LockCommand};
+pub(crate) use source::SOURCE_OPERATIONS;
+
+use crate::args::{Command, LockCommand, OutputFormat};
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
 use crate::terminal::{Progress, escape_controls_in_json};
-use crate::{manual, table};
+use crate::{jsonpb, manual, table};
+use serde_json::{Value, json};
 use std::io::IsTerminal;
 
 /// Runs one command and returns the text for standard output. `sources` holds the values of `-s`.
@@ -37,7 +40,7 @@ pub async fn execute(
     command: Command,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    if let Some(done) = run_locally(&command) {
+    if let Some(done) = run_locally(&command, context.output) {
         return done;
     }
     let message = progress_message(&command);
@@ -69,6 +72,9 @@ async fn dispatch_command(
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
+    let text_field = text_field(&command);
+    // A status query has succeeded even if it shows a failed source.
+    let is_status = matches!(command, Command::QueryStatus(_) | Command::QueryError(_));
     let mut text = match command {
         // These commands format their own output.
         Command::Top(args) => return top::run_top(context, args, sources).await,
@@ -76,7 +82,7 @@ async fn dispatch_command(
         Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await,
         Command::Doctor => return doctor::run_doctor(context, &sources).await,
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
-            return status::show_status_table(context, args, sources).await;
+            return status::show_status(context, args, sources).await;
         }
         Command::OperateSource(args) => source::operate_source(context, args, sources).await,
         Command::StartTask(args) => task::start_task(context, args, sources).await,
@@ -117,6 +123,12 @@ async fn dispatch_command(
         Command::UnlockDdlLock(args) => locks::unlock_shard_lock(context, args, sources).await,
         old => dm_1_0::run_legacy_command(context, old, sources).await,
     }?;
+    if !is_status {
+        context.record_response(&text);
+    }
+    if context.prints_strict_json() && !matches!(serde_json::from_str(&text), Ok(Value::Object(_))) {
+        return Ok(wrap_in_json(text_field, &text));
+    }
     if context.prints_tables() {
         text = table::json_to_tables(&text);
     } else if std::io::stdout().is_terminal() {
@@ -127,13 +139,34 @@ async fn dispatch_command(
 }
 
 /// Runs a command that needs no master. Returns `None` for every other command.
-pub fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
-    match command {
-        Command::Completion { shell } => Some(manual::completion_script(*shell)),
-        Command::Man { dir } => Some(manual::write_man_pages(dir)),
+pub fn run_locally(command: &Command, output: Option<OutputFormat>) -> Option<Result<String, Failure>> {
+    let text = match command {
+        // These two print files, which the output format must not change.
+        Command::Completion { shell } => return Some(manual::completion_script(*shell)),
         Command::OperateSource(args) if args.print_sample_config => {
-            Some(Ok(source::SAMPLE_SOURCE_FILE.to_owned()))
+            return Some(Ok(source::SAMPLE_SOURCE_FILE.to_owned()));
         }
-        _ => secret::run_locally(command).map(|done| done.map(|text| text + "\n")),
+        Command::Man { dir } => manual::write_man_pages(dir),
+        _ => secret::run_locally(command)?,
+    };
+    Some(text.map(|text| match output {
+        Some(OutputFormat::Json) => wrap_in_json(text_field(command), &text),
+        _ => text + "\n",
+    }))
+}
+
+/// Returns the JSON field for the output of a command that prints plain text by default.
+fn text_field(command: &Command) -> &'static str {
+    match command {
+        Command::Encrypt(_) => "ciphertext",
+        Command::Decrypt(_) => "plaintext",
+        _ => "msg",
     }
+}
+
+/// Formats a successful response that has `text` in `field`.
+pub(crate) fn wrap_in_json(field: &str, text: &str) -> String {
+    let mut response = json!({ "result": true, "msg": "" });
+    response[field] = text.into();
+    jsonpb::format_value(&response) + "\n"
 }

@@ -22,17 +22,16 @@ pub(super) async fn start_or_stop_relay(
     args: RelayWorkers,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let mut warning = String::new();
+    let source = require_single_source(sources)?;
     if !args.worker.is_empty() {
-        warning.push_str(
-            "[warn] worker names are ignored: the relay log is always on the worker that serves the source\n",
+        context.print_notice(
+            "[warn] worker names are ignored: the relay log is always on the worker that serves the source",
         );
     }
-    let request =
-        OperateRelayRequest { op: op.into(), source: require_single_source(sources)?, worker: args.worker };
+    let request = OperateRelayRequest { op: op.into(), source, worker: args.worker };
     let options = CallOptions::default();
     let response = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await?;
-    Ok(warning + &jsonpb::format_message(&response, "OperateRelayResponse")?)
+    jsonpb::format_message(&response, "OperateRelayResponse")
 }
 
 pub(super) async fn pause_or_resume_relay(
@@ -62,13 +61,14 @@ pub(super) async fn purge_relay(
     if filename.is_empty() {
         return Err(Failure::message("specify the first relay log file to keep with --filename"));
     }
-    let warning = match sub_dir.is_empty() {
-        true => "[warn] no --sub-dir specified for --filename, the latest one that has it will be used\n",
-        false => "",
-    };
+    if sub_dir.is_empty() {
+        context.print_notice(
+            "[warn] no --sub-dir specified for --filename, the latest one that has it will be used",
+        );
+    }
     let request = PurgeWorkerRelayRequest { sources, filename, sub_dir, ..Default::default() };
     let options = CallOptions::default();
     let response =
         context.masters.call(request, options, async |mut c, r| c.purge_worker_relay(r).await).await?;
-    Ok(warning.to_owned() + &jsonpb::format_message(&response, "PurgeWorkerRelayResponse")?)
+    jsonpb::format_message(&response, "PurgeWorkerRelayResponse")
 }

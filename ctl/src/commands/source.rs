@@ -6,9 +6,10 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::files::read_config;
 use crate::jsonpb;
-use dm_proto::config::SourceConfig;
+use dm_proto::config::{SourceConfig, did_you_mean};
 use dm_proto::pb::{OperateSourceRequest, SourceOp, TransferSourceRequest};
 
+pub(crate) const SOURCE_OPERATIONS: [&str; 4] = ["create", "update", "stop", "show"];
 pub(super) const SAMPLE_SOURCE_FILE: &str = include_str!("sample-source.yaml");
 
 /// Runs `operate-source`, which creates, updates, removes or shows sources.
@@ -24,7 +25,10 @@ pub(super) async fn operate_source(
         "update" => SourceOp::UpdateSource,
         "stop" => SourceOp::StopSource,
         "show" => SourceOp::ShowSource,
-        other => return Err(Failure::message(format!("invalid operate '{other}' on source"))),
+        other => {
+            let suggestion = did_you_mean(other, SOURCE_OPERATIONS);
+            return Err(Failure::message(format!("invalid operate '{other}' on source{suggestion}")));
+        }
     };
     let mut request = OperateSourceRequest { op: op.into(), source_id: sources, ..Default::default() };
     for file in words {

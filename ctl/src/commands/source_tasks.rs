@@ -71,6 +71,7 @@ pub(super) async fn operate_source_tasks(
             Err(Failure::Message(text)) => (false, text, Vec::new()),
             Err(other) => return Err(other),
         };
+        context.has_failed |= sources.iter().any(|source| !source.result);
         let sources = sources.into_iter().map(SourceResult::from).collect();
         outcome.tasks.push(TaskResult { task: name, op: op.as_str_name().to_owned(), result, msg, sources });
     }

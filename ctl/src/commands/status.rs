@@ -2,8 +2,16 @@
 
 use super::{overview, status_summary};
 use crate::{
-    args::QueryStatus, client::CallOptions, context::Context, failure::Failure, files::resolve_task_name,
-    jsonpb, output::write_stdout, table, terminal::Screen, view,
+    args::QueryStatus,
+    client::CallOptions,
+    context::Context,
+    failure::Failure,
+    files::resolve_task_name,
+    jsonpb,
+    output::write_stdout,
+    table,
+    terminal::{Screen, escape_controls_in_json},
+    view,
 };
 use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 use std::io::IsTerminal;
@@ -17,7 +25,9 @@ pub(super) async fn fetch_status(
 ) -> Result<QueryStatusListResponse, Failure> {
     let options = CallOptions { timeout: Some(context.rpc_timeout), ..Default::default() };
     let request = QueryStatusListRequest { name, sources };
-    context.masters.call(request, options, async |mut c, r| c.query_status(r).await).await
+    let response = context.masters.call(request, options, async |mut c, r| c.query_status(r).await).await?;
+    context.has_failed |= !response.result;
+    Ok(response)
 }
 
 /// Fetches the status and formats it as a table: the overview on a terminal, and DM's columns followed by the
@@ -28,13 +38,19 @@ async fn fetch_status_table(
     sources: &[String],
     show_details: bool,
 ) -> Result<String, Failure> {
-    let overview = overview::fetch_overview(&mut context.masters, name, sources, context.rpc_timeout).await?;
+    let overview =
+        overview::fetch_overview_or_quorum_loss(&mut context.masters, name, sources, context.rpc_timeout)
+            .await?;
+    if let Some(response) = overview.as_ref().filter(|response| response.quorum_loss.is_some()) {
+        return Err(overview::quorum_loss_failure(response));
+    }
     // If the masters reject the name, fall back to `QueryStatus`, which reports the error in DM's wording.
     let overview = overview.filter(|overview| overview.result);
     if let Some(overview) = overview.as_ref().filter(|_| std::io::stdout().is_terminal()) {
         return Ok(view::render_status(overview, show_details, &Screen::detect()));
     }
-    let mut text = table::format_status(&fetch_status(context, name.to_owned(), sources.to_vec()).await?);
+    let status = fetch_status(context, name.to_owned(), sources.to_vec()).await?;
+    let mut text = table::format_status(&status, &Screen::detect());
     if let Some(overview) = overview.filter(|overview| !overview.findings.is_empty()) {
         text.push_str(if text.is_empty() { "" } else { "\n\n" });
         text.push_str(&view::render_plain_findings(&overview));
@@ -43,19 +59,28 @@ async fn fetch_status_table(
 }
 
 /// Returns the status table. With `--watch`, prints it periodically, including errors, until dmctl is
-/// interrupted or standard output is closed.
-pub(super) async fn show_status_table(
+/// interrupted or standard output is closed. With `--output json`, prints a document each time.
+pub(super) async fn show_status(
     context: &mut Context,
     args: QueryStatus,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let name = args.task.map(resolve_task_name).unwrap_or_default();
+    let is_json = context.prints_strict_json();
     loop {
-        let text = fetch_status_table(context, &name, &sources, args.more).await;
+        let text = if is_json {
+            let once = QueryStatus { task: Some(name.clone()), more: args.more, watch: None };
+            query_status(context, once, sources.clone()).await.map(|json| escape_controls_in_json(&json))
+        } else {
+            fetch_status_table(context, &name, &sources, args.more).await
+        };
         let Some(seconds) = args.watch else { return Ok(text? + "\n") };
-        let text = text.unwrap_or_else(|failure| failure.stdout_and_stderr().1);
+        let text = text.unwrap_or_else(|failure| {
+            let (out, error) = failure.format(context.output, &[]);
+            if out.is_empty() { error } else { out }
+        });
         // Clears the screen.
-        let head = if Screen::detect().supports_escapes { "\u{1b}[H\u{1b}[2J" } else { "" };
+        let head = if Screen::detect().supports_escapes && !is_json { "\u{1b}[H\u{1b}[2J" } else { "" };
         if !write_stdout(&format!("{head}{text}\n")) {
             return Ok(String::new());
         }
@@ -83,7 +108,7 @@ pub(super) async fn query_status(
     }
     // Only DM 1.0's `query-error` reaches this function with table output.
     if context.prints_tables() {
-        return Ok(table::format_status(&response));
+        return Ok(table::format_status(&response, &Screen::detect()));
     }
     if short && response.result && response.sources.iter().all(|s| s.result) {
         return jsonpb::format_struct(&status_summary::summarise_tasks(&response));

@@ -7,9 +7,8 @@ use crate::{
     context::Context,
     failure::Failure,
     files::{read_config, resolve_task_name},
-    jsonpb,
-    output::write_stdout,
-    table,
+    jsonpb, table,
+    terminal::Screen,
 };
 use dm_proto::config::{TaskConfig, parse_size};
 use dm_proto::pb::{
@@ -56,11 +55,12 @@ fn should_print_unescaped(text: &str) -> bool {
 
 /// Formats the response of `check-task` as a table or as JSON, in which the pre-check report may be
 /// unescaped.
-fn format_check_response(context: &Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
+fn format_check_response(context: &mut Context, mut response: CheckTaskResponse) -> Result<String, Failure> {
+    context.has_failed |= !response.result;
     if context.prints_tables() {
-        return Ok(table::format_pre_check(&response.msg));
+        return Ok(table::format_pre_check(&response.msg, &Screen::detect()));
     }
-    if !should_print_unescaped(&response.msg) {
+    if context.prints_strict_json() || !should_print_unescaped(&response.msg) {
         return jsonpb::format_message(&response, "CheckTaskResponse");
     }
     let text = std::mem::take(&mut response.msg);
@@ -68,13 +68,15 @@ fn format_check_response(context: &Context, mut response: CheckTaskResponse) -> 
 }
 
 /// Formats the response of `start-task` as tables or as JSON, in which the pre-check report may be unescaped.
-fn format_start_response(context: &Context, mut response: StartTaskResponse) -> Result<String, Failure> {
+fn format_start_response(context: &mut Context, mut response: StartTaskResponse) -> Result<String, Failure> {
+    context.has_failed |= !response.result || response.sources.iter().any(|source| !source.result);
     if context.prints_tables() {
         let text = std::mem::take(&mut response.check_result);
         let rows = jsonpb::format_message(&response, "StartTaskResponse")?;
-        return Ok(format!("{}\n{}", table::format_pre_check(&text), table::json_to_tables(&rows)));
+        let report = table::format_pre_check(&text, &Screen::detect());
+        return Ok(format!("{report}\n{}", table::json_to_tables(&rows)));
     }
-    if !should_print_unescaped(&response.check_result) {
+    if context.prints_strict_json() || !should_print_unescaped(&response.check_result) {
         return jsonpb::format_message(&response, "StartTaskResponse");
     }
     let text = std::mem::take(&mut response.check_result);
@@ -126,8 +128,7 @@ pub(super) async fn operate_task(
     match context.operate_task(op, name.clone(), sources).await {
         Ok(response) => jsonpb::format_message(&response, "OperateTaskResponse"),
         Err(failure) => {
-            context.progress.clear();
-            write_stdout(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
+            context.print_notice(&format!("can not {} task {name}", op.as_str_name().to_lowercase()));
             Err(failure)
         }
     }

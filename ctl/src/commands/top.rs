@@ -6,9 +6,10 @@ use crate::client::{CallOptions, ClusterClient};
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::files::resolve_task_name;
-use crate::terminal::{FullScreen, Key, Screen};
+use crate::jsonpb;
+use crate::terminal::{FullScreen, Key, Screen, escape_controls_in_json};
 use crate::view::LiveView;
-use dm_proto::pb::GetHistoryRequest;
+use dm_proto::pb::{GetHistoryRequest, GetOverviewResponse};
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
@@ -29,11 +30,24 @@ struct OverviewPoller {
 pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) -> Result<String, Failure> {
     let task = args.task.map(resolve_task_name).unwrap_or_default();
     let mut poller = OverviewPoller { masters: context.masters.clone(), task, sources };
+    if context.prints_strict_json() {
+        let response = poller.fetch().await?;
+        let stdout =
+            escape_controls_in_json(&jsonpb::format_message(&response, "GetOverviewResponse")?) + "\n";
+        return if response.result {
+            Ok(stdout)
+        } else {
+            Err(Failure::Report { code: 1, stdout, error: Some(response.msg) })
+        };
+    }
     let live = RefCell::new(LiveView::default());
     // An error in the first request, such as an unknown task, fails the command.
     poller.refresh(&live).await?;
     let screen = Screen::detect();
     if !screen.supports_escapes {
+        if let Some(response) = &live.borrow().without_leader {
+            return Err(overview::quorum_loss_failure(response));
+        }
         return Ok(live.borrow().render_all(&Screen { rows: usize::MAX, ..screen }) + "\n");
     }
     let ask = async {
@@ -50,12 +64,27 @@ pub(super) async fn run_top(context: &Context, args: Top, sources: Vec<String>) 
 }
 
 impl OverviewPoller {
+    async fn fetch(&mut self) -> Result<GetOverviewResponse, Failure> {
+        let response = overview::fetch_overview_or_quorum_loss(
+            &mut self.masters,
+            &self.task,
+            &self.sources,
+            REQUEST_TIMEOUT,
+        );
+        response.await?.ok_or_else(|| unsupported_command_error("top"))
+    }
+
     /// Fetches the overview and the cluster events, and stores them in `live`. Also adds the other masters'
     /// addresses to the client.
     async fn refresh(&mut self, live: &RefCell<LiveView>) -> Result<(), Failure> {
-        let response =
-            overview::fetch_overview(&mut self.masters, &self.task, &self.sources, REQUEST_TIMEOUT).await?;
-        let response = response.ok_or_else(|| unsupported_command_error("top"))?;
+        let response = self.fetch().await;
+        live.borrow_mut().without_leader = None;
+        let response = response?;
+        if let Some(loss) = &response.quorum_loss {
+            self.masters.add_addresses(loss.peers.iter().map(|peer| peer.address.clone()));
+            live.borrow_mut().without_leader = Some(response);
+            return Ok(());
+        }
         if !response.result {
             return Err(Failure::message(response.msg));
         }

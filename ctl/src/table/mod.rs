@@ -1,57 +1,32 @@
-//! Formats responses as plain tables that do not depend on the terminal's width.
+//! Formats responses as plain tables, which fit the width of a terminal.
 
+mod layout;
 mod pre_check;
 mod status;
 
 pub use pre_check::format_pre_check;
 pub use status::format_status;
 
-use crate::terminal::{self, escape_controls};
+use crate::error_parts::split_error_lines;
+use crate::terminal::{Screen, escape_controls, wrap_lines};
+use layout::Table;
 use serde_json::{Map, Value};
 
-/// Column titles, and rows with one cell per column.
-struct Table {
-    titles: Vec<String>,
-    rows: Vec<Vec<String>>,
-}
-
-impl Table {
-    fn new(titles: &[&str]) -> Self {
-        Self { titles: titles.iter().map(|t| (*t).to_owned()).collect(), rows: Vec::new() }
-    }
-
-    /// Adds a row and escapes its control characters, so that untrusted text cannot move the cursor or set
-    /// colours.
-    fn push(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().map(|cell| escape_controls(&cell.replace('\n', " "))).collect());
-    }
-
-    /// Returns the table as text. Each column is as wide as its widest cell, and empty columns are omitted.
-    fn render(&self) -> String {
-        let cells = |column: usize| self.rows.iter().filter_map(move |row| row.get(column));
-        let shown: Vec<usize> =
-            (0..self.titles.len()).filter(|&c| cells(c).any(|cell| !cell.is_empty())).collect();
-        let width = |column: usize| {
-            let title = self.titles.get(column).into_iter();
-            title.chain(cells(column)).map(|cell| terminal::display_width(cell)).max().unwrap_or(0)
-        };
-        let widths: Vec<usize> = shown.iter().map(|&c| width(c)).collect();
-        let mut out = String::new();
-        for row in std::iter::once(&self.titles).chain(&self.rows) {
-            let cells = shown.iter().zip(&widths).map(|(&c, width)| {
-                let cell = row.get(c).map_or("", String::as_str);
-                format!("{cell}{}", " ".repeat(width - terminal::display_width(cell)))
-            });
-            out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-            out.push('\n');
-        }
-        out
+/// Escapes a message. On a terminal, also wraps the message and separates the parts of an error.
+pub fn format_text(text: &str, screen: &Screen) -> String {
+    match screen.is_pipe() {
+        true => escape_controls(text),
+        false => wrap_lines(&split_error_lines(text), screen.columns).join("\n"),
     }
 }
 
 /// Formats a JSON response as its message followed by a table for each list or object. Other text is only
 /// escaped.
 pub fn json_to_tables(response: &str) -> String {
+    format_response(response, &Screen::detect())
+}
+
+fn format_response(response: &str, screen: &Screen) -> String {
     let Ok(Value::Object(response)) = serde_json::from_str(response) else {
         return escape_controls(response);
     };
@@ -60,31 +35,31 @@ pub fn json_to_tables(response: &str) -> String {
         out.push_str("failed\n");
     }
     if let Some(message) = response.get("msg").and_then(Value::as_str).filter(|m| !m.is_empty()) {
-        out.push_str(&format!("{}\n", escape_controls(message)));
+        out.push_str(&format!("{}\n", format_text(message, screen)));
     }
     // A configuration file keeps its own layout.
     if let Some(file) = response.get("cfg").and_then(Value::as_str) {
         out.push_str(&escape_controls(file));
     }
-    append_nested_tables(&response, &mut out);
+    append_nested_tables(&response, screen, &mut out);
     if out.is_empty() { "ok".to_owned() } else { out.trim_end().to_owned() }
 }
 
 /// Appends a table to `out` for each flat object and each list of objects within `object`.
-fn append_nested_tables(object: &Map<String, Value>, out: &mut String) {
+fn append_nested_tables(object: &Map<String, Value>, screen: &Screen, out: &mut String) {
     for value in object.values() {
         match value {
             Value::Object(inner) if inner.values().any(|v| v.is_array() || v.is_object()) => {
-                append_nested_tables(inner, out)
+                append_nested_tables(inner, screen, out)
             }
-            Value::Object(inner) => out.push_str(&objects_to_table(&[inner])),
+            Value::Object(inner) => append_table(&[inner], screen, out),
             Value::Array(items) => {
                 let objects: Vec<&Map<String, Value>> = items.iter().filter_map(Value::as_object).collect();
                 let flat =
                     |object: &&&Map<String, Value>| object.values().any(|v| !v.is_object() && !v.is_null());
                 match objects.iter().filter(flat).copied().collect::<Vec<_>>().as_slice() {
-                    [] => objects.iter().for_each(|object| append_nested_tables(object, out)),
-                    flat => out.push_str(&objects_to_table(flat)),
+                    [] => objects.iter().for_each(|object| append_nested_tables(object, screen, out)),
+                    flat => append_table(flat, screen, out),
                 }
             }
             _ => {}
@@ -92,21 +67,46 @@ fn append_nested_tables(object: &Map<String, Value>, out: &mut String) {
     }
 }
 
-/// Formats JSON objects as the rows of a table. The keys of the first object are the column titles.
-fn objects_to_table(objects: &[&Map<String, Value>]) -> String {
+/// Appends JSON objects to `out` as the rows of a table. The keys of the first object are the column titles.
+fn append_table(objects: &[&Map<String, Value>], screen: &Screen, out: &mut String) {
     let names: Vec<&String> = objects.iter().take(1).flat_map(|first| first.keys()).collect();
-    let mut table = Table { titles: names.iter().map(|n| n.to_uppercase()).collect(), rows: Vec::new() };
+    let titles = names.iter().map(|name| column_title(name, screen)).collect();
+    let mut table = Table { titles, rows: Vec::new() };
     for object in objects {
         table.push(names.iter().map(|name| format_cell(object.get(*name))));
     }
-    table.render()
+    if !screen.is_pipe() && !out.is_empty() {
+        out.push('\n');
+    }
+    out.push_str(&table.render(screen));
 }
 
-/// Formats a JSON value as a table cell. Array items are joined by commas; objects and null give an empty
-/// cell.
+/// Returns the title for a JSON key. In a pipe, the title is one word, so that scripts can split the line.
+fn column_title(key: &str, screen: &Screen) -> String {
+    if screen.is_pipe() {
+        return key.to_uppercase();
+    }
+    let mut title = String::new();
+    for c in key.chars() {
+        if c.is_uppercase() && title.ends_with(char::is_lowercase) {
+            title.push(' ');
+        }
+        title.push(c);
+    }
+    // The masters report all times in UTC, but DM's format for validation errors omits the zone.
+    title.to_uppercase() + if key == "time" { " (UTC)" } else { "" }
+}
+
+/// Formats a JSON value as a table cell. Array items are joined by commas. Of an object, only the errors are
+/// shown.
 fn format_cell(value: Option<&Value>) -> String {
     match value {
-        None | Some(Value::Null | Value::Object(_)) => String::new(),
+        None | Some(Value::Null) => String::new(),
+        Some(Value::Object(object)) => {
+            let keys = ["errors", "ErrCode", "Message", "RawCause", "Workaround", "msg"];
+            let parts = keys.into_iter().map(|key| format_cell(object.get(key)));
+            parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+        }
         Some(Value::String(text)) => text.clone(),
         Some(Value::Array(items)) => {
             items.iter().map(|item| format_cell(Some(item))).collect::<Vec<_>>().join(", ")
@@ -118,6 +118,10 @@ fn format_cell(value: Option<&Value>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn json_to_tables(response: &str) -> String {
+        format_response(response, &Screen::PIPE)
+    }
 
     #[test]
     fn each_list_of_a_response_becomes_a_table() {

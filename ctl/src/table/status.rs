@@ -1,13 +1,14 @@
 //! `query-status` as a table.
 
-use super::{Table, escape_controls};
+use super::{Table, format_text};
+use crate::terminal::Screen;
 use dm_proto::pb::{
     ProcessError, ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus,
     sub_task_status::Status,
 };
 
 /// Formats the status in DM's columns: one row per subtask, then one per table that is still being loaded.
-pub fn format_status(response: &QueryStatusListResponse) -> String {
+pub fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> String {
     let mut tasks =
         Table::new(&["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "DONE", "RATE", "LEFT", "BEHIND", "NOTE"]);
     let mut tables = Table::new(&["SOURCE", "TABLE", "ROWS", "OF", "DONE", "RATE", "LEFT"]);
@@ -30,14 +31,17 @@ pub fn format_status(response: &QueryStatusListResponse) -> String {
             tasks.push(row);
         }
     }
-    let mut out =
-        if response.msg.is_empty() { String::new() } else { format!("{}\n", escape_controls(&response.msg)) };
+    let mut out = if response.msg.is_empty() {
+        String::new()
+    } else {
+        format!("{}\n", format_text(&response.msg, screen))
+    };
     if !tasks.rows.is_empty() {
-        out.push_str(&tasks.render());
+        out.push_str(&tasks.render(screen));
     }
     if !tables.rows.is_empty() {
         out.push('\n');
-        out.push_str(&tables.render());
+        out.push_str(&tables.render(screen));
     }
     out.trim_end().to_owned()
 }
@@ -172,7 +176,7 @@ mod tests {
         };
         let response = QueryStatusListResponse { result: true, sources: vec![source], ..Default::default() };
         assert_eq!(
-            format_status(&response),
+            format_status(&response, &Screen::PIPE),
             "TASK    SOURCE  WORKER  STAGE    UNIT  DONE     RATE       LEFT   BEHIND\n\
              copy    s1      w1      Running  Load  25.00 %  50 rows/s  2 min\n\
              follow  s1      w1      Running  Sync           7 rows/s          2 h 13 min\n\n\

@@ -14,4 +14,4 @@ pub use grid::{Column, Grid};
 pub use line::{Line, Tone};
 pub use progress::Progress;
 pub use screen::{Screen, is_interactive_job};
-pub use text::{display_width, escape_controls, escape_controls_in_json, wrap};
+pub use text::{display_width, escape_controls, escape_controls_in_json, wrap, wrap_lines};

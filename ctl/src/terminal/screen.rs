@@ -42,6 +42,11 @@ impl Screen {
         }
     }
 
+    /// Returns true if the output is not a terminal.
+    pub fn is_pipe(&self) -> bool {
+        *self == Self::PIPE
+    }
+
     /// Returns the marker for truncated text.
     pub fn ellipsis(&self) -> &'static str {
         if self.unicode { "…" } else { "..." }

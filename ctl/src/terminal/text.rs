@@ -50,7 +50,7 @@ pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     // The widest character has to fit.
     let cells = cells.max(4);
     let (mut lines, mut line) = (Vec::new(), String::new());
-    for mut word in escape_controls(text).split([' ', '\n', '\t']).filter(|word| !word.is_empty()) {
+    for mut word in split_words(&escape_controls(text).replace(['\n', '\t'], " "), cells) {
         if !line.is_empty() && display_width(&line) + 1 + display_width(word) <= cells {
             line.push(' ');
             line.push_str(word);
@@ -65,6 +65,29 @@ pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     lines.push(line);
     lines.retain(|line| !line.is_empty());
     lines
+}
+
+/// Splits `text` at spaces. A command in backticks counts as one word if it fits into `cells`, so that it can be
+/// copied.
+fn split_words(text: &str, cells: usize) -> Vec<&str> {
+    let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(' '));
+    while !rest.is_empty() {
+        let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
+        let command = rest.strip_prefix('`').filter(|quoted| quoted.starts_with("dm"));
+        let command_end = command.and_then(|quoted| quoted.find('`')).map(|at| word_end(at + 1));
+        let end =
+            command_end.filter(|end| display_width(&rest[..*end]) <= cells).unwrap_or_else(|| word_end(0));
+        words.push(&rest[..end]);
+        rest = rest[end..].trim_start_matches(' ');
+    }
+    words
+}
+
+/// Escapes `text` and wraps only those of its lines that are wider than `cells`.
+pub fn wrap_lines(text: &str, cells: usize) -> Vec<String> {
+    let fit =
+        |line: &str| if display_width(line) <= cells { vec![line.to_owned()] } else { wrap(line, cells) };
+    escape_controls(text).lines().flat_map(fit).collect()
 }
 
 #[cfg(test)]

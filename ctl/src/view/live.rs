@@ -3,6 +3,7 @@
 use super::{
     events, findings, loads, members,
     pages::{join_blocks, paragraph, render_tasks},
+    quorum::render_quorum_loss,
     verification,
 };
 use crate::terminal::{Key, Line, Screen, Tone, format_duration, pluralise};
@@ -22,6 +23,8 @@ pub struct LiveView {
     pub events: Vec<ClusterEvent>,
     /// The error of the latest refresh, if it failed.
     pub error: Option<String>,
+    /// The latest response, if it came from a master that has no leader.
+    pub without_leader: Option<GetOverviewResponse>,
     first_line: usize,
 }
 
@@ -64,13 +67,13 @@ impl LiveView {
     /// Returns the age of the overview if it is stale or the latest refresh failed.
     fn stale_age(&self) -> Option<Duration> {
         let age = self.overview.as_ref()?.1.elapsed();
-        (age >= STALE_AGE || self.error.is_some()).then_some(age)
+        (age >= STALE_AGE || self.error.is_some() || self.without_leader.is_some()).then_some(age)
     }
 
     /// Renders the cluster summary, or a warning and the error if the data is stale.
     fn render_header(&self, screen: &Screen) -> Vec<Line> {
         let mut lines = match (&self.overview, self.stale_age()) {
-            (None, _) => vec![Line::plain("Waiting for the first response from the masters")],
+            (None, _) => vec![Line::plain("Waiting for the first response from a leader")],
             (Some(_), Some(age)) => {
                 let text = format!(
                     "NO RESPONSE: showing the cluster as it was {} ago",
@@ -98,8 +101,13 @@ impl LiveView {
         lines
     }
 
-    /// Renders findings, subtasks, loads, verification, members and events, dimmed if the data is stale.
     fn render_body(&self, screen: &Screen) -> Vec<Line> {
+        let outage = self.without_leader.as_ref().map(|response| render_quorum_loss(response, screen));
+        join_blocks([outage.unwrap_or_default(), self.render_overview(screen)])
+    }
+
+    /// Renders findings, subtasks, loads, verification, members and events, dimmed if the data is stale.
+    fn render_overview(&self, screen: &Screen) -> Vec<Line> {
         let Some((overview, _)) = &self.overview else { return Vec::new() };
         let lines = join_blocks([
             render_top_findings(overview, screen),

@@ -8,9 +8,11 @@ mod live;
 mod loads;
 mod members;
 mod pages;
+mod quorum;
 mod subtasks;
 mod verification;
 
 pub use diff::{render_diff, render_repair_plan};
 pub use live::LiveView;
 pub use pages::{render_doctor_report, render_plain_findings, render_status};
+pub use quorum::render_quorum_loss;

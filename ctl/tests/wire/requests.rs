@@ -130,7 +130,10 @@ async fn invalid_arguments_exit_with_1_and_send_nothing() {
     assert!(run.code == 1 && run.err.contains("one master"), "{}", run.err);
     assert_eq!(master.calls(), Vec::<String>::new());
     let run = dmctl(&["list-member"]).await;
-    assert_eq!((run.code, run.err.as_str()), (1, "Error: --master-addr not provided\n"));
+    assert_eq!(
+        (run.code, run.err.as_str()),
+        (1, "Error: --master-addr not provided: add it, or set DM_MASTER_ADDR\n")
+    );
     let run = dmctl(&["--master-addr", "localhost", "list-member"]).await;
     assert_eq!((run.code, run.err.as_str()), (1, "Error: address localhost: missing port in address\n"));
     for words in [&["--help"][..], &["start-task", "-h"], &["-V"], &["-version"]] {

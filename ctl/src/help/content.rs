@@ -1,0 +1,90 @@
+//! The groups of commands and the examples in the help.
+
+/// The commands by topic. A command that is missing here is listed under "Other".
+pub(super) const GROUPS: &[(&str, &[&str])] = &[
+    ("Migrate a database", &["migrate", "diff", "cutover"]),
+    ("Monitor", &["query-status", "top", "doctor", "validation", "audit"]),
+    (
+        "Manage sources and tasks",
+        &[
+            "operate-source",
+            "check-task",
+            "start-task",
+            "pause-task",
+            "resume-task",
+            "stop-task",
+            "limit-load",
+            "config",
+        ],
+    ),
+    ("Repair a task", &["binlog", "binlog-schema", "shard-ddl-lock"]),
+    (
+        "Manage the cluster",
+        &["list-member", "transfer-source", "balance-sources", "offline-member", "operate-leader"],
+    ),
+    ("Manage relay logs", &["start-relay", "pause-relay", "resume-relay", "stop-relay", "purge-relay"]),
+];
+
+/// The end of the program's own help.
+pub(super) const FIRST_STEPS: &str = r"  # Copy, follow and verify two databases. No cluster is needed.
+  dmctl migrate mysql://user:password@old-host/shop,billing \
+    mysql://user:password@new-host
+
+  # Run a task on a cluster, and watch it.
+  export DM_MASTER_ADDR=127.0.0.1:8261 DMCTL_OUTPUT=auto
+  dmctl operate-source create source.yaml
+  dmctl start-task task.yaml
+  dmctl top
+
+`dmctl COMMAND --help` describes a command. With a master's address and no command, dmctl opens a prompt, or reads commands from standard input.";
+
+/// Each example appears in the help of the command with which it starts.
+pub(super) const EXAMPLES: &[&str] = &[
+    "diff shop",
+    "diff shop --tables shop.orders --repair",
+    "cutover shop --dry-run",
+    "cutover shop --reverse --admin dba",
+    "query-status --output table",
+    "query-status shop --watch=5",
+    "top shop",
+    "doctor",
+    "validation start shop",
+    "validation status shop",
+    "validation show-error shop",
+    "validation resolve-error shop --all",
+    "audit --limit 10",
+    "operate-source --print-sample-config",
+    "operate-source create source.yaml",
+    "operate-source show",
+    "check-task task.yaml --output table --exit-code",
+    "start-task task.yaml",
+    "pause-task shop",
+    "pause-task -s mysql-01",
+    "resume-task shop",
+    "stop-task shop",
+    "limit-load shop --rows 5000 --bytes 10MiB",
+    "config task shop --path task.yaml",
+    "config export --path backup",
+    "config import --path backup",
+    "binlog skip shop -s mysql-01 -b mysql-bin.000003:1520",
+    "binlog replace shop 'ALTER TABLE shop.orders ADD note TEXT'",
+    "binlog list shop",
+    "binlog-schema list -s mysql-01 shop shop_db orders",
+    "binlog-schema update -s mysql-01 shop shop_db orders --from-source",
+    "shard-ddl-lock shop",
+    "shard-ddl-lock unlock 'shop-`shop`.`orders`'",
+    "list-member --worker",
+    "transfer-source mysql-01 worker2",
+    "balance-sources --dry-run",
+    "offline-member --worker --name worker2",
+    "operate-leader evict --master-addr master1:8261",
+    "start-relay -s mysql-01",
+    "pause-relay -s mysql-01",
+    "resume-relay -s mysql-01",
+    "stop-relay -s mysql-01",
+    "purge-relay -s mysql-01 --filename mysql-bin.000006",
+    "encrypt 'my password'",
+    "decrypt CIPHERTEXT --secret-key-path secret.key",
+    "completion bash",
+    "man /usr/local/share/man/man1",
+];
