@@ -1,5 +1,5 @@
 //! This member's identity, and the cluster that it belongs to.
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
 
 use dm_proto::peer as pb;
 use parking_lot::{Mutex, MutexGuard};
@@ -7,6 +7,9 @@ use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
 use crate::{FatalError, data_dir::DataDir, disk, fatal::FatalFlag, store::Log, types::PeerNode};
+
+/// Limits the contacts that are remembered, because every replaced member has a new id.
+const MAX_PEER_CONTACTS: usize = 128;
 
 /// The id, addresses and cluster of this member.
 #[derive(Debug)]
@@ -22,6 +25,10 @@ pub struct Identity {
     misdirected: watch::Sender<Option<String>>,
     /// When the last request from a leader of this cluster arrived.
     last_leader_call: Mutex<Option<Instant>>,
+    /// When a majority last acknowledged this member as its leader.
+    last_majority: Mutex<Option<Instant>>,
+    /// When the last request or response of each other member arrived.
+    peer_contacts: Mutex<BTreeMap<u64, Instant>>,
     dir: Mutex<DataDir>,
     store: Log,
     fatal_flag: FatalFlag,
@@ -46,6 +53,8 @@ impl Identity {
             cluster,
             misdirected: watch::Sender::new(None),
             last_leader_call: Mutex::default(),
+            last_majority: Mutex::default(),
+            peer_contacts: Mutex::default(),
             dir: Mutex::new(dir),
             store,
             fatal_flag,
@@ -71,6 +80,32 @@ impl Identity {
     pub fn has_leader_contact(&self, within: Duration) -> bool {
         let heard = *self.last_leader_call.lock();
         heard.is_some_and(|at| at.elapsed() < within)
+    }
+
+    /// Records that a majority acknowledged this member as its leader `ago`.
+    pub fn record_majority(&self, ago: Duration) {
+        *self.last_majority.lock() = Instant::now().checked_sub(ago);
+    }
+
+    /// Returns the time since this process last followed a leader, or led with a majority.
+    pub fn leader_seen_ago(&self) -> Option<Duration> {
+        let followed = *self.last_leader_call.lock();
+        followed.max(*self.last_majority.lock()).map(|at| at.elapsed())
+    }
+
+    /// Records that a message from member `id` has just arrived.
+    pub fn record_peer_contact(&self, id: u64) {
+        let mut contacts = self.peer_contacts.lock();
+        contacts.insert(id, Instant::now());
+        if contacts.len() > MAX_PEER_CONTACTS {
+            let oldest = contacts.values().min().copied();
+            contacts.retain(|_, at| Some(*at) != oldest);
+        }
+    }
+
+    /// Returns the time since the last message from member `id`, if this process has received any.
+    pub fn peer_heard_ago(&self, id: u64) -> Option<Duration> {
+        self.peer_contacts.lock().get(&id).map(Instant::elapsed)
     }
 
     /// Returns the cluster id, once it is known.
@@ -146,6 +181,7 @@ impl Identity {
                 header.cluster_id
             )));
         }
+        self.record_peer_contact(header.from_node);
         Ok(())
     }
 

@@ -32,7 +32,7 @@ mod timers;
 mod types;
 
 pub use config::ConsensusConfig;
-pub use consensus::{Consensus, Proposed};
+pub use consensus::{Consensus, PeerProbe, Proposed};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};
 pub use machine::{Incompatible, Machine, RestoreError};
 pub use member::{Leadership, Member};

@@ -16,11 +16,12 @@ use std::{
 use openraft::{Instant as _, Raft, errors::Fatal};
 use tokio::time::{Instant, sleep};
 
-use crate::{ConsensusConfig, Machine, state::AppliedState, types::TypeConfig};
+use crate::{ConsensusConfig, Machine, identity::Identity, state::AppliedState, types::TypeConfig};
 
 /// The timers of one member.
 pub struct Timers<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
+    pub identity: Arc<Identity>,
     pub config: ConsensusConfig,
     pub evicted: Arc<AtomicBool>,
     /// Tells the network layer to hold back requests. See [`is_quiet`].
@@ -51,6 +52,9 @@ impl<M: Machine> Timers<M> {
         let alone = voters.iter().all(|id| *id == own);
         if let Ok(leader) = self.raft.as_leader() {
             let unconfirmed = leader.last_quorum_acked().map_or(since_vote, |at| at.elapsed());
+            if let Some(at) = leader.last_quorum_acked() {
+                self.identity.record_majority(at.elapsed());
+            }
             self.quiet.store(!alone && is_quiet(config, unconfirmed), Ordering::Relaxed);
             self.raft.trigger().heartbeat().await?;
             return Ok(config.heartbeat);

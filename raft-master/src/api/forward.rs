@@ -16,6 +16,7 @@ use tonic::{
 };
 use tracing::{debug, info};
 
+use super::quorum_loss::no_leader_status;
 use crate::{call::Call, context::LeaderContext, handler_error::HandlerError, node::Node};
 
 /// Client of another master.
@@ -128,7 +129,7 @@ impl Forwarder {
                     *self.last_leader_response.lock() = Instant::now();
                     return response;
                 }
-                Ok(Attempt::GaveUp) => return Err(no_leader_error()),
+                Ok(Attempt::GaveUp) => return Err(Box::pin(no_leader_status(&self.node)).await),
                 Ok(Attempt::NoLeader { reason, maybe_applied }) => (reason, maybe_applied),
             };
             if call.hops > 0 {
@@ -139,7 +140,7 @@ impl Forwarder {
             let since = *without_leader.get_or_insert_with(Instant::now);
             if self.node.stopping.is_cancelled() || since.elapsed() >= self.leader_timeout(since) {
                 info!(%reason, "request failed because no leader is available");
-                return Err(no_leader_error());
+                return Err(Box::pin(no_leader_status(&self.node)).await);
             }
             debug!(%reason, "no leader yet");
             if maybe_applied {
@@ -256,10 +257,4 @@ where
 /// Returns true if the status comes from a failed connection rather than from the remote master.
 fn is_transport_error(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
-}
-
-/// Returns DM's error for a call that found no leader.
-fn no_leader_error() -> Status {
-    let error = Error::new(Code::NotLeader, "master is not leader, and can't forward request to leader");
-    Status::unknown(error.to_string())
 }

@@ -28,6 +28,7 @@ mod operate_source;
 mod operate_task;
 mod overview;
 mod query_status;
+mod quorum_loss;
 mod register;
 mod relay;
 mod roles;

@@ -28,10 +28,11 @@ impl MasterService {
 }
 
 /// Implements the service from lines of the form `rpc(request) -> response, role("command"), handler;`. The
-/// role is a function in `roles.rs`, and the command names the RPC in error messages.
+/// role is a function in `roles.rs`, and the command names the RPC in error messages. An optional
+/// `else fallback` can replace an error by a response.
 macro_rules! rpcs {
     (
-        at_the_leader { $($rpc:ident($request:ty) -> $response:ident, $role:ident($command:literal), $handler:path;)* }
+        at_the_leader { $($rpc:ident($request:ty) -> $response:ident, $role:ident($command:literal), $handler:path $(, else $fallback:path)?;)* }
         at_this_master { $($own:ident($own_request:ty) -> $own_response:ident, $own_role:ident($own_command:literal), $own_handler:path;)* }
     ) => {
         #[async_trait]
@@ -41,6 +42,11 @@ macro_rules! rpcs {
                 let forward = |mut leader: super::forward::Client, request| {
                     Box::pin(async move { leader.$rpc(request).await }) as super::forward::Forwarded<_>
                 };
+                $(// dmctl sends a request ID, and tries its other masters only after an error.
+                if !request.metadata().contains_key(dm_proto::metadata::REQUEST_ID) {
+                    let result = self.forwarder.serve(request, caller, $handler, forward).await;
+                    return result.or_else(|status| $fallback(&status).map(Response::new).ok_or(status));
+                })?
                 self.forwarder.serve(request, caller, $handler, forward).await
             })*
 
@@ -71,7 +77,7 @@ rpcs! {
         get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse, viewer("config"), get_cfg::subtasks;
         get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse, viewer("validation status"), validation::status;
         show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
-        get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview;
+        get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::get_overview, else super::quorum_loss::to_overview;
         get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::get_history;
         get_diff(GetDiffRequest) -> GetDiffResponse, diff_result("diff --status"), diff::get;
         get_cutover(GetCutoverRequest) -> GetCutoverResponse, viewer("cutover --status"), cutover::get;

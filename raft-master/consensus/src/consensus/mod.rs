@@ -1,5 +1,8 @@
 //! A running member of the Raft group.
+mod contact;
 mod start;
+
+pub use contact::PeerProbe;
 
 use std::{
     future::Future,

@@ -139,7 +139,13 @@ impl<M: Machine> Consensus<M> {
                 stop.run_until_cancelled(bootstrap.run()).await;
             }
         };
-        let timers = Timers { raft: raft.clone(), config: config.clone(), evicted: evicted.clone(), quiet };
+        let timers = Timers {
+            raft: raft.clone(),
+            identity: identity.clone(),
+            config: config.clone(),
+            evicted: evicted.clone(),
+            quiet,
+        };
         let timing = {
             let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
             async move {

@@ -117,7 +117,10 @@ impl Client {
         };
         match tokio::time::timeout(timeout, call(peer_client(channel))).await {
             Err(_) => Err(timed_out()),
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(response)) => {
+                self.factory.identity.record_peer_contact(self.target);
+                Ok(response.into_inner())
+            }
             Ok(Err(status)) if status.code() == Code::DeadlineExceeded => Err(timed_out()),
             Ok(Err(status)) => {
                 if status.code() == Code::FailedPrecondition {

@@ -22,7 +22,11 @@ pub async fn hello(
     };
     let mut client = peer_client(channel);
     match tokio::time::timeout(timeout, client.hello(request)).await {
-        Ok(response) => Ok(response?.into_inner()),
+        Ok(response) => {
+            let response = response?.into_inner();
+            identity.record_peer_contact(response.node_id);
+            Ok(response)
+        }
         Err(_) => Err(Status::deadline_exceeded("the request timed out")),
     }
 }

@@ -177,7 +177,7 @@ where
 /// Builds a Kubernetes-style `Warning` header that lists the first few ignored fields. Returns `None` if
 /// there are none.
 fn unknown_fields_warning(unknown: &[String]) -> Option<HeaderValue> {
-    let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(64).collect()).collect();
+    let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(96).collect()).collect();
     let names =
         names.join(", ").replace(|c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c), "?");
     let text = format!("299 - \"unknown fields were ignored: {names}\"");

@@ -1,6 +1,7 @@
 //! Reads JSON as the OpenAPI document describes it. serde alone would accept a list of values in place of an object.
 use std::cell::RefCell;
 
+use dm_proto::config::did_you_mean;
 use serde::{
     Deserializer,
     de::{
@@ -9,7 +10,7 @@ use serde::{
     },
     forward_to_deserialize_any,
 };
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 /// A deserialiser that accepts only a JSON object for a struct. Its errors name the field but never quote a
 /// value.
@@ -17,7 +18,9 @@ pub struct StrictDeserializer<'a> {
     value: Value,
     /// The name of the field that contains the value.
     field: String,
-    /// Collects the names of unknown fields.
+    /// The valid fields of the struct that contains the value.
+    siblings: &'static [&'static str],
+    /// Collects the names of unknown fields, each with the valid name that it resembles.
     unknown: &'a RefCell<Vec<String>>,
 }
 
@@ -25,7 +28,7 @@ impl<'a> StrictDeserializer<'a> {
     /// Creates the deserialiser for a request body. Unknown fields are ignored, as in DM, and their names are
     /// added to `unknown`.
     pub fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
-        Self { value, field: "body".to_owned(), unknown }
+        Self { value, field: "body".to_owned(), siblings: &[], unknown }
     }
 
     /// Runs `read` on the value, and attributes an error that names no field yet to this field.
@@ -38,13 +41,26 @@ impl<'a> StrictDeserializer<'a> {
     }
 }
 
+/// Passes the members of a JSON object to `visitor`. `siblings` is empty unless the visitor reads a struct.
+fn visit_object<'de, V: Visitor<'de>>(
+    items: Map<String, Value>,
+    siblings: &'static [&'static str],
+    unknown: &RefCell<Vec<String>>,
+    visitor: V,
+) -> Result<V::Value, Error> {
+    let item = |(field, value): (String, Value)| {
+        (field.clone(), StrictDeserializer { value, field, siblings, unknown })
+    };
+    visitor.visit_map(MapDeserializer::new(items.into_iter().map(item)))
+}
+
 /// Why a request body does not match its type. serde's own messages are dropped, because they can quote a password.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error("missing field `{0}`")]
     MissingField(&'static str),
-    #[error("the request has an unknown field; the valid fields are {}", .0.join(", "))]
-    UnknownField(&'static [&'static str]),
+    #[error("the request has an unknown field; the valid fields are {}{suggestion}", .valid.join(", "))]
+    UnknownField { valid: &'static [&'static str], suggestion: String },
     #[error("invalid value for field `{0}`")]
     InvalidField(String),
     #[error("invalid value")]
@@ -56,8 +72,8 @@ impl serde::de::Error for Error {
         Self::InvalidValue
     }
 
-    fn unknown_field(_: &str, expected: &'static [&'static str]) -> Self {
-        Self::UnknownField(expected)
+    fn unknown_field(name: &str, expected: &'static [&'static str]) -> Self {
+        Self::UnknownField { valid: expected, suggestion: did_you_mean(name, expected.iter().copied()) }
     }
 
     fn missing_field(field: &'static str) -> Self {
@@ -80,15 +96,10 @@ impl<'de> Deserializer<'de> for StrictDeserializer<'_> {
         let (field, unknown) = (self.field.clone(), self.unknown);
         self.read(|value| match value {
             Value::Array(items) => {
-                let item = |value| StrictDeserializer { value, field: field.clone(), unknown };
+                let item = |value| StrictDeserializer { value, field: field.clone(), siblings: &[], unknown };
                 visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(item)))
             }
-            Value::Object(items) => {
-                let item = |(field, value): (String, Value)| {
-                    (field.clone(), StrictDeserializer { value, field, unknown })
-                };
-                visitor.visit_map(MapDeserializer::new(items.into_iter().map(item)))
-            }
+            Value::Object(items) => visit_object(items, &[], unknown, visitor),
             value => value.deserialize_any(visitor).map_err(|_| Error::InvalidValue),
         })
     }
@@ -100,13 +111,14 @@ impl<'de> Deserializer<'de> for StrictDeserializer<'_> {
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
-        _: &'static [&'static str],
+        fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.value {
-            Value::Object(_) => self.deserialize_any(visitor),
-            _ => self.read(|_| Err(Error::InvalidValue)),
-        }
+        let unknown = self.unknown;
+        self.read(|value| match value {
+            Value::Object(items) => visit_object(items, fields, unknown, visitor),
+            _ => Err(Error::InvalidValue),
+        })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -120,7 +132,8 @@ impl<'de> Deserializer<'de> for StrictDeserializer<'_> {
 
     /// Records an unknown field. serde calls this method for fields that the struct does not have.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        self.unknown.borrow_mut().push(self.field);
+        let suggestion = did_you_mean(&self.field, self.siblings.iter().copied());
+        self.unknown.borrow_mut().push(self.field + &suggestion);
         visitor.visit_unit()
     }
 
