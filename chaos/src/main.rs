@@ -20,8 +20,11 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Migrates a sample database, kills the leader and a worker, and compares every row.
+    /// Migrates a sample database, kills the leader and a worker, verifies every row and cuts over.
     Demo {
+        /// The approximate number of rows to load.
+        #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u32).range(1000..=200_000))]
+        rows: u32,
         /// Keep the cluster running until SIGINT or SIGTERM, even after a failure, and print how to connect
         /// to it.
         #[arg(long)]
@@ -187,7 +190,7 @@ const SAMPLE_ATTACK_FILE: &str = r#"Sample file:
 #[tokio::main]
 async fn main() -> ExitCode {
     let done = match Args::parse().command {
-        Command::Demo { keep } => dm_chaos::demo::run(keep).await,
+        Command::Demo { rows, keep } => dm_chaos::demo::run(rows, keep).await,
         Command::Run {
             scenario,
             seed,

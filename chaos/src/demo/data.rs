@@ -1,6 +1,7 @@
 //! The sample databases of the demo.
 use anyhow::{Context, Result};
-use mysql_async::{Conn, prelude::Queryable};
+use dm_tests::{Database, SOURCE_USER, TARGET_USER};
+use mysql_async::{Conn, Opts, prelude::Queryable};
 
 /// Databases that the demo migrates.
 pub const SCHEMAS: [&str; 2] = ["shop", "audit"];
@@ -52,8 +53,8 @@ const NUMBERS: &str = "(SELECT a.n + 10*b.n + 100*c.n + 1000*d.n + 10000*e.n + 1
     (SELECT 0 n UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) d,
     (SELECT 0 n UNION ALL SELECT 1 UNION ALL SELECT 2 UNION ALL SELECT 3 UNION ALL SELECT 4 UNION ALL SELECT 5 UNION ALL SELECT 6 UNION ALL SELECT 7 UNION ALL SELECT 8 UNION ALL SELECT 9) e) numbers";
 
-/// Creates both databases and fills them with about 200,000 rows.
-pub async fn create(conn: &mut Conn) -> Result<()> {
+/// Creates both databases and fills them with about `rows` rows, at most 200,000.
+pub async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
     for schema in SCHEMAS {
         conn.query_drop(format!("CREATE DATABASE {schema} CHARACTER SET utf8mb4")).await?;
     }
@@ -64,22 +65,34 @@ pub async fn create(conn: &mut Conn) -> Result<()> {
         format!(
             "INSERT INTO shop.customer (id, email, name, credit, rating, born, tags, avatar)
              SELECT n, CONCAT('c', n, '@example.org'), CONCAT('Zoë ', n), n / 7, n / 3, DATE('1950-01-01') + INTERVAL n % 20000 DAY,
-                    n % 8, UNHEX(SHA1(n)) FROM {NUMBERS} WHERE n <= 50000"
+                    n % 8, UNHEX(SHA1(n)) FROM {NUMBERS} WHERE n <= {rows} / 4"
         ),
         format!(
-            "INSERT INTO shop.purchase SELECT 1 + n % 50000, n, n % 60000, n / 11, 1 + n % 3, IF(n % 5 = 0, NULL, CONCAT('note \\\\ \\'', n)),
+            "INSERT INTO shop.purchase SELECT 1 + n % ({rows} DIV 4), n, n % 60000, n / 11, 1 + n % 3, IF(n % 5 = 0, NULL, CONCAT('note \\\\ \\'', n)),
                     JSON_OBJECT('n', n, 'list', JSON_ARRAY(1, 'two', NULL)), '2026-01-01 00:00:00.000001' + INTERVAL n SECOND
-             FROM {NUMBERS}"
+             FROM {NUMBERS} WHERE n <= {rows} / 2"
         ),
         format!(
             "INSERT INTO shop.click SELECT ELT(1 + n % 5, 'a', 'A', 'é', 'e', NULL), CONCAT('/page/', n % 50), (n % 10) / 3
-             FROM {NUMBERS} WHERE n <= 30000"
+             FROM {NUMBERS} WHERE n <= {rows} * 0.15"
         ),
         format!("INSERT INTO audit.account SELECT n, 1000 FROM {NUMBERS} WHERE n <= 100"),
-        format!("INSERT INTO audit.entry SELECT 0, n, 'opening balance', n FROM {NUMBERS} WHERE n <= 20000"),
+        format!("INSERT INTO audit.entry SELECT 0, n, 'opening balance', n FROM {NUMBERS} WHERE n <= {rows} / 10"),
     ];
     for sql in fill {
         conn.query_drop(&sql).await.with_context(|| format!("fill the sample tables: {sql:.80}"))?;
     }
     Ok(())
+}
+
+/// Creates the application's account, grants the task's accounts the privileges for a cutover, and returns the
+/// application's connection options. The cutover unlocks a `locked` account.
+pub async fn create_accounts(server: &Database, locked: bool) -> Result<Opts> {
+    let (password, lock) = (server.password(), if locked { "LOCK" } else { "UNLOCK" });
+    server.run(&[&format!("CREATE USER app IDENTIFIED BY '{password}' ACCOUNT {lock}")]).await?;
+    for schema in SCHEMAS {
+        server.run(&[&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.* TO app")]).await?;
+    }
+    server.run(&[&format!("GRANT ALL ON *.* TO {SOURCE_USER}, {TARGET_USER} WITH GRANT OPTION")]).await?;
+    Ok(server.opts_for("app", password))
 }

@@ -1,17 +1,27 @@
-//! The demo migrates a real database while the leader and a worker are killed.
+//! The demo migrates a real database while the leader and a worker are killed, verifies it and cuts over.
 mod data;
 mod screen;
 mod shutdown;
 mod status_lines;
+mod text;
 mod writer;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
 
-use anyhow::{Result, anyhow, bail};
-use dm_tests::{TaskFile, pairs, within};
+use anyhow::{Result, anyhow, bail, ensure};
+use dm_tests::{TaskFile, pairs, wait_until, within};
+use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
-use self::{screen::Screen, shutdown::Signals, writer::Writers};
+use self::{
+    screen::Screen,
+    shutdown::Signals,
+    text::{print_detail, print_step},
+    writer::{EntryKey, Writers},
+};
 use crate::{
     deployment::{Deployment, SOURCE, TASK},
     probe::{self, Probe},
@@ -24,14 +34,14 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the sync status is shown before and after each kill.
 const DISPLAY_DURATION: Duration = Duration::from_secs(3);
 const REFRESH_INTERVAL: Duration = Duration::from_millis(300);
-/// The load of about 200,000 rows is throttled so that its progress is visible.
-const LOAD_ROWS_PER_SECOND: u32 = 60_000;
+/// The load is throttled to this duration so that its progress is visible.
+const LOAD_SECONDS: u32 = 4;
 /// Short enough that several frames show the load.
 const LOAD_REFRESH_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the demo, and returns true if all tables match at the end. With `keep`, the cluster runs until SIGINT
 /// or SIGTERM, even after a failure.
-pub async fn run(keep: bool) -> Result<bool> {
+pub async fn run(rows: u32, keep: bool) -> Result<bool> {
     let mut signals = Signals::listen()?;
     print_step("starting two MariaDB servers, three masters and two workers");
     let mut deployment = tokio::select! {
@@ -39,7 +49,7 @@ pub async fn run(keep: bool) -> Result<bool> {
         signal = signals.next() => bail!("interrupted by {signal}"),
     };
     let (outcome, interrupted) = tokio::select! {
-        outcome = migrate_with_faults(&mut deployment) => (outcome, false),
+        outcome = Box::pin(migrate_with_faults(&mut deployment, rows)) => (outcome, false),
         signal = signals.next() => (Err(anyhow!("interrupted by {signal}")), true),
     };
     let failed = !interrupted && !outcome.as_ref().is_ok_and(|equal| *equal);
@@ -61,72 +71,103 @@ pub async fn run(keep: bool) -> Result<bool> {
     outcome
 }
 
-/// Migrates the sample databases, kills the leader and the worker, and returns whether all tables match.
-async fn migrate_with_faults(deployment: &mut Deployment) -> Result<bool> {
-    print_step("creating the sample databases shop and audit, about 200,000 rows");
+/// Runs the steps of the demo, and returns whether all tables match at the end.
+async fn migrate_with_faults(deployment: &mut Deployment, rows: u32) -> Result<bool> {
+    let writers = start_application(deployment, rows).await?;
+    print_step("1/5 loading the tables, then following the binlog");
+    start_task(deployment, rows).await?;
+    let mut screen = Screen::new();
+    watch_load(deployment, &mut screen, &writers).await?;
+    show_status_for(deployment, &mut screen, &writers, DISPLAY_DURATION).await?;
+    kill_leader_and_worker(deployment, &writers).await?;
+
+    print_step("4/5 verifying every row while the application keeps writing");
+    run_dmctl(deployment, &["diff", TASK]).await?;
+    print_step("5/5 switching the application to the target, with a way back");
+    run_dmctl(deployment, &["cutover", TASK, "--reverse", "--admin", "root", "--yes"]).await?;
+    check_result(deployment, writers).await
+}
+
+async fn start_application(deployment: &Deployment, rows: u32) -> Result<Writers> {
+    print_detail(&format!("the source gets about {rows} rows, and an application that changes them"));
     let mut conn = deployment.source.conn().await?;
     within(FILL_TIMEOUT, "fill the sample databases", async {
-        data::create(&mut conn).await?;
+        data::create(&mut conn, rows).await?;
         probe::create_table(&mut conn, "audit").await?;
         anyhow::Ok(conn.disconnect().await?)
     })
     .await?;
+    let source = data::create_accounts(&deployment.source, false).await?;
+    let target = data::create_accounts(&deployment.target, true).await?;
+    Ok(Writers::start(&[source, target], WRITES_PER_SECOND))
+}
 
-    let writers = Writers::start(&deployment.source.opts(), WRITES_PER_SECOND).await?;
-    print_step("creating the source and starting the task from these files, which are kept after the demo:");
+async fn start_task(deployment: &Deployment, rows: u32) -> Result<()> {
     let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &data::SCHEMAS);
     task.instance.push("loader-config-name: \"shown\"".to_owned());
     task.extra.push(format!(
-        "# Throttle the load so that its progress is visible.\nloaders:\n  shown:\n    \
-         max-rows-per-second: {LOAD_ROWS_PER_SECOND}"
+        "# Throttle the load so that its progress is visible.\nloaders:\n  shown:\n    max-rows-per-second: {}",
+        rows / LOAD_SECONDS
     ));
-    deployment.run_task(&task).await?;
-    for entry in std::fs::read_dir(deployment.cluster.dir())? {
-        let path = entry?.path();
-        if path.extension().is_some_and(|e| e == "yaml") {
-            println!("    {}", path.display());
-        }
-    }
+    print_detail(&format!("$ dmctl operate-source create {SOURCE}.yaml\n$ dmctl start-task {TASK}.yaml"));
+    deployment.run_task(&task).await
+}
 
-    let mut screen = Screen::new();
-    watch_load(deployment, &mut screen, &writers).await?;
-    show_status_for(deployment, &mut screen, &writers, DISPLAY_DURATION).await?;
-
+async fn kill_leader_and_worker(deployment: &mut Deployment, writers: &Writers) -> Result<()> {
     let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), "audit").await?;
     let leader = deployment.cluster.leader().await?;
-    screen.keep_frame();
-    print_step(&format!("killing the leader {leader} with SIGKILL"));
-    let fault = Instant::now();
-    deployment.cluster.kill9(&leader)?;
-    let flowed = probe.measure_failover(fault, FAILOVER_TIMEOUT).await?;
+    print_step(&format!("2/5 killing the leader {leader} with SIGKILL"));
+    let fault = kill_member(deployment, &leader, &probe).await?;
     let next = deployment.cluster.leader().await?;
-    print_step(&format!(
-        "{next} is the new leader after {}; a row written after the kill reached the target after {}",
-        format_millis(fault.elapsed()),
-        format_millis(flowed)
-    ));
-    show_status_for(deployment, &mut screen, &writers, DISPLAY_DURATION).await?;
+    print_detail(&format!("{next} is the new leader after {}", format_millis(fault.elapsed())));
+    show_status_for(deployment, &mut Screen::new(), writers, DISPLAY_DURATION).await?;
 
     let worker = deployment.worker().await?;
-    screen.keep_frame();
-    print_step(&format!("killing {worker}, which runs the task, with SIGKILL"));
-    let fault = Instant::now();
-    deployment.cluster.kill9(&worker)?;
-    let flowed = probe.measure_failover(fault, FAILOVER_TIMEOUT).await?;
-    let next = deployment.worker().await?;
-    print_step(&format!(
-        "{next} has taken over; a row written after the kill reached the target after {}",
-        format_millis(flowed)
-    ));
-    show_status_for(deployment, &mut screen, &writers, DISPLAY_DURATION).await?;
-
-    screen.keep_frame();
+    print_step(&format!("3/5 killing the worker {worker}, which runs the task, with SIGKILL"));
+    kill_member(deployment, &worker, &probe).await?;
+    print_detail(&format!("{} has taken over", deployment.worker().await?));
+    show_status_for(deployment, &mut Screen::new(), writers, DISPLAY_DURATION).await?;
     probe.stop().await?;
-    let written = writers.stop().await?;
-    print_step(&format!("writers stopped after {written} transactions; comparing every table row by row"));
+    Ok(())
+}
+
+/// Kills a member, waits until rows reach the target again, and returns the time of the kill.
+async fn kill_member(deployment: &mut Deployment, name: &str, probe: &Probe) -> Result<Instant> {
+    let fault = Instant::now();
+    deployment.cluster.kill9(name)?;
+    let delay = format_millis(probe.measure_failover(fault, FAILOVER_TIMEOUT).await?);
+    print_detail(&format!("a row written after the kill reached the target after {delay}"));
+    Ok(fault)
+}
+
+/// Prints a dmctl command and its output. Fails unless the command exits with 0.
+async fn run_dmctl(deployment: &Deployment, words: &[&str]) -> Result<()> {
+    print_detail(&format!("$ dmctl {}", words.join(" ")));
+    let output = deployment.cluster.dmctl(&[words, &["--output=table"]].concat()).await?;
+    print_detail(&output.stdout);
+    ensure!(output.code == 0, "dmctl exited with {}: {}", output.code, output.stderr);
+    Ok(())
+}
+
+/// Lets the application write to the target, stops it, and checks both servers independently of raft-dm.
+async fn check_result(deployment: &Deployment, writers: Writers) -> Result<bool> {
+    print_step("the application writes to the target; stopping it for an independent check");
+    let goal = writers.committed() + u64::from(WRITES_PER_SECOND);
+    let resumed =
+        wait_until(FAILOVER_TIMEOUT, "writes on the target", || async { Ok(writers.committed() >= goal) })
+            .await;
+    // A writer's own error explains more than the timeout does.
+    let acknowledged = writers.stop().await?;
+    resumed?;
+    let mut conn = deployment.target.conn().await?;
+    let entries = conn.query::<EntryKey, _>("SELECT writer, serial FROM audit.entry");
+    let stored: HashSet<EntryKey> =
+        within(FILL_TIMEOUT, "read audit.entry", entries).await?.into_iter().collect();
+    let lost = acknowledged.iter().filter(|key| !stored.contains(key)).count();
+    print_detail(&format!("{} transactions committed, {lost} lost", acknowledged.len()));
     let diff = deployment.wait_equal(&data::SCHEMAS).await?;
-    println!("{diff}");
-    Ok(diff.is_equal())
+    print_detail(&diff.to_string());
+    Ok(lost == 0 && diff.is_equal())
 }
 
 /// Shows the load's progress until the task starts replicating the binlog.
@@ -137,7 +178,7 @@ async fn watch_load(deployment: &Deployment, screen: &mut Screen, writers: &Writ
         if status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync" {
             return Ok(());
         }
-        anyhow::ensure!(
+        ensure!(
             began.elapsed() < LOAD_TIMEOUT,
             "the load did not finish within {LOAD_TIMEOUT:?}: {status:#}"
         );
@@ -169,8 +210,4 @@ async fn refresh(deployment: &Deployment, screen: &mut Screen, writers: &Writers
 
 fn format_millis(time: Duration) -> String {
     format!("{} ms", time.as_millis())
-}
-
-fn print_step(text: &str) {
-    println!("==> {text}");
 }

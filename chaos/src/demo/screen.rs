@@ -7,24 +7,35 @@ use std::{
 
 use serde_json::Value;
 
-use super::status_lines::{compose, load_is_progressing};
+use super::{
+    status_lines::{compose, load_is_progressing},
+    text::print_detail,
+};
 
 /// How often a status line is printed when stdout is not a terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
-const LOAD_LINE_INTERVAL: Duration = Duration::from_millis(500);
+const LOAD_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A status display that redraws in place on a terminal, and otherwise prints a line periodically.
+/// A status display that redraws in place on a terminal, and otherwise prints the changed lines periodically.
 pub struct Screen {
     terminal: bool,
     drawn: usize,
     last_line: Option<Instant>,
     /// Whether a line with the load's rate has been printed.
     load_seen: bool,
+    /// The last frame that was printed to a pipe.
+    printed: Vec<String>,
 }
 
 impl Screen {
     pub fn new() -> Self {
-        Self { terminal: std::io::stdout().is_terminal(), drawn: 0, last_line: None, load_seen: false }
+        Self {
+            terminal: std::io::stdout().is_terminal(),
+            drawn: 0,
+            last_line: None,
+            load_seen: false,
+            printed: Vec::new(),
+        }
     }
 
     /// Displays the output of `list-member` and `query-status`, and the number of transactions `written`.
@@ -37,20 +48,18 @@ impl Screen {
                 let _ = write!(text, "\x1b[{}A", self.drawn);
             }
             for line in &lines {
-                let _ = writeln!(text, "\x1b[2K{line}");
+                let _ = writeln!(text, "\x1b[2K    {line}");
             }
             // Clear the remaining lines of a longer previous frame.
-            for _ in lines.len()..self.drawn {
-                let _ = writeln!(text, "\x1b[2K");
-            }
-            text += "\x1b[?7h";
-            self.drawn = self.drawn.max(lines.len());
+            text += "\x1b[J\x1b[?7h";
+            self.drawn = lines.len();
             print!("{text}");
             // A closed terminal is no reason to end the demo.
             let _ = std::io::stdout().flush();
         } else if self.line_is_due(load_is_progressing(status)) {
             self.last_line = Some(Instant::now());
-            println!("{}", lines.join(" | "));
+            lines.iter().filter(|line| !self.printed.contains(line)).for_each(|line| print_detail(line));
+            self.printed = lines;
         }
     }
 
@@ -61,11 +70,5 @@ impl Screen {
         self.load_seen |= loading;
         let interval = if loading { LOAD_LINE_INTERVAL } else { LINE_INTERVAL };
         first_rate || self.last_line.is_none_or(|at| at.elapsed() >= interval)
-    }
-
-    /// Keeps the current frame on the screen, so that further output appears below it.
-    pub fn keep_frame(&mut self) {
-        self.drawn = 0;
-        self.last_line = None;
     }
 }

@@ -5,6 +5,7 @@ use anyhow::{Context, Result};
 use dm_proto::error::shell_word;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
+use super::text::print_step;
 use crate::deployment::{Deployment, TASK};
 
 /// Handlers for SIGINT and SIGTERM, so that the demo can stop its processes and delete their data before it
@@ -32,17 +33,17 @@ impl Signals {
 
 /// Prints how to connect to the running cluster and how to stop it.
 pub fn print_instructions(deployment: &Deployment) -> Result<()> {
-    let path = dmctl_path()?.display().to_string();
-    let dmctl = format!("{} --master-addr={}", shell_word(&path), deployment.cluster.master_addrs());
-    println!(
-        "==> the cluster keeps running until you press Ctrl-C here (or run: kill {}). The demo then stops \
-         all its",
+    let path = programs_dir()?.display().to_string();
+    print_step(&format!(
+        "the cluster keeps running until you press Ctrl-C here (or run: kill {}). The demo then stops all its \
+         processes and deletes the databases. To explore the cluster from another terminal:",
         std::process::id()
-    );
-    println!("    processes and deletes the databases. To explore the cluster from another terminal:");
-    println!("    {dmctl} list-member");
-    println!("    {dmctl} query-status {TASK}");
-    println!("    {dmctl} top");
+    ));
+    println!("    export PATH={}:$PATH", shell_word(&path));
+    println!("    export DM_MASTER_ADDR={}", deployment.cluster.master_addrs());
+    println!("    dmctl list-member");
+    println!("    dmctl top");
+    println!("    dmctl cutover {TASK} --back");
     for master in deployment.cluster.names(true) {
         let master = deployment.cluster.member(&master)?;
         if master.was_started() {
@@ -71,12 +72,13 @@ pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
     for data in data.filter(|_| !failed) {
         std::fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    println!("==> the configuration files and logs are kept in {}", dir.display());
+    print_step("the configuration files and logs are kept in");
+    println!("    {}", dir.display());
     Ok(())
 }
 
-/// Returns the absolute path of `dmctl`, in the directory of the cluster's other programs.
-fn dmctl_path() -> Result<PathBuf> {
+/// Returns the absolute path of the directory with `dmctl` and the cluster's programs.
+fn programs_dir() -> Result<PathBuf> {
     let dir = match std::env::var_os("DM_BIN_DIR") {
         Some(dir) => PathBuf::from(dir),
         None => {
@@ -84,7 +86,7 @@ fn dmctl_path() -> Result<PathBuf> {
             exe.parent().context("the path of dm-chaos has no parent directory")?.to_owned()
         }
     };
-    std::path::absolute(dir.join("dmctl")).context("cannot determine the absolute path of dmctl")
+    std::path::absolute(dir).context("cannot determine the absolute path of dmctl")
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-const PROGRESS_BAR_WIDTH: usize = 30;
+const PROGRESS_BAR_WIDTH: usize = 12;
 
 /// Returns the lines of one screen: the members, the subtask's unit, and the load progress per table or the
 /// replication lag.
@@ -12,7 +12,7 @@ pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
     let source = &status["sources"][0];
     let subtask = &source["subTaskStatus"][0];
     lines.push(format!(
-        "task     {} on {}: {} {}   ({written} transactions written on the source)",
+        "task     {} on {}: {} {}, {written} transactions written",
         string_or_dash(&subtask["name"]),
         string_or_dash(&source["sourceStatus"]["worker"]),
         string_or_dash(&subtask["unit"]),
@@ -76,9 +76,6 @@ fn load_lines(load: &Value) -> Vec<String> {
         sum("rowsTotal"),
         format_rate_and_eta(load)
     )];
-    if let Some(snapshot) = load["metaBinlog"].as_str().filter(|text| !text.is_empty()) {
-        lines.push(format!("snapshot {snapshot}"));
-    }
     for table in tables {
         let (done, total) = (number(&table["rowsDone"]), number(&table["rowsTotal"]).max(1));
         let part = usize::try_from(done.saturating_mul(PROGRESS_BAR_WIDTH as u64) / total)
@@ -89,7 +86,7 @@ fn load_lines(load: &Value) -> Vec<String> {
             false => (part, format_rate_and_eta(table)),
         };
         lines.push(format!(
-            "  {:<24} [{}{}] {done}/{} rows, {pace}",
+            "  {:<14} [{}{}] {done}/{} rows, {pace}",
             table["table"].as_str().unwrap_or("?").replace('`', ""),
             "#".repeat(filled),
             ".".repeat(PROGRESS_BAR_WIDTH - filled),
@@ -141,20 +138,14 @@ mod tests {
     #[test]
     fn a_load_shows_rate_and_eta_in_total_and_per_table() {
         let lines = compose(&json!({}), &loading(), 7);
-        assert_eq!(
-            lines[1],
-            "task     migration on w2: Load Running   (7 transactions written on the source)"
-        );
+        assert_eq!(lines[1], "task     migration on w2: Load Running, 7 transactions written");
         assert_eq!(lines[2], "load     30.00 %, 30000/100000 rows, 125000 rows/s, ETA 2 s");
-        assert_eq!(lines[3], "snapshot lock: (b.1, 4)");
         assert!(
-            lines[4].starts_with("  audit.entry  ")
-                && lines[4].ends_with("20000/20000 rows, 99000 rows/s, done")
+            lines[3].starts_with("  audit.entry  ")
+                && lines[3].ends_with("20000/20000 rows, 99000 rows/s, done")
         );
-        assert!(
-            lines[5].contains("[##########....................] 10000/30000 rows, 130000 rows/s, ETA 1 s")
-        );
-        assert!(lines[6].ends_with("0/50000 rows, - rows/s, ETA 2 s"), "{}", lines[6]);
+        assert!(lines[4].contains("[####........] 10000/30000 rows, 130000 rows/s, ETA 1 s"));
+        assert!(lines[5].ends_with("0/50000 rows, - rows/s, ETA 2 s"), "{}", lines[5]);
         assert!(load_is_progressing(&loading()));
     }
 

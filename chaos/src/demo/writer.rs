@@ -1,4 +1,4 @@
-//! The demo's application, which continuously inserts, updates and deletes rows on the source.
+//! The demo's application, which continuously inserts, updates and deletes rows on the server that accepts it.
 use std::{
     sync::{
         Arc,
@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::within;
+use dm_tests::{wait_until_value, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio::time::MissedTickBehavior;
@@ -18,28 +18,29 @@ const WRITERS: i32 = 4;
 /// Longer than the source's lock wait timeout of 50 s.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// The key of a row in `audit.entry`, which identifies a transaction.
+pub type EntryKey = (i32, u64);
+
 /// Four concurrent writers, which stop when this value is dropped.
 pub struct Writers {
     stop: CancellationToken,
     committed: Arc<AtomicU64>,
-    tasks: Vec<AbortOnDropHandle<Result<()>>>,
+    tasks: Vec<AbortOnDropHandle<Result<Vec<EntryKey>>>>,
 }
 
 impl Writers {
     /// Starts the writers, which together commit at most `per_second` transactions per second.
-    pub async fn start(source: &Opts, per_second: u32) -> Result<Self> {
+    pub fn start(servers: &[Opts; 2], per_second: u32) -> Self {
         let stop = CancellationToken::new();
         let committed = Arc::new(AtomicU64::new(0));
         let pause = Duration::from_secs_f64(f64::from(WRITERS) / f64::from(per_second.max(1)));
         let mut tasks = Vec::new();
         for writer in 1..=WRITERS {
-            let conn =
-                within(TRANSACTION_TIMEOUT, "connect a writer to the source", Conn::new(source.clone()))
-                    .await?;
-            let task = tokio::spawn(write(conn, writer, pause, Arc::clone(&committed), stop.clone()));
+            let task =
+                tokio::spawn(write(servers.clone(), writer, pause, Arc::clone(&committed), stop.clone()));
             tasks.push(AbortOnDropHandle::new(task));
         }
-        Ok(Self { stop, committed, tasks })
+        Self { stop, committed, tasks }
     }
 
     /// Returns the number of transactions committed so far.
@@ -47,38 +48,62 @@ impl Writers {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// Stops the writers after their current transactions, and returns the total number committed.
-    pub async fn stop(self) -> Result<u64> {
+    /// Stops the writers after their current transactions, and returns all acknowledged transactions.
+    pub async fn stop(self) -> Result<Vec<EntryKey>> {
         self.stop.cancel();
+        let mut acknowledged = Vec::new();
         for task in self.tasks {
-            within(2 * TRANSACTION_TIMEOUT, "stop a writer", task).await??;
+            acknowledged.extend(within(2 * TRANSACTION_TIMEOUT, "stop a writer", task).await??);
         }
-        Ok(self.committed.load(Ordering::Relaxed))
+        Ok(acknowledged)
+    }
+}
+
+/// Connects to the server on which the application's account is not locked.
+async fn connect([source, target]: &[Opts; 2]) -> Result<Conn> {
+    wait_until_value(TRANSACTION_TIMEOUT, "a server that accepts the application", || async {
+        match Conn::new(source.clone()).await {
+            Ok(conn) => Ok(Some(conn)),
+            Err(_) => Ok(Some(Conn::new(target.clone()).await?)),
+        }
+    })
+    .await
+}
+
+/// Returns true for the errors with which a cutover closes a server: a killed session, or `read_only`.
+fn is_server_closed(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(mysql_async::Error::Server(error)) => matches!(error.code, 1290 | 1317 | 1927),
+        other => other.is_some_and(mysql_async::Error::is_fatal),
     }
 }
 
 async fn write(
-    mut conn: Conn,
+    servers: [Opts; 2],
     writer: i32,
     pause: Duration,
     committed: Arc<AtomicU64>,
     stop: CancellationToken,
-) -> Result<()> {
+) -> Result<Vec<EntryKey>> {
+    let (mut conn, mut acknowledged) = (connect(&servers).await?, Vec::new());
     let mut rng = StdRng::seed_from_u64(writer.unsigned_abs().into());
     let mut ticks = tokio::time::interval(pause);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut serial: u64 = 0;
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         serial += 1;
-        within(
-            TRANSACTION_TIMEOUT,
-            "a writer's transaction",
-            commit_random_transaction(&mut conn, &mut rng, writer, serial),
-        )
-        .await?;
-        committed.fetch_add(1, Ordering::Relaxed);
+        let transaction = commit_random_transaction(&mut conn, &mut rng, writer, serial);
+        match within(TRANSACTION_TIMEOUT, "a writer's transaction", transaction).await {
+            Ok(()) => {
+                acknowledged.push((writer, serial));
+                committed.fetch_add(1, Ordering::Relaxed);
+            }
+            Err(error) if is_server_closed(&error) => conn = connect(&servers).await?,
+            Err(error) => return Err(error),
+        }
     }
-    within(TRANSACTION_TIMEOUT, "close a writer's connection", conn.disconnect()).await
+    within(TRANSACTION_TIMEOUT, "close a writer's connection", conn.disconnect()).await?;
+    Ok(acknowledged)
 }
 
 /// Commits a random change together with a numbered row in `audit.entry`.

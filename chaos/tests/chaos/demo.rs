@@ -27,7 +27,7 @@ impl Demo {
         let (output, temp) = (scratch.path().join("output"), scratch.path().join("tmp"));
         std::fs::create_dir(&temp)?;
         let process = Program::new(dm_chaos())
-            .arg("demo")
+            .args(["demo", "--rows=20000"])
             .args(args)
             .env("TMPDIR", &temp)
             .output_to(&output)
@@ -44,7 +44,7 @@ impl Demo {
         outcome.with_context(|| self.printed().unwrap_or_else(|e| format!("no output: {e:#}")))
     }
 
-    /// Checks that the output shows the load's progress, the replication lag and both failover times.
+    /// Checks that the output shows the load's progress, both failovers, the diff and the cutover in 80 columns.
     fn check_output(&self) -> Result<()> {
         let text = self.printed()?;
         let line = |words: &[&str]| {
@@ -52,9 +52,8 @@ impl Demo {
             found.with_context(|| format!("no line with {words:?}"))
         };
         // Expect a rate for the whole load and for one table. The first lines may not have one yet.
-        for what in ["load ", "  shop."] {
-            let shown =
-                text.lines().filter(|line| line.contains("Load Running")).flat_map(|l| l.split(" | "));
+        for what in ["load ", "shop."] {
+            let shown = text.lines().map(str::trim_start);
             let moves = |part: &&str| {
                 let rate = number_before(part, " rows/s, ETA ");
                 part.starts_with(what) && rate.is_ok_and(|rate| rate > 0)
@@ -62,11 +61,30 @@ impl Demo {
             let shown = shown.filter(|part| part.ends_with(" s")).find(moves);
             println!("{}", shown.with_context(|| format!("no rate and ETA in any line of: {what}"))?);
         }
-        line(&["members  leader m", "Sync Running", "| sync ", " s behind"])?;
-        for after in [" is the new leader after ", " has taken over; "] {
-            let failover = line(&[after, "a row written after the kill reached the target after "])?;
-            ensure!(number_before(failover, " ms")? > 0, "no time: {failover}");
+        let mut rest = text.as_str();
+        for part in [
+            "members  leader m",
+            "Sync Running",
+            " s behind",
+            "killing the leader",
+            "reached the target after",
+            "is the new leader",
+            "killing the worker",
+            "reached the target after",
+            "has taken over",
+            "$ dmctl diff",
+            "equal",
+            "$ dmctl cutover",
+            "The target is in charge",
+            "Writes were paused",
+        ] {
+            rest = rest.split_once(part).with_context(|| format!("{part:?} is missing or out of order"))?.1;
         }
+        ensure!(number_before(line(&["committed, 0 lost"])?, " transactions")? > 0, "nothing was written");
+        // The length of a path depends on the machine.
+        let is_path = |line: &str| line.starts_with("    /") || line.contains("PATH=");
+        let wide = text.lines().find(|line| line.chars().count() > 80 && !is_path(line));
+        ensure!(wide.is_none(), "a line is too wide: {wide:?}");
         Ok(())
     }
 
@@ -76,7 +94,7 @@ impl Demo {
         let [cluster] = left.as_slice() else { anyhow::bail!("the demo left {left:?}") };
         let text = self.printed()?;
         ensure!(
-            text.contains(&format!("are kept in {}", cluster.display())),
+            text.contains(&format!("are kept in\n    {}", cluster.display())),
             "the output does not name {cluster:?}"
         );
         let source = std::fs::read_to_string(cluster.join("mysql-replica-01.yaml"))?;
@@ -131,12 +149,12 @@ async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
                     return Ok(Some(format!("the demo exited by itself with {status}")));
                 }
                 let text = printed?;
-                let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
-                Ok(lines.find(|line| line.contains("--master-addr=")).map(|line| line.trim().to_owned()))
+                let commands = text.find("export PATH=").zip(text.find("dmctl top"));
+                Ok(commands.map(|(start, end)| text[start..end].trim().to_owned()))
             }
         })
         .await?;
-        ensure!(typed.starts_with('/') && typed.ends_with(" list-member"), "not a command: {typed}");
+        ensure!(typed.ends_with(" list-member"), "not a command: {typed}");
         println!("after {:?}: {typed}", began.elapsed());
         // Run the command as a user would, from another directory and with an empty environment.
         let shell = tokio::process::Command::new("sh")
