@@ -1,25 +1,28 @@
 #!/bin/bash
 # Builds a release: static programs, a tarball, a Debian package and a container image.
-# Needs Debian 12 or later with Rust, gcc, jq and buildah. See docs/install.md.
+# Needs Debian 12 or later with Rust, gcc and jq. The image is built only if buildah is installed. See docs/install.md.
 #
 #   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's target directory), replacing its previous release
 #   deploy/release.sh [--out DIR] --from-build CARGO-COMMAND...
 #                                      for tests: from the libraries of that build, such as `cargo build --bins`.
 #                                      Only the three main.rs are compiled, and the build's own programs stay.
+#   deploy/release.sh [--out DIR] --programs DIR
+#                                      for tests: from the static programs in DIR, without compiling
 set -euo pipefail
 umask 022
 
-out='' build=()
+out='' prebuilt='' build=()
 while [ $# -gt 0 ]; do
     case $1 in
         --out) out=$(realpath -m "${2:?--out needs a directory}"); shift 2 ;;
+        --programs) prebuilt=$(realpath "${2:?--programs needs a directory}"); shift 2 ;;
         --from-build) : "${2:?--from-build needs a cargo command}"; build=("${@:2}"); break ;;
         -h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
         *) echo "unknown argument $1; see --help" >&2; exit 2 ;;
     esac
 done
 cd "$(dirname "$0")/.."
-for pair in cc:gcc jq:jq buildah:buildah dpkg-deb:dpkg; do
+for pair in cc:gcc jq:jq dpkg-deb:dpkg; do
     if ! command -v "${pair%:*}" >/dev/null; then
         echo "${pair%:*} is missing: sudo apt-get install ${pair#*:}" >&2
         exit 1
@@ -42,7 +45,7 @@ packages=("${programs[@]/#/--package=}")
 # Files get the commit's timestamp. Exporting the variable would make cargo rebuild all C code and its dependents.
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 level=9
-[ ${#build[@]} -eq 0 ] || level=1
+[ -z "$prebuilt${build[*]}" ] || level=1
 
 # shellcheck source=deploy/release/programs.sh
 . deploy/release/programs.sh

@@ -62,6 +62,10 @@ make_debian_package() {
 }
 
 make_image() {
+    if ! command -v buildah >/dev/null; then
+        echo "The image is not built, because it needs buildah: sudo apt-get install buildah"
+        return
+    fi
     # A separate store leaves the machine's images unchanged.
     local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
     mkdir -p "$work/image/data"

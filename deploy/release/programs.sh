@@ -5,6 +5,12 @@
 # takes one package at a time, so it would choose other features and compile the libraries again for each program.
 make_static_programs() {
     local program libraries main options
+    if [ -n "$prebuilt" ]; then
+        for program in "${programs[@]}"; do
+            cp "$prebuilt/$program" "$work/bin"
+        done
+        return
+    fi
     local cargo=(cargo build --locked --profile dist --lib "${packages[@]}")
     [ ${#build[@]} -eq 0 ] || cargo=("${build[@]}")
     "${cargo[@]}" --message-format json-render-diagnostics >"$work/build.json"

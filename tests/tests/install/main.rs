@@ -8,11 +8,13 @@ mod dist;
 mod host;
 mod image;
 mod kubernetes;
+mod migrate;
 mod package;
 mod page;
 mod pod;
 mod quickstart;
 mod readme;
+mod release;
 mod samples;
 mod tarball;
 
