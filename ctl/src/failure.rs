@@ -79,13 +79,13 @@ impl Failure {
         let (out, error) = self.stdout_and_stderr();
         let (error, screen) = (mask_quoted_arguments(&error, words), Screen::detect());
         match (self, output) {
-            (Self::Help(_) | Self::Report { .. }, _) | (_, None) => (out, error),
+            (_, None) | (Self::Help(_) | Self::Report { .. }, Some(OutputFormat::Json)) => (out, error),
             (_, Some(OutputFormat::Json)) => {
                 let message = mask_quoted_arguments(&self.text(), words);
                 let code = code_numbers(&message).next();
                 (format_value(&json!({ "result": false, "msg": message, "code": code })) + "\n", error)
             }
-            _ if screen.is_pipe() => (out, error),
+            _ if error.is_empty() || screen.is_pipe() => (out, error),
             _ => (out, wrap_lines(&split_error_lines(error.trim_end()), screen.columns).join("\n") + "\n"),
         }
     }

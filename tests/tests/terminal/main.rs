@@ -3,6 +3,10 @@
 mod cutover;
 mod diff;
 mod doctor;
+mod formats;
+mod help;
+mod prompt;
+mod quorum;
 mod status;
 mod tasks;
 mod tmux;

@@ -151,3 +151,16 @@ pub fn find_line<'a>(text: &'a str, words: &[&str]) -> Result<&'a str> {
 pub fn display_width(text: &str) -> usize {
     text.trim_end().chars().map(|c| if ('\u{4e00}'..='\u{9fff}').contains(&c) { 2 } else { 1 }).sum()
 }
+
+/// Fails if a line is wider than `columns`. Commands and SQL are exempt, because they stay intact to be copied.
+pub fn require_width(text: &str, columns: usize) -> Result<()> {
+    let is_command = |line: &str| line.contains("$ dm") || line.contains(": dmctl ") || line.ends_with(';');
+    let wide = text.lines().find(|line| display_width(line) > columns && !is_command(line));
+    ensure!(wide.is_none(), "{wide:?} is wider than {columns} columns in:\n{text}");
+    Ok(())
+}
+
+/// Joins wrapped text into one line.
+pub fn unwrap_lines(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
