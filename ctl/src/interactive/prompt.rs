@@ -60,9 +60,7 @@ impl Prompt {
             return Ok(Some(line));
         }
         let prompt = if Screen::detect().colour { COLOURED_PROMPT } else { PLAIN_PROMPT };
-        // The editor would discard all but the first of the lines that were typed during the last command.
-        let has_typed_ahead = rustix::io::ioctl_fionread(stdin()).is_ok_and(|bytes| bytes > 0);
-        let Some(mut editor) = self.editor.take_if(|_| !has_typed_ahead) else {
+        let Some(mut editor) = self.editor.take() else {
             if stdin().is_terminal() {
                 write_stdout(prompt);
             }
