@@ -1,4 +1,5 @@
 // Formats numbers, times and errors.
+import { translateAdvice } from "./advice.js";
 import { language, t } from "./i18n.js";
 import { nowMs } from "./store.js";
 
@@ -20,7 +21,15 @@ export function formatDuration(seconds) {
 
 export const formatAge = (ms) => formatDuration((nowMs() - ms) / 1000);
 
-export const formatTime = (ms) => new Date(ms).toLocaleTimeString(language(), { hour12: false });
+/** Returns the browser's time zone at the time `ms` as an offset, because abbreviations such as CST are ambiguous. */
+function formatTimeZone(ms) {
+  const offset = -new Date(ms).getTimezoneOffset();
+  const [hours, minutes] = [Math.floor(Math.abs(offset) / 60), Math.abs(offset) % 60];
+  return offset ? `UTC${offset > 0 ? "+" : "-"}${hours}${minutes ? `:${minutes}` : ""}` : "UTC";
+}
+
+export const formatTime = (ms) =>
+  `${new Date(ms).toLocaleTimeString(language(), { hourCycle: "h23" })}\u00a0${formatTimeZone(ms)}`;
 
 /** Formats a timestamp, and omits the date if it is today. */
 export function formatDateTime(ms) {
@@ -33,5 +42,5 @@ export function formatError(text) {
   return text
     .replace(/\[code=(\d+):[^\]]*\], Message: /g, "[$1] ")
     .replaceAll(", RawCause: ", ": ")
-    .replaceAll(", Workaround: ", "\n");
+    .replace(/, Workaround: (.*)/g, (_, advice) => `\n${translateAdvice(advice)}`);
 }

@@ -1,4 +1,5 @@
 // Selects the view from the URL and refreshes its data periodically.
+import { loadAdvice } from "./advice.js";
 import { call } from "./api.js";
 import { patch } from "./dom.js";
 import { language } from "./i18n.js";
@@ -55,6 +56,7 @@ store.draw = () => {
 store.refresh = async () => {
   try {
     store.session ??= await call("session", {}, REFRESH_OPTIONS);
+    await loadAdvice(REFRESH_OPTIONS);
     const requestedAt = performance.now();
     const response = await call("GetOverview", {}, REFRESH_OPTIONS);
     if (requestedAt > store.receivedAt) Object.assign(store, { overview: response, receivedAt: requestedAt });

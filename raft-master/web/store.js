@@ -26,6 +26,20 @@ const ROLES = ["viewer", "operator", "admin", "node"];
 /** Returns true if the user has at least `role`. This only hides controls; the masters authorise every request. */
 export const hasRole = (role) => ROLES.indexOf(store.session.role) >= ROLES.indexOf(role);
 
+/**
+ * Starts `work` and returns its state `{ pending, value, error, startedMs }`, which is updated and drawn when the work ends.
+ * Until then, `value` is that of the `previous` state.
+ */
+export function inBackground(work, previous) {
+  const state = { pending: true, value: previous?.value, startedMs: nowMs() };
+  const finish = (value, error) => {
+    Object.assign(state, { pending: false, value, error });
+    store.draw();
+  };
+  work().then(finish, (error) => finish(undefined, error));
+  return state;
+}
+
 /** Shows a notification for a few seconds. */
 export function notify(text) {
   store.notice = text;

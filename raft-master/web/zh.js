@@ -35,9 +35,6 @@ export const zh = {
   "Worker {member} is offline": "Worker {member} 已离线",
   "The disk of worker {member} is nearly full": "Worker {member} 的磁盘即将写满",
   "Master {member} is offline": "Master {member} 已离线",
-  "Skip the event at {place}?": "跳过位于 {place} 的事件？",
-  "The event will never be applied. The target will lack its changes unless you apply them manually.":
-    "该事件将不会被执行：除非手动补上，否则下游会缺少这些变更。",
   Skip: "跳过",
   "Replace the statement at {place}": "替换位于 {place} 的语句",
   "Statements to run instead (use the source's database and table names)": "替代执行的语句（使用上游的库名和表名）",
@@ -111,24 +108,15 @@ export const zh = {
   Pause: "暂停",
   "Deletes the checkpoint, load progress and validation results of task {task} from {metaSchema} on {target}.":
     "删除任务 {task} 保存在 {target} 的 {metaSchema} 库中的内容：binlog 位点、全量导入进度和校验结果。",
-  "The task then starts from the position in its file, or from the current end of the binlog if there is none.":
-    "随后从配置文件中的位点开始；未配置时从 binlog 当前末尾开始。",
-  "All tables are copied again, overwriting rows with the same key. Tables are not emptied first, so rows since deleted on the source remain.":
-    "所有表将重新导入，并覆盖键值相同的行。导入前不会清空下游表：上游此后删除的行仍会保留。",
-  "Resumes if the target has a checkpoint for this task name. Otherwise, the task starts as configured.":
-    "如果同名任务曾向此下游同步，则从其断点继续；新任务按配置文件启动。",
   "Resume from checkpoint": "从断点继续",
   "Start from a point in time": "从指定时间开始",
-  "Ignores the checkpoint and replicates the binlog from the given time.": "忽略已保存的位点，从该时间起同步 binlog。",
   "Start from scratch": "从头开始",
   "Start task {task}": "启动任务 {task}",
-  "Time on the source": "上游时间",
   Start: "启动",
   "Keep the checkpoint": "保留位点",
   "A later task with this name resumes from the checkpoint, provided that the source still has the binlog.":
     "只要上游仍保留相应的 binlog，之后的同名任务将从当前位点继续。",
   "Discard the checkpoint": "丢弃位点",
-  "A later task with this name deletes the checkpoint and starts from scratch.": "之后的同名任务将清除位点并从头开始。",
   "The following remain on {target}: all tables and rows that the task has written, and its metadata tables in {metaSchema}, whose names start with {task}_.":
     "以下内容会保留在 {target}：任务写入的所有表和数据，以及 {metaSchema} 库中以 {task}_ 开头的元数据表。",
   "Delete task {task}?": "删除任务 {task}？",
@@ -151,8 +139,6 @@ export const zh = {
   Routes: "路由规则",
   "Add a route": "添加路由规则",
   "Settings that this form does not show are preserved. Comments are removed.": "表单未显示的配置项保持不变；注释不会保留。",
-  "All databases of the sources.": "数据源的所有数据库。",
-  "Names or patterns, comma-separated (list “{name}”)": "名单 {name}：库名或通配符，用逗号分隔",
   "Source database": "上游库",
   "Target database": "下游库",
   "Deleted on the source, but still on the target": "上游已删除，下游仍存在",
@@ -258,8 +244,6 @@ export const zh = {
   "{table} is not altered, and this shard resumes. If its rows no longer match that table, the task fails.":
     "{table} 保持不变，此分表继续同步。如果其数据不再适配该表，任务将停止。",
   Execute: "执行",
-  "The statement runs on {table} now. If rows of the other shards no longer match that table, their subtasks fail.":
-    "立即在 {table} 上执行该语句。如果其他分表的数据不再适配该表，对应数据源将停止。",
   "{shard} is waiting": "{shard} 正在等待",
   "The shard is waiting for its turn.": "只是在排队等待执行。",
   "Replication resumes automatically when the other shards reach the statement. To resolve the lock manually:":
@@ -288,8 +272,6 @@ export const zh = {
   Error: "错误",
   "Stop the relay log of {source}?": "停止 {source} 的 relay log？",
   "Start the relay log of {source}?": "为 {source} 开启 relay log？",
-  "Tasks will read directly from the source, which must still have the binlog that they need.":
-    "相关任务将直接从上游读取，上游必须仍保留所需的 binlog。",
   "The worker copies the binlog to its disk, and the tasks read that copy.": "worker 将 binlog 保存到本地磁盘，任务从本地读取。",
   Stop: "停止",
   "The source's configuration, including its address and password, is deleted. The database is not changed.":
@@ -309,15 +291,6 @@ export const zh = {
   "Task not found.": "没有此名称的任务。",
   "Meta schema": "元数据库",
   "Time range of the graphs": "图表时间范围",
-  "If the worker remains unresponsive, the source fails over to another worker.":
-    "如果该 worker 持续无响应，数据源将迁移到其他 worker。",
-  "If the lag keeps growing, check the load on the target and the task's `worker-count`.":
-    "如果延迟持续增大，请检查下游负载和任务的 `worker-count`。",
-  "Fix the rows on the target, then mark them as resolved.": "请在下游修复这些行，然后标记为已修复。",
-  "Another client may be writing to these tables on the target.": "可能有其他程序在写入下游的这些表。",
-  "Start a dm-worker. The source is assigned to it automatically.": "请启动一个 dm-worker，它会自动绑定该数据源。",
-  "Restart the member, or remove it if it will not return.": "请重新启动该节点；如果不再使用，请将其移除。",
-  "Relay logs and large transactions fail when the disk is full.": "磁盘写满后 relay log 和大事务将无法继续。",
   "Only on the target": "仅存在于下游",
   empty: "空字符串",
   key: "键",
@@ -464,4 +437,142 @@ export const zh = {
   Triggers: "触发器",
   "Scheduled events": "定时事件",
   Accounts: "账号",
+  "Select at least one database, or “All databases” (*).": "请至少选择一个数据库，或选择“所有数据库”（*）。",
+  "Listing the databases of {source}…": "正在列出 {source} 的数据库…",
+  "The account sees no database. It may lack the SELECT privilege.": "该账号看不到任何数据库，可能缺少 SELECT 权限。",
+  "All databases, including future ones": "所有数据库（包括今后新建的）",
+  "Select a source to list its databases.": "选择数据源后将列出其数据库。",
+  "Names or patterns, comma-separated": "库名或通配符，用逗号分隔",
+  "The task migrates all databases that the other rules in the file allow.": "任务将迁移配置文件中其他规则允许的所有数据库。",
+  "This selection overrides ignore-dbs in the file.": "此选择将使配置文件中的 ignore-dbs 失效。",
+  "The task migrates all databases of {sources}, because the file sets no block-allow-list there.":
+    "配置文件未为 {sources} 设置 block-allow-list，任务将迁移其所有数据库。",
+  "Some checks did not complete": "部分检查未完成",
+  "The cluster cannot lose a master": "集群无法承受 master 故障",
+  "The number of masters is even": "master 数量为偶数",
+  "No worker is available for a failover": "没有可用于故障转移的 worker",
+  "The sources are distributed unevenly": "数据源分配不均衡",
+  "Connections are not encrypted": "连接未加密",
+  "Passwords are stored unencrypted": "密码以明文保存",
+  "Members run different versions": "节点版本不一致",
+  "A certificate expires soon or has expired": "证书即将过期或已过期",
+  "Certificate files cannot be loaded": "无法加载证书文件",
+  "Clocks differ": "时钟不一致",
+  "Source {source} cannot be queried": "无法查询数据源 {source}",
+  "A target is unreachable": "无法连接下游",
+  "Health check": "健康检查",
+  "The health check requires the operator role.": "健康检查需要 operator 角色。",
+  "Checked at {time}": "检查于 {time}",
+  "Checking…": "检查中…",
+  "Check again": "重新检查",
+  "The health check found no further problems.": "健康检查未发现其他问题。",
+  "The contents of the transaction are unknown. It may change many rows in several tables.":
+    "该事务的内容未知，可能涉及多张表的大量数据。",
+  "Inserted rows": "插入行数",
+  "Updated rows": "更新行数",
+  "Deleted rows": "删除行数",
+  "The transaction may contain more changes than are listed here.": "该事务可能还包含此处未列出的变更。",
+  "Row from the source": "来自上游的行",
+  "Row on the target": "下游现有的行",
+  "Duplicate key {index} in {table}": "{table} 的键 {index} 冲突",
+  "The statement will never run on the target. Later row changes may fail unless you apply it manually.":
+    "该语句将永远不会在下游执行。除非手动执行，否则后续的行变更可能失败。",
+  "Skipping drops the whole transaction, not only the row that failed. These changes will never reach the target:":
+    "跳过会丢弃整个事务，而不只是出错的那一行。以下变更将永远不会写入下游：",
+  "Skip the whole transaction at {place}?": "跳过位于 {place} 的整个事务？",
+  "To keep the transaction, overwrite the target's row instead.": "若要保留该事务，可改为覆盖下游的行。",
+  "Overwrite…": "覆盖…",
+  "Overwrite the target's rows?": "覆盖下游的行？",
+  "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost.":
+    "下游中与该事务的行主键或唯一键相同的所有行都将被替换，原有的值将丢失。",
+  "The conflicting rows could not be read. Check them on the target first.": "无法读取冲突的行，请先在下游确认。",
+  "The whole transaction is applied:": "整个事务都将被执行：",
+  Overwrite: "覆盖",
+  "Separate statements with semicolons. The original statement will never run on the target.":
+    "多条语句用分号分隔。原语句将永远不会在下游执行。",
+  "Task {task} on source {source} is blocked by a lock on the target": "任务 {task}（数据源 {source}）被下游的锁阻塞",
+  Off: "关闭",
+  "Encrypt (REQUIRED)": "仅加密（REQUIRED）",
+  "Verify the CA (VERIFY_CA)": "验证 CA（VERIFY_CA）",
+  "Verify the host (VERIFY_IDENTITY)": "验证主机名（VERIFY_IDENTITY）",
+  "CA certificate (set)": "CA 证书（已设置）",
+  "CA certificate (PEM file)": "CA 证书（PEM 文件）",
+  "Fill in these fields: {names}.": "请填写：{names}。",
+  "Run on the target as an administrator:": "请以管理员身份在下游执行：",
+  "Run on the source as an administrator:": "请以管理员身份在上游执行：",
+  "Running tasks continue without a leader, but they cannot fail over.": "没有 leader 时，运行中的任务会继续，但无法故障转移。",
+  "Workers stop their tasks after {time} without a leader. This master has seen no leader since it started.":
+    "失去 leader {time}后，worker 将停止任务。此 master 启动以来尚未见到 leader。",
+  "Workers that have no leader will stop their tasks in about {time}.": "联系不到 leader 的 worker 将在约 {time}后停止任务。",
+  "Workers that have no leader stopped their tasks about {time} ago. The tasks resume when a leader is elected.":
+    "联系不到 leader 的 worker 已在约 {time}前停止任务。选出 leader 后任务将恢复。",
+  Reachable: "可达",
+  Unreachable: "不可达",
+  "not since this master started": "此 master 启动以来从未联系",
+  "{time} ago": "{time}前",
+  "Restart the unreachable masters or repair the network. If they are permanently lost, follow `docs/recovery.md`.":
+    "请重启不可达的 master 或修复网络。若它们已永久丢失，请按 `docs/recovery.md` 操作。",
+  "Enough masters are reachable, so an election should complete soon.": "可达的 master 数量已足够，选举应很快完成。",
+  "Master {master} reaches {n} of {all} masters, and a leader needs {quorum}":
+    "Master {master} 可联系到 {all} 个 master 中的 {n} 个，选出 leader 需要 {quorum} 个",
+  "Other masters": "其他 master",
+  "Last heard": "最近联系",
+  "This page is read-only until you log in. Enter any user name, and the join token as the password. `dmctl migrate` prints where its token is.":
+    "登录前此页面为只读。用户名任意，密码为 join token。`dmctl migrate` 会输出其 token 的位置。",
+  "Log in": "登录",
+  "This master has no leader.": "此 master 联系不到 leader。",
+  "Use GTIDs": "使用 GTID",
+  "Tasks can then follow a failover of the source. MySQL needs gtid_mode=ON.":
+    "上游主从切换后任务可继续同步。MySQL 需要 gtid_mode=ON。",
+  Connection: "连接",
+  "Connected, but a check failed": "已连接，但有检查未通过",
+  "Cannot connect": "无法连接",
+  On: "开启",
+  Connected: "连接成功",
+  Version: "版本",
+  "Row binlog": "ROW 格式 binlog",
+  Healthy: "正常",
+  Unhealthy: "异常",
+  Blocked: "被阻塞",
+  "A later task with this name starts from scratch. Its load overwrites target rows that have the same key.":
+    "之后的同名任务将从头开始，其全量导入会覆盖下游键值相同的行。",
+  "Replication stops, and the task's configuration is deleted from the cluster.": "同步将停止，任务配置将从集群中删除。",
+  "Starts from the position in the task file, or else from the end of the binlog. Earlier changes that are not yet applied are lost.":
+    "从任务配置中的位点开始；未配置时从 binlog 末尾开始。此前尚未同步的变更将丢失。",
+  "Copies all tables again and overwrites target rows that have the same key. Rows that exist only on the target remain.":
+    "重新导入所有表，并覆盖下游键值相同的行。仅存在于下游的行会保留。",
+  "Continues where the task stopped, unless its checkpoint was discarded when it was deleted.":
+    "从任务停止处继续，除非删除任务时已丢弃位点。",
+  "Start as configured": "按配置启动",
+  "Starts from the position in the task file, or else from the end of the binlog.":
+    "从任务配置中的位点开始；未配置时从 binlog 末尾开始。",
+  "Ignores the checkpoint. Earlier changes that are not yet applied are lost, and later changes may be applied twice.":
+    "忽略已保存的位点。该时间之前尚未同步的变更将丢失，之后的变更可能被重复执行。",
+  "Checking which target tables have rows…": "正在检查哪些下游表已有数据…",
+  "Rows in these target tables will be overwritten:": "以下下游表中的行将被覆盖：",
+  "No target table has rows.": "下游表均无数据。",
+  "The target tables could not be checked. Any of them may have rows that will be overwritten.":
+    "未能检查下游表，其中任何一张表都可能有数据被覆盖。",
+  "Overwrite and start": "覆盖并启动",
+  "Time, in the source's time zone": "时间（上游时区）",
+  "Ignore this difference?": "忽略此差异？",
+  "The row stays different on the target, and validation no longer reports this difference.":
+    "该行在下游仍不一致，数据校验将不再报告此差异。",
+  "Ignore…": "忽略…",
+  "Tables and events that the new rules exclude are no longer replicated, so their target rows become outdated.":
+    "被新规则排除的表和事件将不再同步，其下游数据会逐渐过时。",
+  "Click Test connection to have a worker check the account and the binlog settings. Nothing is stored.":
+    "点击“测试连接”，worker 将检查账号和 binlog 设置。不会保存任何内容。",
+  "Connection test": "连接测试",
+  "Test connection": "测试连接",
+  "The statement runs on {table} now, for the rows of all shards: data that it drops is lost. If rows of the other shards no longer match that table, their subtasks fail.":
+    "立即在 {table} 上执行该语句，影响所有分表的数据：被它删除的数据将丢失。如果其他分表的数据不再适配该表，对应子任务将失败。",
+  "The health check below found a critical problem.": "下方的健康检查发现了严重问题。",
+  "Waiting for tasks to report their state…": "正在等待任务上报状态…",
+  "No task needs attention. The health check below has warnings.": "没有需要处理的任务。下方的健康检查有警告。",
+  "The relay log stays on the old worker. A task fails if the source has purged a binlog that the task still needs.":
+    "relay log 会留在原 worker 上。若上游已清理任务仍需要的 binlog，任务将失败。",
+  "Tasks will read directly from the source. A task fails if the source has purged a binlog that the task still needs.":
+    "任务将直接从上游读取。若上游已清理任务仍需要的 binlog，任务将失败。",
+  Health: "健康状态",
 };

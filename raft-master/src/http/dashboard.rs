@@ -41,6 +41,9 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "GetHistory" get_history,
         "ShowAudit" show_audit,
         "InspectTask" inspect_task,
+        "InspectSource" inspect_source,
+        "Diagnose" diagnose,
+        "GetFailedTransactions" get_failed_transactions,
         "StartTask" start_task,
         "UpdateTask" update_task,
         "OperateTask" operate_task,
@@ -90,13 +93,14 @@ async fn reject_cross_origin(State(node): State<Arc<Node>>, request: Request, ne
     next.run(Request::from_parts(parts, body)).await
 }
 
-/// Returns the caller's name (empty without TLS) and role, and this master's name and version.
+/// Returns the caller's name (empty without TLS), role and need to log in, and this master's name and version.
 async fn get_session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let tls = node.settings.security.scheme() == "https";
     Json(json!({
         "result": true,
         "name": if tls { caller.name.as_str() } else { "" },
         "role": caller.role.as_str(),
+        "lacksToken": caller.lacks_token.is_some(),
         "master": node.settings.name,
         "version": env!("CARGO_PKG_VERSION"),
     }))

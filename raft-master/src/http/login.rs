@@ -13,7 +13,8 @@ pub async fn login(Extension(caller): Extension<Caller>) -> Response {
     if caller.lacks_token.is_none() {
         return Redirect::to("./").into_response();
     }
-    let text = "enter the cluster's join token as the password, with any user name\n";
+    let text = "Reload this page, and enter the cluster's join token as the password, with any user name.\n\
+                The token is in the masters' `join-token-path` file. `dmctl migrate` prints where its token is.\n";
     (StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, "Basic realm=\"raft-dm join token\"")], text)
         .into_response()
 }

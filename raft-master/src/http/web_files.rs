@@ -18,6 +18,8 @@ const FILES: &[(&str, &str)] = files! {
     "parts/task_actions.js" "parts/task_form.js" "parts/inspection.js" "parts/validation.js"
     "parts/diff_actions.js" "parts/diff_tables.js" "parts/diff_values.js" "parts/verification.js" "views/diff.js"
     "parts/diff_objects.js" "parts/cutover_actions.js" "parts/cutover_plan.js" "parts/cutover_status.js" "views/cutover.js"
+    "advice.js" "advice.zh.json" "parts/doctor.js" "parts/failed_transaction.js" "parts/quorum.js" "parts/task_start.js"
+    "parts/form.js" "parts/database_picker.js" "parts/source_form.js" "parts/source_health.js"
     "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
 };
 
@@ -43,6 +45,7 @@ fn serve_file(name: &str) -> Response {
     let kind = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
+        Some("json") => "application/json",
         Some("svg") => "image/svg+xml",
         _ => "text/javascript; charset=utf-8",
     };

@@ -1,4 +1,5 @@
 // Small components that all views use.
+import { CODE_SPAN, translateAdvice } from "../advice.js";
 import { h } from "../dom.js";
 import { formatCount, formatError } from "../format.js";
 import { t } from "../i18n.js";
@@ -25,7 +26,11 @@ export const emptyState = (text) => h("p.empty", text);
 export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: formatCount(n) }));
 
 /** Renders the parts of `text` between backticks as code. */
-export const renderInlineCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
+export const renderInlineCode = (text) =>
+  text.split(new RegExp(`(${CODE_SPAN.source})`)).map((part, at) => (at % 2 ? h("code", part.slice(1, -1)) : part));
+
+/** Renders the advice of a master or a worker in the current language. */
+export const renderAdvice = (text) => renderInlineCode(translateAdvice(text));
 
 export const errorBox = (error) => error && h("p.error", { role: "alert" }, formatError(error.message));
 

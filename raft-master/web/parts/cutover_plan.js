@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
 import { hasRole, nowMs, store } from "../store.js";
-import { badge, button, emptyState, errorBox, field, heading, renderInlineCode } from "./basics.js";
+import { badge, button, emptyState, errorBox, field, heading, renderAdvice, renderInlineCode } from "./basics.js";
 import { confirmSwitch, DEFAULT_TIMEOUT_MS, plannedChanges } from "./cutover_actions.js";
 import { isTargetInCharge, sides, sqlBlock } from "./cutover_status.js";
 import { radioGroup } from "./dialog.js";
@@ -20,12 +20,7 @@ const rank = ({ state }) => Object.keys(STATES).indexOf(state);
 
 function checkItem({ name, state, message, advice, statements }) {
   const [tone, text] = STATES[state];
-  const details = h(
-    "div",
-    h("p", renderInlineCode(message)),
-    advice && h("p.hint", renderInlineCode(advice)),
-    sqlBlock(statements),
-  );
+  const details = h("div", h("p", renderInlineCode(message)), advice && h("p.hint", renderAdvice(advice)), sqlBlock(statements));
   return h("li", badge(tone, text()), h("strong", name), details);
 }
 

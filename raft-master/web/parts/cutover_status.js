@@ -1,4 +1,5 @@
 // The state and the timeline of a switch. The meaning of the stages matches `cutover.rs` in dm-proto.
+import { translateAdvice } from "../advice.js";
 import { h } from "../dom.js";
 import { formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
@@ -41,7 +42,7 @@ const stageBadge = ({ stage }) => badge(STAGES[stage][0], STAGES[stage][1]());
 
 function processError(title, error) {
   if (!error) return null;
-  const lines = [`${title}: [${error.ErrCode}] ${error.Message}`, error.RawCause, error.Workaround];
+  const lines = [`${title}: [${error.ErrCode}] ${error.Message}`, error.RawCause, translateAdvice(error.Workaround)];
   return errorBox({ message: lines.filter(Boolean).join("\n") });
 }
 

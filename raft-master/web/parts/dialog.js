@@ -9,6 +9,7 @@ import { copyableCommand, errorBox } from "./basics.js";
  * Opens the dialog with a `title`, a `confirm` label, `body()` and `commands()`. On confirmation, `run()` sends the request
  * and returns the response, and `after()` is called if it succeeds.
  * Set `danger` if the action can lose data. `done` replaces the notification for an action that continues.
+ * While `waiting()` is true, the dialog is still loading the consequences and cannot be confirmed.
  */
 export function confirmAction(dialog) {
   store.dialog = { ...dialog, busy: false, error: null };
@@ -22,7 +23,7 @@ export function performAction(dialog) {
 }
 
 async function submit(dialog) {
-  if (dialog.busy) return;
+  if (dialog.busy || dialog.waiting?.()) return;
   Object.assign(dialog, { busy: true, error: null });
   store.draw();
   try {
@@ -40,6 +41,7 @@ async function submit(dialog) {
   }
   dialog.busy = false;
   store.draw();
+  document.querySelector("dialog form > .error")?.scrollIntoView({ block: "center" });
 }
 
 function close() {
@@ -70,7 +72,11 @@ export function dialog() {
         h("button", { type: "button", onclick: close, autofocus: open.danger }, open.busy ? t("Close") : t("Cancel")),
         h(
           "button",
-          { type: "submit", class: open.danger ? "danger" : "primary", "aria-disabled": String(open.busy) },
+          {
+            type: "submit",
+            class: open.danger ? "danger" : "primary",
+            "aria-disabled": String(Boolean(open.busy || open.waiting?.())),
+          },
           open.busy ? t("Working…") : open.confirm,
         ),
       ),
@@ -82,6 +88,8 @@ export function dialog() {
 export function syncDialogElement() {
   const element = document.querySelector("dialog");
   if (store.dialog && !element.open) element.showModal();
+  // A dialog that replaces another one removes the focused button.
+  if (store.dialog && document.activeElement === document.body) element.querySelector("[autofocus]")?.focus();
   if (!store.dialog && element.open) element.close();
 }
 

@@ -1,11 +1,13 @@
 // Findings and the controls for their remedies.
+
 import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { formatAge, formatDateTime } from "../format.js";
 import { language, t } from "../i18n.js";
-import { hasRole, store } from "../store.js";
-import { andMore, badge, button, copyableCommand, cutoverHref, diffHref, field, renderInlineCode, taskHref } from "./basics.js";
+import { hasRole } from "../store.js";
+import { andMore, badge, button, copyableCommand, cutoverHref, diffHref, renderAdvice, taskHref } from "./basics.js";
 import { confirmAction, performAction } from "./dialog.js";
+import { confirmOverwrite, confirmReplace, confirmSkip } from "./failed_transaction.js";
 
 const MAX_FINDINGS = 20;
 /** The errors for tables that differ or that need a diff. */
@@ -26,6 +28,8 @@ const SUMMARIES = {
   "no-report": (f) => t("Worker {member} has stopped reporting on task {task}", f),
   paused: (f) => t("Task {task} on source {source} is paused", f),
   lag: (f) => t("Task {task} on source {source} is more than a minute behind", f),
+  "target-lock": (f) => t("Task {task} on source {source} is blocked by a lock on the target", f),
+  "source-unhealthy": (f) => t("Source {source} cannot be queried", f),
   "rows-differ": (f) => t("Task {task} on source {source}: rows differ between source and target", f),
   "rows-missed": (f) => t("Task {task} on source {source}: row changes matched no row on the target", f),
   "task-finding": (f) => t("Task {task} on source {source}: a check found a risk to the data", f),
@@ -41,61 +45,14 @@ const SUMMARIES = {
   "master-offline": (f) => t("Master {member} is offline", f),
 };
 
-const ADVICE = {
-  "no-report": () => t("If the worker remains unresponsive, the source fails over to another worker."),
-  lag: () => t("If the lag keeps growing, check the load on the target and the task's `worker-count`."),
-  "rows-differ": () => t("Fix the rows on the target, then mark them as resolved."),
-  "rows-missed": () => t("Another client may be writing to these tables on the target."),
-  "no-worker": () => t("Start a dm-worker. The source is assigned to it automatically."),
-  "shard-lock": () =>
-    t("Replication resumes automatically when the other shards reach the statement. To resolve the lock manually:"),
-  "worker-offline": () => t("Restart the member, or remove it if it will not return."),
-  "master-offline": () => t("Restart the member, or remove it if it will not return."),
-  "disk-low": () => t("Relay logs and large transactions fail when the disk is full."),
-};
+/** Returns true if the overview reports findings of this kind, and false if only `dmctl doctor` does. */
+export const isLiveFinding = ({ kind }) => Object.hasOwn(SUMMARIES, kind);
 
-const translatedAdvice = (finding) => (language() !== "en" && ADVICE[finding.kind]?.()) || finding.advice;
+export const capitalise = (text) => text.replace(/^./, (first) => first.toUpperCase());
 
-function translatedSummary(finding) {
-  const translated = language() !== "en" && SUMMARIES[finding.kind]?.(finding);
-  return translated || finding.summary.replace(/^./, (first) => first.toUpperCase());
-}
+export const severityBadge = (severity) => badge(SEVERITIES[severity][0], SEVERITIES[severity][1]());
 
-const setBinlogOperator = ({ task, source, place }, op, sqls = []) =>
-  call("HandleError", { op, task, sources: [source], binlogPos: place, sqls });
-
-function confirmSkip(finding, remedy) {
-  confirmAction({
-    title: t("Skip the event at {place}?", finding),
-    danger: true,
-    body: () => h("p", t("The event will never be applied. The target will lack its changes unless you apply them manually.")),
-    commands: () => [remedy.command],
-    confirm: t("Skip"),
-    run: () => setBinlogOperator(finding, "Skip"),
-  });
-}
-
-function confirmReplace(finding) {
-  const { task, source, place } = finding;
-  let text = "";
-  const oninput = (event) => {
-    text = event.target.value;
-    store.draw();
-  };
-  confirmAction({
-    title: t("Replace the statement at {place}", finding),
-    body: () => [
-      h("p.cause", finding.cause),
-      field(
-        t("Statements to run instead (use the source's database and table names)"),
-        h("textarea", { rows: 4, required: true, spellcheck: "false", autofocus: true, oninput }),
-      ),
-    ],
-    commands: () => [dmctlCommand("binlog", "replace", task, "-s", source, "-b", place, text.trim() || "STATEMENT")],
-    confirm: t("Replace"),
-    run: () => setBinlogOperator(finding, "Replace", [text.trim()]),
-  });
-}
+const translatedSummary = (finding) => (language() !== "en" && SUMMARIES[finding.kind]?.(finding)) || capitalise(finding.summary);
 
 export function confirmRemoveMember(type, name) {
   confirmAction({
@@ -130,7 +87,9 @@ function remedyControl(finding, remedy) {
       return button(t("Resume"), remedyHandler(t("Resume"), remedy, "OperateWorkerRelayTask", request));
     }
     case "skip":
-      return button(t("Skip…"), () => confirmSkip(finding, remedy));
+      return button(t("Skip…"), () => confirmSkip(finding));
+    case "overwrite":
+      return button(t("Overwrite…"), () => confirmOverwrite(finding));
     case "replace":
       return button(t("Replace…"), () => confirmReplace(finding));
     case "lock-skip":
@@ -151,7 +110,7 @@ export const findingList = (all) =>
   h("div.findings", all.slice(0, MAX_FINDINGS).map(findingCard), andMore(all.length - MAX_FINDINGS));
 
 function findingCard(f) {
-  const [tone, severity] = SEVERITIES[f.severity];
+  const [tone] = SEVERITIES[f.severity];
   const details = [
     f.task && h("a", { href: taskHref(f.task) }, t("Task {task}", f)),
     h("span", { title: formatDateTime(f.sinceMs) }, t("for {time}", { time: formatAge(f.sinceMs) })),
@@ -161,10 +120,10 @@ function findingCard(f) {
   return h(
     `article.finding.${tone}`,
     { key: JSON.stringify([f.kind, f.task, f.source, f.member, f.lock, f.code]) },
-    h("h3", badge(tone, severity()), translatedSummary(f)),
+    h("h3", severityBadge(f.severity), translatedSummary(f)),
     h("p.about", details),
     f.cause && h("p.cause", f.cause),
-    f.advice && h("p", renderInlineCode(translatedAdvice(f))),
+    f.advice && h("p", renderAdvice(f.advice)),
     h(
       "div.remedies",
       needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),

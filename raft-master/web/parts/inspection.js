@@ -2,18 +2,26 @@
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { findKeyLine } from "../yaml_lines.js";
-import { andMore, badge, emptyState, table } from "./basics.js";
+import { andMore, badge, copyableCommand, emptyState, renderAdvice, table } from "./basics.js";
 
 const MAX_ROWS = 300;
 
 export const checkProblems = (inspection) => (inspection?.lines ?? []).filter((line) => line.state !== "success");
+
+function grantStatements(grants) {
+  return [false, true].map((onTarget) => {
+    const statements = grants.filter((grant) => grant.onTarget === onTarget).map(({ statement }) => `${statement};`);
+    const title = onTarget ? t("Run on the target as an administrator:") : t("Run on the source as an administrator:");
+    return statements.length > 0 && h("div.sql", h("p.hint", title), copyableCommand(statements.join("\n")));
+  });
+}
 
 export function checkLine(line) {
   const failed = line.state === "failure";
   return h(
     `div.check.${failed ? "bad" : "warn"}`,
     badge(failed ? "bad" : "warn", failed ? t("Failed") : t("Warning")),
-    h("div", h("p", line.message), line.instruction && h("p.hint", line.instruction)),
+    h("div", h("p", line.message), line.instruction && h("p.hint", renderAdvice(line.instruction)), grantStatements(line.grants)),
   );
 }
 

@@ -1,11 +1,13 @@
 // The layout around every view: navigation, the age of the data and the dialog.
+
 import { NoResponseError } from "../api.js";
 import { h } from "../dom.js";
 import { formatDuration, formatError } from "../format.js";
 import { language, setLanguage, t } from "../i18n.js";
 import { ageMs, isStale, preference, store } from "../store.js";
-import { emptyState } from "./basics.js";
+import { emptyState, renderInlineCode } from "./basics.js";
 import { dialog } from "./dialog.js";
+import { quorumPanel } from "./quorum.js";
 
 export function pageShell(view) {
   const skip = (event) => {
@@ -18,11 +20,25 @@ export function pageShell(view) {
     h("a.skip", { href: "#/", onclick: skip }, t("Skip to content")),
     h("header", h("div.inner", brand(), navigation(view), h("div.tools", dataAge(), languageToggle(), themeToggle()))),
     h("div", { role: "alert" }, (error || (overview && isStale())) && staleBanner()),
+    session?.lacksToken && loginBanner(),
+    quorumLoss() && quorumPanel(quorumLoss()),
     h("main", { tabindex: -1, class: overview && isStale() && "stale" }, content),
     h("footer", session && footer(session)),
     h("div.notice", { role: "status" }, store.notice && h("p", store.notice)),
     dialog(),
   ];
+}
+
+const quorumLoss = () => store.error?.cause?.quorumLoss;
+
+function loginBanner() {
+  const text = t(
+    "This page is read-only until you log in. Enter any user name, and the join token as the password. `dmctl migrate` prints where its token is.",
+  );
+  return h(
+    "div.login",
+    h("div.inner", h("p", renderInlineCode(text)), h("a.button.primary", { href: `login${location.hash}` }, t("Log in"))),
+  );
 }
 
 const brand = () => h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "raft-dm");
@@ -55,6 +71,7 @@ function languageToggle() {
   const onclick = () => {
     setLanguage(other);
     store.draw();
+    store.refresh();
   };
   return h("button.quiet", { type: "button", lang: other, onclick }, name);
 }
@@ -72,6 +89,7 @@ function themeToggle() {
 function staleBanner() {
   const { overview, session, error } = store;
   const unresponsive = !error || error instanceof NoResponseError;
+  const reason = () => (quorumLoss() ? t("This master has no leader.") : formatError(error.message));
   const others = (overview?.masters ?? []).filter((master) => master.name !== session.master);
   const link = (master) => {
     const isAddress = /^[\w.:[\]-]+$/.test(master.address);
@@ -82,7 +100,7 @@ function staleBanner() {
     "div.banner",
     h("strong", overview ? t("The data on this page is out of date.") : t("Cannot load the cluster status.")),
     " ",
-    unresponsive ? t("The master that serves this page is not responding.") : formatError(error.message),
+    unresponsive ? t("The master that serves this page is not responding.") : reason(),
     others.length > 0 && [" ", t("Other masters:"), others.map(link)],
   );
 }

@@ -12,6 +12,7 @@ const STATES = {
   Loading: ["info", () => t("Loading")],
   Replicating: ["ok", () => t("Replicating")],
   WaitsAtLock: ["warn", () => t("Waiting for shards")],
+  Blocked: ["warn", () => t("Blocked")],
   Retrying: ["warn", () => t("Retrying")],
   Failed: ["bad", () => t("Failed")],
   PausedByUser: ["idle", () => t("Paused")],

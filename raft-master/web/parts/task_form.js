@@ -1,8 +1,11 @@
 // A form for the common settings of a task. It changes individual keys of the file and preserves the others.
+
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { store } from "../store.js";
 import { button, field, select } from "./basics.js";
+import { databasePicker } from "./database_picker.js";
+import { checkbox, connectionFields, createForm, group, otherSettings, requireFields } from "./form.js";
 import { checkLine } from "./inspection.js";
 
 const FORM_KEYS = [
@@ -16,13 +19,19 @@ const FORM_KEYS = [
   "objects",
 ];
 
-/** Renders the form with the pre-check's `problems`. `change([path, value], …)` sets keys, or removes those without a value. */
+export const taskInstances = (tree) => (Array.isArray(tree["mysql-instances"]) ? tree["mysql-instances"] : []);
+
+export const requireTaskFields = (tree) =>
+  requireFields(tree, [
+    [t("Name"), ["name"]],
+    [t("Host"), ["target-database", "host"]],
+    [t("User"), ["target-database", "user"]],
+    [t("Sources"), ["mysql-instances", 0]],
+  ]);
+
+/** Renders the form with the pre-check's `problems`. `createForm` describes `change`. */
 export function taskForm(tree, isNew, problems, change) {
-  const at = (path) => path.reduce((node, key) => node?.[key], tree);
-  const input = (label, path, { parse = (text) => text || undefined, value = at(path) ?? "", ...props } = {}) => {
-    const onchange = (event) => change([path, parse(event.target.value)]);
-    return field(label, h("input", { value, onchange, autocomplete: "off", spellcheck: "false", ...props }));
-  };
+  const form = { ...createForm(tree, change), instances: taskInstances(tree) };
   const choice = (label, key, options) => {
     const value = String(tree[key] ?? "");
     const all = options.some(([known]) => known === value) ? options : [...options, [value, value]];
@@ -33,10 +42,6 @@ export function taskForm(tree, isNew, problems, change) {
   };
   const problemsAt = (...path) =>
     problems.filter((line) => path.every((key, index) => line.setting[index] === key)).map(checkLine);
-  const group = (title, ...content) => h("fieldset", h("legend", title), content);
-  const instances = Array.isArray(tree["mysql-instances"]) ? tree["mysql-instances"] : [];
-  const form = { tree, instances, input, change };
-  const others = Object.keys(tree).filter((key) => !FORM_KEYS.includes(key));
   const modes = [
     ["all", t("Copy + replicate")],
     ["full", t("Copy only")],
@@ -47,32 +52,21 @@ export function taskForm(tree, isNew, problems, change) {
     ["pessimistic", "pessimistic"],
     ["optimistic", "optimistic"],
   ];
-  const target = (key) => ["target-database", key];
   return h(
     "div.form",
     group(
       t("Task"),
       h(
         "div.fields",
-        input(t("Name"), ["name"], { disabled: !isNew }),
+        form.input(t("Name"), ["name"], { disabled: !isNew }),
         choice(t("Mode"), "task-mode", modes),
         choice(t("Merge shards"), "shard-mode", shardModes),
       ),
       problemsAt("task-mode"),
     ),
-    group(
-      t("Target"),
-      h(
-        "div.fields",
-        input(t("Host"), target("host")),
-        input(t("Port"), target("port"), { type: "number", parse: (text) => Number(text) || undefined }),
-        input(t("User"), target("user")),
-        input(t("Password"), target("password"), { type: "password", autocomplete: "new-password", parse: String }),
-      ),
-      problemsAt("target-database"),
-    ),
+    group(t("Target"), connectionFields(form, "target-database"), problemsAt("target-database")),
     group(t("Sources"), h("div.fields", sourceCheckboxes(form)), problemsAt("mysql-instances")),
-    group(t("Databases"), h("div", databaseInputs(form)), problemsAt("block-allow-list")),
+    group(t("Databases"), h("div", databasePicker(form)), problemsAt("block-allow-list")),
     group(
       t("Other objects"),
       h("div.fields", objectCheckboxes(form)),
@@ -89,11 +83,7 @@ export function taskForm(tree, isNew, problems, change) {
       ),
       button(t("Add a route"), () => addRoute(form)),
     ),
-    h(
-      "p.hint",
-      t("Settings that this form does not show are preserved. Comments are removed."),
-      others.map((key) => [" ", h("code", key)]),
-    ),
+    otherSettings(tree, FORM_KEYS),
   );
 }
 
@@ -107,9 +97,7 @@ function sourceCheckboxes({ tree, instances, change }) {
     return change(instances.length ? [["mysql-instances", instances.length], added] : [["mysql-instances"], [added]]);
   };
   const all = new Set([...store.overview.sources.map(({ source }) => source), ...ids]);
-  return [...all].map((id) =>
-    h("label.choice", { key: id }, h("input", { type: "checkbox", checked: ids.includes(id), onchange: () => toggle(id) }), id),
-  );
+  return [...all].map((id) => checkbox(id, ids.includes(id), () => toggle(id)));
 }
 
 function objectCheckboxes({ tree, change }) {
@@ -125,25 +113,7 @@ function objectCheckboxes({ tree, change }) {
     const names = chosen.includes(name) ? chosen.filter((other) => other !== name) : [...chosen, name];
     change([["objects"], names.length ? names : undefined]);
   };
-  return Object.entries(groups).map(([name, text]) =>
-    h("label.choice", h("input", { type: "checkbox", checked: chosen.includes(name), onchange: () => toggle(name) }), text),
-  );
-}
-
-function databaseInputs({ tree, input }) {
-  const lists = Object.entries(tree["block-allow-list"] ?? {});
-  if (!lists.length) return h("p.hint", t("All databases of the sources."));
-  const parse = (text) =>
-    text
-      .split(/[,，]/)
-      .map((name) => name.trim())
-      .filter(Boolean);
-  return lists.map(([name, list]) =>
-    input(t("Names or patterns, comma-separated (list “{name}”)", { name }), ["block-allow-list", name, "do-dbs"], {
-      value: [list?.["do-dbs"] ?? []].flat().join(", "),
-      parse,
-    }),
-  );
+  return Object.entries(groups).map(([name, text]) => checkbox(text, chosen.includes(name), () => toggle(name)));
 }
 
 const routeRules = (instance) => [instance?.["route-rules"] ?? []].flat();

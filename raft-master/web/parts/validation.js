@@ -1,7 +1,7 @@
 // The validation of a task: its progress, and rows that differ.
 import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
-import { formatCount } from "../format.js";
+import { formatCount, formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
 import { hasRole } from "../store.js";
 import { badge, button, emptyState, heading, table } from "./basics.js";
@@ -39,11 +39,21 @@ const stopValidation = (task) =>
     run: () => call("StopValidation", { taskName: task }),
   });
 
-const markErrorHandler = (task, row, subcommand, op, title) => () =>
-  performAction({
-    title,
-    commands: () => [dmctlCommand("validation", subcommand, task, row.id)],
-    run: () => call("OperateValidationError", { op, taskName: task, errId: row.id }),
+const errorOperation = (task, row, subcommand, op) => ({
+  commands: () => [dmctlCommand("validation", subcommand, task, row.id)],
+  run: () => call("OperateValidationError", { op, taskName: task, errId: row.id }),
+});
+
+const resolveError = (task, row) =>
+  performAction({ title: t("Mark as resolved"), ...errorOperation(task, row, "resolve-error", "ResolveErrOp") });
+
+const confirmIgnore = (task, row) =>
+  confirmAction({
+    title: t("Ignore this difference?"),
+    danger: true,
+    body: () => h("p", t("The row stays different on the target, and validation no longer reports this difference.")),
+    confirm: t("Ignore"),
+    ...errorOperation(task, row, "ignore-error", "IgnoreErrOp"),
   });
 
 /** Renders both versions of a row. They arrive as `[a, b]` and may contain commas, so they are split only if the count fits. */
@@ -69,15 +79,16 @@ function rowComparison(row, columns) {
 
 function differingRow(task, subtasks, row) {
   const tables = subtasks.find((subtask) => subtask.source === row.source)?.differingTables ?? [];
+  const foundMs = Date.parse(`${row.time.replace(" ", "T")}Z`);
   const columns = tables.find((item) => item.table === row.srcTable)?.columns ?? [];
   return h(
     "div.difference",
     { key: `${row.source} ${row.id}` },
     heading(
       "h3",
-      [KINDS[row.errorType]?.() ?? row.errorType, h("span.hint", ` ${row.source} · #${row.id} · ${row.time}`)],
-      button(t("Mark as resolved"), markErrorHandler(task, row, "resolve-error", "ResolveErrOp", t("Mark as resolved"))),
-      button(t("Ignore"), markErrorHandler(task, row, "ignore-error", "IgnoreErrOp", t("Ignore"))),
+      [KINDS[row.errorType]?.() ?? row.errorType, h("span.hint", ` ${row.source} · #${row.id} · ${formatDateTime(foundMs)}`)],
+      button(t("Mark as resolved"), () => resolveError(task, row)),
+      button(t("Ignore…"), () => confirmIgnore(task, row)),
     ),
     rowComparison(row, columns),
   );

@@ -7,7 +7,7 @@ import { badge, button, definitionList, emptyState, heading, progressBar, table 
 import { confirmAction } from "../parts/dialog.js";
 import { confirmRemoveMember } from "../parts/findings.js";
 import { store } from "../store.js";
-import { relayStatus, transferButton } from "./sources.js";
+import { relayStatus, relayWarning, transferButton } from "./sources.js";
 
 const onlineBadge = (member) => (member.online ? badge("ok", t("Online")) : badge("bad", t("Offline")));
 const removeButton = (type, member) =>
@@ -23,6 +23,7 @@ function confirmBalance() {
         remaining.map((move) => h("li", t("{source} moves from {from} to {to}", move))),
       ),
       h("p.hint", t("The affected tasks pause briefly and resume from their checkpoints.")),
+      relayWarning(remaining.map(({ source }) => source)),
     ],
     commands: () => [dmctlCommand("balance-sources")],
     confirm: t("Balance"),

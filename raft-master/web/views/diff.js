@@ -1,4 +1,5 @@
 // The running or the last diff of a task.
+import { translateAdvice } from "../advice.js";
 import { call } from "../api.js";
 import { h } from "../dom.js";
 import { formatCount, formatDateTime } from "../format.js";
@@ -51,7 +52,7 @@ function sourceProblem(progress) {
   const lines = [
     `${source}: [${error.ErrCode}] ${error.Message}`,
     error.RawCause,
-    isRunning(progress) ? t("Retrying") : error.Workaround,
+    isRunning(progress) ? t("Retrying") : translateAdvice(error.Workaround),
   ];
   return errorBox({ message: lines.filter(Boolean).join("\n") });
 }

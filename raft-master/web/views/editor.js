@@ -1,14 +1,19 @@
-// Edits the file of a task or a source, as text or, for a task, in a form.
-import { call, callUnchecked, dmctlCommand } from "../api.js";
+// Edits the file of a task or a source, as text or in a form.
+
+import { call, callCheck, dmctlCommand } from "../api.js";
 import { diff } from "../diff.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { button, emptyState, errorBox, heading, tabs, taskHref } from "../parts/basics.js";
+import { requireDatabases } from "../parts/database_picker.js";
 import { confirmAction } from "../parts/dialog.js";
+import { valueAt } from "../parts/form.js";
 import { checkList, checkProblems, routePreview } from "../parts/inspection.js";
+import { connectionReport, requireSourceFields, sourceForm } from "../parts/source_form.js";
+import { forgetProbe, probeSources } from "../parts/source_health.js";
 import { shouldRun } from "../parts/state.js";
-import { confirmStartTask } from "../parts/task_actions.js";
-import { taskForm } from "../parts/task_form.js";
+import { requireTaskFields, taskForm, taskInstances } from "../parts/task_form.js";
+import { confirmStartTask } from "../parts/task_start.js";
 import { hasRole, store } from "../store.js";
 
 const TEMPLATES = {
@@ -16,7 +21,7 @@ const TEMPLATES = {
 task-mode: all
 target-database:
   host: ""
-  port: 4000
+  port: 3306
   user: ""
   password: ""
 mysql-instances: []
@@ -46,8 +51,8 @@ export function editorView(kind, name) {
     stored: name ? null : "",
     file: name ? null : TEMPLATES[kind],
     tree: null,
-    mode: kind === "task" && !name ? "form" : "file",
-    panel: "changes",
+    mode: name ? "file" : "form",
+    panel: kind === "source" && !name ? "check" : "changes",
     filter: "",
     queue: Promise.resolve(),
   };
@@ -70,17 +75,35 @@ export function editorView(kind, name) {
   async function applyAndParse(changes = []) {
     const { file, tree } = await call("edit", {
       file: draft.file,
-      changes: changes.map(([path, value]) => ({ path: path.map(String), value })),
+      changes: changes.map(([path, value]) => ({
+        path: path.map(String),
+        value: typeof value === "function" ? value(valueAt(draft.tree, path)) : value,
+      })),
     });
     set({ file, tree: tree ?? {} });
+    listDatabases();
+  }
+
+  function listDatabases() {
+    if (draft.mode !== "form" || !draft.tree || !store.overview) return;
+    probeSources(taskInstances(draft.tree).map((instance) => String(instance?.["source-id"])));
+  }
+
+  /** Parses the draft, and throws if the user has left out something that has no safe default. */
+  async function requireComplete() {
+    await applyAndParse();
+    if (draft.mode === "form") (kind === "task" ? requireTaskFields : requireSourceFields)(draft.tree);
+    if (draft.mode === "form" || !name) requireDatabases(draft.tree);
   }
 
   /** Runs the pre-check on the draft, and returns true if it passed. */
   async function runPreCheck() {
     set({ busy: true });
+    await requireComplete();
     const checked = draft.file;
-    const inspection = await callUnchecked("InspectTask", { task: checked });
-    if (inspection.msg) throw new Error(inspection.msg);
+    const inspection = await (kind === "task"
+      ? callCheck("InspectTask", { task: checked })
+      : callCheck("InspectSource", { file: checked }));
     set({ inspection, checked, panel: draft.panel === "tables" && inspection.result ? "tables" : "check" });
     return inspection.result;
   }
@@ -104,12 +127,11 @@ export function editorView(kind, name) {
   // A failed pre-check does not block the dialog: starting runs its own, which takes the start options into account.
   async function startNew() {
     await runPreCheck();
-    await applyAndParse();
     const { name: task, "task-mode": mode, "meta-schema": metaSchema = "dm_meta", "target-database": to } = draft.tree;
     confirmStartTask(
       { task, mode, metaSchema, target: `${to.host}:${to.port}` },
       { task: draft.file },
-      { after: () => leaveAfterSave(taskHref(task)) },
+      { inspection: draft.inspection, after: () => leaveAfterSave(taskHref(task)) },
     );
   }
 
@@ -142,7 +164,11 @@ export function editorView(kind, name) {
     }
     confirmAction({
       title: t("Save task {task}?", { task: name }),
-      body: () => [h("p", effect), changes()],
+      body: () => [
+        h("p", effect),
+        h("p", t("Tables and events that the new rules exclude are no longer replicated, so their target rows become outdated.")),
+        changes(),
+      ],
       commands: () => [dmctlCommand("stop-task", name), dmctlCommand("start-task", `${name}.yaml`)],
       confirm: t("Save"),
       run,
@@ -151,25 +177,25 @@ export function editorView(kind, name) {
   }
 
   async function saveSource() {
-    await applyAndParse();
+    await requireComplete();
     const id = String(draft.tree["source-id"]);
     if (name && id !== name) throw new Error(t("A source cannot be renamed. Create a new source instead."));
     confirmAction({
       title: t("Save source {source}?", { source: id }),
       body: () =>
-        h(
-          "p",
-          name
-            ? t("The source's tasks reconnect and resume.")
-            : t("The database is checked, and the source is then assigned to a worker."),
-        ),
+        name
+          ? [h("p", t("The source's tasks reconnect and resume.")), changes()]
+          : h("p", t("The database is checked, and the source is then assigned to a worker.")),
       commands: () => [dmctlCommand("operate-source", name ? "update" : "create", `${id}.yaml`)],
       confirm: t("Save"),
       async run() {
         if (name) await rejectConcurrentEdit();
         return call("OperateSource", { op: name ? "UpdateSource" : "StartSource", config: [draft.file] });
       },
-      after: () => leaveAfterSave("#/sources"),
+      after() {
+        forgetProbe(id);
+        leaveAfterSave("#/sources");
+      },
     });
   }
 
@@ -197,19 +223,28 @@ export function editorView(kind, name) {
 
   function panel() {
     if (draft.panel === "changes") return changes();
-    if (!draft.inspection)
-      return emptyState(draft.busy ? t("Working…") : t("Click Check to run the pre-check on the sources and the target."));
-    return [
-      draft.checked !== draft.file && h("p.outdated", t("The file has changed since this check.")),
-      draft.panel === "check"
-        ? checkList(draft.inspection, draft.file, jumpToLine)
-        : routePreview(draft.inspection, draft.filter, (filter) => set({ filter })),
-    ];
+    if (draft.busy) return emptyState(t("Checking…"));
+    if (draft.inspection)
+      return [draft.checked !== draft.file && h("p.outdated", t("The file has changed since this check.")), results()];
+    return emptyState(
+      kind === "task"
+        ? t("Click Check to run the pre-check on the sources and the target.")
+        : t("Click Test connection to have a worker check the account and the binlog settings. Nothing is stored."),
+    );
+  }
+
+  function results() {
+    if (kind === "source") return connectionReport(draft.inspection);
+    if (draft.panel === "check") return checkList(draft.inspection, draft.file, jumpToLine);
+    return routePreview(draft.inspection, draft.filter, (filter) => set({ filter }));
   }
 
   function input() {
     if (draft.mode === "form" && draft.tree) {
-      return taskForm(draft.tree, !name, checkProblems(draft.inspection), (...list) => enqueue(() => applyAndParse(list)));
+      const change = (...list) => enqueue(() => applyAndParse(list));
+      return kind === "task"
+        ? taskForm(draft.tree, !name, checkProblems(draft.inspection), change)
+        : sourceForm(draft.tree, !name, change);
     }
     const oninput = (event) => set({ file: event.target.value });
     const props = {
@@ -237,27 +272,26 @@ export function editorView(kind, name) {
     ];
     const panels = [
       ["changes", t("Changes")],
-      ["check", t("Pre-check")],
-      ["tables", t("Tables")],
-    ];
+      ["check", kind === "task" ? t("Pre-check") : t("Connection test")],
+      kind === "task" && ["tables", t("Tables")],
+    ].filter(Boolean);
     const setMode = (mode) => enqueue(() => (mode === "form" ? applyAndParse() : Promise.resolve()).then(() => set({ mode })));
-    const hasTabs = kind === "task" && hasRole(role);
     return [
       heading(
         "h1",
         title(),
         changed() && button(t("Discard"), () => enqueue(discard), { role }),
-        kind === "task" && actionButton(t("Check"), runPreCheck),
+        actionButton(kind === "task" ? t("Check") : t("Test connection"), runPreCheck),
         (changed() || !name) && actionButton(save === startNew ? t("Start…") : t("Save…"), save, { style: "primary" }),
       ),
       errorBox(draft.error),
       h(
         "div.editor",
-        h("section.card", hasTabs && tabs(t("Editor"), modes, draft.mode, setMode), h("div", { key: draft.mode }, input())),
+        h("section.card", hasRole(role) && tabs(t("Editor"), modes, draft.mode, setMode), h("div", { key: draft.mode }, input())),
         hasRole(role) &&
           h(
             "section.card.panel",
-            hasTabs ? tabs(t("Results"), panels, draft.panel, (chosen) => set({ panel: chosen })) : h("h2", t("Changes")),
+            tabs(t("Results"), panels, draft.panel, (chosen) => set({ panel: chosen })),
             h("div", { key: draft.panel }, panel()),
           ),
       ),
@@ -280,5 +314,5 @@ export function editorView(kind, name) {
       set({ file, stored: file });
     });
   } else if (draft.mode === "form") enqueue(() => applyAndParse());
-  return { section: kind === "task" ? "" : "sources", title, draw, unsaved: () => drafts.size > 0 };
+  return { section: kind === "task" ? "" : "sources", title, draw, load: listDatabases, unsaved: () => drafts.size > 0 };
 }

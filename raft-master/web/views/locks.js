@@ -20,7 +20,10 @@ const RESOLUTIONS = {
     verb: () => t("Execute"),
     label: () => t("Execute…"),
     effect: (lock) =>
-      t("The statement runs on {table} now. If rows of the other shards no longer match that table, their subtasks fail.", lock),
+      t(
+        "The statement runs on {table} now, for the rows of all shards: data that it drops is lost. If rows of the other shards no longer match that table, their subtasks fail.",
+        lock,
+      ),
   },
 };
 

@@ -1,15 +1,33 @@
-// The start page: the findings, followed by all tasks.
+// The start page: the findings, all tasks and the health check.
+
 import { call } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { emptyState, heading, progressBar, table, taskLink } from "../parts/basics.js";
 import { sparkline } from "../parts/chart.js";
+import { doctorFindings, doctorSection, runDoctorIfDue } from "../parts/doctor.js";
 import { findingList } from "../parts/findings.js";
 import { loadFraction, timeLeft } from "../parts/load.js";
 import { formatLag, formatRate, stateBadge, subtaskList } from "../parts/state.js";
 import { hasRole, isStale, store } from "../store.js";
 
 const SPAN_MS = 10 * 60_000;
+
+const hasProblems = (findings) => findings.some(({ severity }) => severity !== "Notice");
+
+/** Summarises a cluster for which the leader reports no problem. */
+function verdict(subtasks) {
+  const diagnosed = doctorFindings();
+  if (diagnosed.some(({ severity }) => severity === "Critical"))
+    return h("p.error", t("The health check below found a critical problem."));
+  // A subtask that is starting may be about to fail again.
+  if (subtasks.some(({ state }) => ["Starting", "StateUnknown"].includes(state)))
+    return h("p.pending", t("Waiting for tasks to report their state…"));
+  return h(
+    "p.healthy",
+    hasProblems(diagnosed) ? t("No task needs attention. The health check below has warnings.") : t("Nothing needs attention."),
+  );
+}
 
 export function overviewView() {
   let series = new Map();
@@ -46,10 +64,9 @@ export function overviewView() {
 
   function draw() {
     const { findings, subtasks, sources } = store.overview;
-    const healthy = !isStale() && findings.every(({ severity }) => severity === "Notice");
     return [
-      heading("h1", t("Needs attention")),
-      healthy && h("p.healthy", t("Nothing needs attention.")),
+      heading("h1", hasProblems(findings) ? t("Needs attention") : t("Overview")),
+      !isStale() && !hasProblems(findings) && verdict(subtasks),
       findingList(findings),
       h(
         "section.card.tasks",
@@ -64,10 +81,12 @@ export function overviewView() {
         tasks(),
         list.rest(subtasks),
       ),
+      sources.length > 0 && doctorSection(),
     ];
   }
 
   async function load(options) {
+    runDoctorIfDue();
     const sources = list.visible(store.overview.subtasks).map(({ source }) => source);
     const history = await call("GetHistory", { afterMs: store.overview.nowMs - SPAN_MS, points: 40, sources }, options);
     series = new Map(history.series.map((entry) => [keyOf(entry), entry]));

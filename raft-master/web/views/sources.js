@@ -1,10 +1,20 @@
-// The sources, their workers and relay logs.
+// The sources, their health, workers and relay logs.
+
 import { call, dmctlCommand } from "../api.js";
 import { h } from "../dom.js";
 import { t } from "../i18n.js";
 import { badge, button, emptyState, field, heading, select, table, taskLink } from "../parts/basics.js";
 import { confirmAction } from "../parts/dialog.js";
+import { needsProbe, probeSources, sourceHealth } from "../parts/source_health.js";
 import { hasRole, store } from "../store.js";
+
+/** Warns about transferring the sources with these `ids` if any of them has a relay log. */
+export const relayWarning = (ids) =>
+  store.overview.sources.some(({ source, relay }) => relay && ids.includes(source)) &&
+  h(
+    "p.outdated",
+    t("The relay log stays on the old worker. A task fails if the source has purged a binlog that the task still needs."),
+  );
 
 /** Renders the button that transfers a source, or nothing if no other worker is online. */
 export function transferButton({ source, worker: from }) {
@@ -21,6 +31,7 @@ export function transferButton({ source, worker: from }) {
       body: () => [
         field(t("To worker"), select(options, worker, choose)),
         h("p.hint", t("The affected tasks pause briefly and resume from their checkpoints.")),
+        relayWarning([source]),
       ],
       commands: () => [dmctlCommand("transfer-source", source, worker)],
       confirm: t("Transfer"),
@@ -41,11 +52,14 @@ export function relayStatus({ relay }) {
 function confirmToggleRelay({ source, relay }) {
   confirmAction({
     title: relay ? t("Stop the relay log of {source}?", { source }) : t("Start the relay log of {source}?", { source }),
+    danger: Boolean(relay),
     body: () =>
       h(
         "p",
         relay
-          ? t("Tasks will read directly from the source, which must still have the binlog that they need.")
+          ? t(
+              "Tasks will read directly from the source. A task fails if the source has purged a binlog that the task still needs.",
+            )
           : t("The worker copies the binlog to its disk, and the tasks read that copy."),
       ),
     commands: () => [dmctlCommand(relay ? "stop-relay" : "start-relay", "-s", source)],
@@ -73,6 +87,7 @@ function sourceRow(source) {
     source.source,
     h("span.state", h("a", { href }, source.source), !source.enabled && badge("idle", t("Disabled"))),
     source.address,
+    sourceHealth(source),
     source.worker || badge("bad", t("No worker")),
     h("span.state", tasks.length ? tasks.map(({ task }) => taskLink(task)) : "–"),
     relayStatus(source),
@@ -87,12 +102,18 @@ function sourceRow(source) {
 
 export function sourcesView() {
   const draw = () => {
-    const titles = [t("Source"), t("Address"), t("Worker"), t("Tasks"), t("Relay log"), ""];
+    const titles = [t("Source"), t("Address"), t("Health"), t("Worker"), t("Tasks"), t("Relay log"), ""];
     const all = store.overview.sources;
     return [
-      heading("h1", t("Sources"), hasRole("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source"))),
+      heading(
+        "h1",
+        t("Sources"),
+        all.length > 0 && hasRole("operator") && h("a.button", { href: "#/new/task" }, t("New task")),
+        hasRole("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source")),
+      ),
       h("section.card", all.length ? table(titles, all.map(sourceRow)) : emptyState(t("No sources yet."))),
     ];
   };
-  return { section: "sources", title: () => t("Sources"), draw };
+  const load = () => probeSources(store.overview.sources.filter(needsProbe).map(({ source }) => source));
+  return { section: "sources", title: () => t("Sources"), draw, load };
 }

@@ -1,5 +1,6 @@
 // One task: each of its sources with graphs, its verification and its validation.
-import { call, callUnchecked, dmctlCommand } from "../api.js";
+
+import { call, callUnchecked } from "../api.js";
 import { h } from "../dom.js";
 import { formatCompact, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
@@ -8,7 +9,8 @@ import { chart } from "../parts/chart.js";
 import { findingList } from "../parts/findings.js";
 import { loadProgress } from "../parts/load.js";
 import { formatLag, formatRate, shouldRun, stateBadge, subtaskList } from "../parts/state.js";
-import { confirmDeleteTask, confirmStartTask, pauseOrResumeTask } from "../parts/task_actions.js";
+import { confirmDeleteTask, pauseOrResumeTask } from "../parts/task_actions.js";
+import { confirmStartTask } from "../parts/task_start.js";
 import { validationSection } from "../parts/validation.js";
 import { runningDiff, verificationSection } from "../parts/verification.js";
 import { hasRole, store } from "../store.js";
@@ -30,8 +32,8 @@ export function taskView(name) {
 
   function actions(all) {
     const some = (...states) => all.some((subtask) => states.includes(subtask.state));
-    const before = some("NotStarted") ? [] : [dmctlCommand("stop-task", name)];
-    const begin = () => confirmStartTask(all[0], { stored: name }, { before });
+    const begin = () =>
+      confirmStartTask(all[0], { stored: name }, { restart: !all.every(({ state }) => state === "NotStarted") });
     return [
       some("PausedByUser", "Failed") && button(t("Resume"), () => pauseOrResumeTask("Resume", name), { style: "primary" }),
       all.some(shouldRun) && button(t("Pause"), () => pauseOrResumeTask("Pause", name)),

@@ -92,6 +92,10 @@ impl Browser {
         self.devtools("Emulation.setDeviceMetricsOverride", screen).await.map(drop)
     }
 
+    pub async fn set_time_zone(&self, name: &str) -> Result<()> {
+        self.devtools("Emulation.setTimezoneOverride", json!({"timezoneId": name})).await.map(drop)
+    }
+
     pub async fn open(&self, url: &str) -> Result<()> {
         self.command("url", json!({"url": url})).await.map(drop)
     }

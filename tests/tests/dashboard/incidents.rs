@@ -95,7 +95,7 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
     browser.screenshot("overview").await?;
     browser.click("header", "Dark").await?;
     browser.click("header", "中文").await?;
-    browser.wait_for_text("main", &["需要处理", "任务 crm 在数据源 east 上已失败"]).await?;
+    browser.wait_for_text("main", &["需要处理", "任务 crm 在数据源 east 上已失败", "然后执行"]).await?;
     browser.screenshot("overview-dark-chinese").await?;
     browser.click("header", "English").await?;
     browser.click("header", "Light").await?;
@@ -105,6 +105,7 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
     let words = shlex::split(&command).context("the command has invalid quoting")?;
     fixture.cluster.dmctl(&words[1..]).await?.success()?;
 
+    check_resume_without_repair(browser).await?;
     fixture.target.run(&["DELETE FROM crm.people"]).await?;
     browser.click(".finding.bad", "Resume").await?;
     wait_for_columns(&fixture.target, "people", "id,a").await?;
@@ -112,11 +113,18 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
 
     provoke_ddl_error(fixture, browser, "b").await?;
     browser.click(".finding", "Replace").await?;
-    browser.fill("Statements", "ALTER TABLE crm.people ADD b INT").await?;
+    browser
+        .wait_for_script("return document.querySelector('textarea').value.endsWith('ADD UNIQUE (b)')")
+        .await?;
+    browser.fill("Statements", "ALTR TABLE crm.people ADD b INT").await?;
+    browser.click("dialog .actions", "Replace").await?;
+    browser.wait_for_text("dialog .error", &["ALTR"]).await?;
+    let statements = "ALTER TABLE crm.people ADD x INT COMMENT \";\"; ALTER TABLE crm.people CHANGE x b INT";
+    browser.fill("Statements", statements).await?;
     browser
         .wait_for_text(
             "dialog .command",
-            &["dmctl binlog replace crm -s east -b ", " 'ALTER TABLE crm.people ADD b INT'"],
+            &["dmctl binlog replace crm -s east -b ", &format!(" '{statements}'")],
         )
         .await?;
     browser.screenshot("replace").await?;
@@ -136,6 +144,23 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
     browser.press(ENTER).await?;
     wait_until_all_replicating(browser).await?;
     wait_for_columns(&fixture.target, "people", "id,a,b").await
+}
+
+async fn check_resume_without_repair(browser: &Browser) -> Result<()> {
+    let observe = "window.sawAllClear = false;
+        new MutationObserver(() => window.sawAllClear ||= !!document.querySelector('.healthy'))
+            .observe(document.body, {subtree: true, childList: true, attributes: true})";
+    browser.run_script(observe, &[]).await?;
+    browser.click(".finding.bad", "Resume").await?;
+    browser.wait_for_script("return !document.querySelector('dialog [aria-disabled=true]')").await?;
+    // The dialog stays open if the task fails again before the master responds.
+    browser.press(ESCAPE).await?;
+    browser.wait_for_text(".tasks", &["Failed"]).await?;
+    ensure!(
+        browser.run_script("return window.sawAllClear", &[]).await? == false,
+        "the page showed an all-clear"
+    );
+    Ok(())
 }
 
 async fn check_shard_lock(fixture: &Fixture, browser: &Browser) -> Result<()> {
@@ -254,5 +279,14 @@ async fn check_master_failures(fixture: &mut Fixture, browser: &Browser, mut fol
         .await?;
     browser.screenshot("out-of-date").await?;
     fixture.cluster.restart(&follower)?;
-    browser.wait_for_script("return !document.querySelector('.banner, .stale')").await
+    browser.wait_for_script("return !document.querySelector('.banner, .stale')").await?;
+
+    let third = fixture.cluster.names(true).into_iter().find(|name| *name != leader && *name != follower);
+    let third = third.context("no third master")?;
+    fixture.cluster.kill9(&third)?;
+    browser.wait_for_text(".quorum", &["reaches 1 of 3 masters", "their tasks"]).await?;
+    // A page that is opened during the outage has no earlier overview.
+    browser.open(&format!("http://{}/", fixture.cluster.member(&follower)?.addr())).await?;
+    browser.wait_for_text(".quorum table", &[&leader, &third, "Unreachable", " ago"]).await?;
+    browser.screenshot("no-quorum").await
 }

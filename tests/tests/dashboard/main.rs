@@ -3,10 +3,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod access_control;
+mod advice_translations;
 mod browser;
 mod cutover;
 mod diff;
 mod incidents;
+mod on_call;
 mod task_lifecycle;
 mod translations;
 mod without_tls;

@@ -45,6 +45,8 @@ async fn task_is_managed_from_creation_to_deletion() -> Result<()> {
 async fn add_source(browser: &Browser, source: &Database) -> Result<()> {
     browser.wait_for_text("main", &["Nothing needs attention", "Add a source first"]).await?;
     browser.click("main", "New source").await?;
+    browser.click(".editor", "File").await?;
+    browser.click(".panel", "Changes").await?;
     browser.fill("File", &SourceFile::new("shop-1", source).yaml()).await?;
     let shown = browser.wait_for_text(".diff", &["+ source-id: \"shop-1\""]).await?;
     ensure!(shown.contains("password: '******'"), "{shown}");
@@ -110,9 +112,7 @@ async fn fill_task_form(browser: &Browser, target: &Database) -> Result<()> {
 
 async fn start_and_load(browser: &Browser) -> Result<()> {
     browser.click("main", "Start").await?;
-    let options = browser
-        .wait_for_text("dialog", &["Start from scratch", "validation results of task shop from dm_meta"])
-        .await?;
+    let options = browser.wait_for_text("dialog", &["Tables 3", "Databases shop"]).await?;
     ensure!(!options.contains("point in time"), "a full load cannot start from a time: {options}");
     browser.screenshot("start").await?;
     browser.confirm("Start").await?;
@@ -160,6 +160,8 @@ async fn check_validation(browser: &Browser, source: &Database, target: &Databas
     browser.wait_for_script("return !document.querySelector('main img')").await?;
     browser.screenshot("task").await?;
     browser.click(".difference", "Ignore").await?;
+    browser.wait_for_text("dialog", &["The row stays different"]).await?;
+    browser.confirm("Ignore").await?;
     browser.wait_for_script("return !document.querySelector('.difference, .finding, dialog[open]')").await
 }
 

@@ -33,8 +33,14 @@ async fn dns_rebinding_is_rejected_and_the_join_token_logs_in() -> Result<()> {
         browser.run_script(ask, &[]).await
     };
     ensure!(role().await? == "viewer");
+    browser.wait_for_text(".login", &["read-only", "join token"]).await?;
+    browser.screenshot("login").await?;
+    let link = browser.run_script("return document.querySelector('.login a').href", &[]).await?;
+    ensure!(link == format!("http://{address}/dashboard/login"), "{link}");
     // Credentials in the URL are equivalent to the browser's login prompt.
     browser.open(&format!("http://ada:{TOKEN}@{address}/dashboard/login")).await?;
+    browser.wait_for_text("main", &["New source"]).await?;
+    ensure!(browser.text(".login").await?.is_empty(), "the page still requests a login");
     ensure!(role().await? == "node");
     Ok(())
 }
