@@ -2,8 +2,14 @@
 import { fetchJson } from "./api.js";
 import { language } from "./i18n.js";
 
-/** Matches text between backticks, which may be a statement that contains quoted identifiers. */
-export const CODE_SPAN = /`(?:[^`]|(?<=[ (.,@])`(?:[^`]|``(?![\s.,;)]|$))+`)+`/;
+/** Advice writes SQL as "STATEMENT;", because a statement may contain backticks. */
+const STATEMENT = /"[A-Z]{3}(?:[^;]|;(?!"))*;"/g;
+/** Matches a statement, or text between backticks. */
+export const CODE_SPAN = new RegExp(`${STATEMENT.source}|\`[^\`]+\``);
+
+/** Returns the SQL statements that `advice` contains. */
+export const advisedStatements = (advice) => [...new Set(advice.match(STATEMENT))].map((quoted) => quoted.slice(1, -1));
+
 const MAX_CACHED = 1000;
 
 let patterns = [];

@@ -575,4 +575,5 @@ export const zh = {
   "Tasks will read directly from the source. A task fails if the source has purged a binlog that the task still needs.":
     "任务将直接从上游读取。若上游已清理任务仍需要的 binlog，任务将失败。",
   Health: "健康状态",
+  "At least {n} more rows conflict.": "至少还有 {n} 行冲突。",
 };

@@ -1,5 +1,5 @@
 // Small components that all views use.
-import { CODE_SPAN, translateAdvice } from "../advice.js";
+import { advisedStatements, CODE_SPAN, translateAdvice } from "../advice.js";
 import { h } from "../dom.js";
 import { formatCount, formatError } from "../format.js";
 import { t } from "../i18n.js";
@@ -25,12 +25,14 @@ export const emptyState = (text) => h("p.empty", text);
 /** Renders the number of items that a list omits, if any. */
 export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: formatCount(n) }));
 
-/** Renders the parts of `text` between backticks as code. */
+/** Renders the statements in `text`, and its parts between backticks, as code. */
 export const renderInlineCode = (text) =>
   text.split(new RegExp(`(${CODE_SPAN.source})`)).map((part, at) => (at % 2 ? h("code", part.slice(1, -1)) : part));
 
 /** Renders the advice of a master or a worker in the current language. */
 export const renderAdvice = (text) => renderInlineCode(translateAdvice(text));
+
+export const copyableStatements = (advice) => advisedStatements(advice).map(copyableCommand);
 
 export const errorBox = (error) => error && h("p.error", { role: "alert" }, formatError(error.message));
 

@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { formatDateTime } from "../format.js";
 import { language, t } from "../i18n.js";
 import { hasRole, inBackground, nowMs, store } from "../store.js";
-import { andMore, button, copyableCommand, emptyState, errorBox, heading, renderAdvice } from "./basics.js";
+import { andMore, button, copyableCommand, copyableStatements, emptyState, errorBox, heading, renderAdvice } from "./basics.js";
 import { capitalise, isLiveFinding, severityBadge } from "./findings.js";
 
 const INTERVAL_MS = 15 * 60_000;
@@ -64,6 +64,7 @@ function doctorFinding({ kind, summary, severity, cause, advice, remedies, sourc
     title && h("p.hint", capitalise(summary)),
     cause && h("p.cause", cause),
     advice && h("p", renderAdvice(advice)),
+    copyableStatements(advice),
     remedies.map(({ command }) => copyableCommand(command)),
   );
 }

@@ -20,7 +20,7 @@ const requestDetails = ({ task, source, place }) =>
   });
 
 function transactionContents(transaction) {
-  if (!transaction)
+  if (!transaction?.statement && !transaction?.tables.length)
     return h("p.outdated", t("The contents of the transaction are unknown. It may change many rows in several tables."));
   const { statement, tables, omittedTables, countsComplete } = transaction;
   const row = (item) => [item.table, h("code", item.table), ...[item.inserted, item.updated, item.deleted].map(formatCount)];
@@ -59,12 +59,17 @@ function duplicateRows(duplicate) {
 function duplicateList({ pending, value, error }) {
   if (pending) return h("p.hint", t("Loading…"));
   if (!value?.duplicates.length) return errorBox(error);
-  return h("div.duplicates", value.duplicates.map(duplicateRows), andMore(value.omittedDuplicates));
+  return h(
+    "div.duplicates",
+    value.duplicates.map(duplicateRows),
+    value.omittedDuplicates > 0 &&
+      h("p.outdated", t("At least {n} more rows conflict.", { n: formatCount(value.omittedDuplicates) })),
+  );
 }
 
 export function confirmSkip(finding) {
   const details = requestDetails(finding);
-  const consequence = finding.transaction?.statement
+  const consequence = findRemedy(finding, "replace")
     ? t("The statement will never run on the target. Later row changes may fail unless you apply it manually.")
     : t("Skipping drops the whole transaction, not only the row that failed. These changes will never reach the target:");
   confirmAction({
@@ -72,7 +77,9 @@ export function confirmSkip(finding) {
     danger: true,
     body: () => [
       h("p", consequence),
-      transactionContents(finding.transaction),
+      findRemedy(finding, "replace") && !finding.transaction?.statement
+        ? h("p.cause", finding.cause)
+        : transactionContents(finding.transaction),
       duplicateList(details),
       findRemedy(finding, "overwrite") &&
         h(

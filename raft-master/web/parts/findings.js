@@ -5,7 +5,17 @@ import { h } from "../dom.js";
 import { formatAge, formatDateTime } from "../format.js";
 import { language, t } from "../i18n.js";
 import { hasRole } from "../store.js";
-import { andMore, badge, button, copyableCommand, cutoverHref, diffHref, renderAdvice, taskHref } from "./basics.js";
+import {
+  andMore,
+  badge,
+  button,
+  copyableCommand,
+  copyableStatements,
+  cutoverHref,
+  diffHref,
+  renderAdvice,
+  taskHref,
+} from "./basics.js";
 import { confirmAction, performAction } from "./dialog.js";
 import { confirmOverwrite, confirmReplace, confirmSkip } from "./failed_transaction.js";
 
@@ -126,6 +136,7 @@ function findingCard(f) {
     f.advice && h("p", renderAdvice(f.advice)),
     h(
       "div.remedies",
+      copyableStatements(f.advice),
       needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
       linksToCutover(f) && h("div.remedy", h("a.button", { href: cutoverHref(f.task) }, t("Cutover"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),

@@ -27,8 +27,7 @@ const peerRow = ({ name, address, reachable, heardAgoMs }) => [
 ];
 
 export function quorumPanel(loss) {
-  const { master, quorum } = loss;
-  const peers = loss.peers.filter(({ name }) => name !== master);
+  const { master, quorum, peers } = loss;
   const counts = { master, quorum, all: peers.length + 1, n: peers.filter(({ reachable }) => reachable).length + 1 };
   const advice =
     counts.n < quorum

@@ -27,6 +27,8 @@ const TRANSLATED_PATHS: [&str; 6] = [
 /// Matches a string literal. Comments and quote characters also match, so that they cannot start a literal.
 static LITERAL: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r#"(?s)//[^\n]*|'\\?"'|"((?:[^"\\]|\\.)*)"(;?)"#).unwrap());
+static STATEMENT: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r#""(?:\{\w*\};?|[A-Z]{3}[^"]*;)""#).unwrap());
 static VARIABLE_PART: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"(`)[^`]*`|\{[^{}]*\}").unwrap());
 static SENTENCE: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"^(?:\{\} ?)*([A-Z`].* .*\.)(?:\{\})*$").unwrap());
@@ -38,7 +40,9 @@ fn repository_path(path: &str) -> PathBuf {
 /// Returns the sentences of a string literal, with numbered placeholders for code and format arguments.
 fn sentence_patterns(literal: &str) -> Vec<String> {
     let text: String = literal.split("\\\n").map(str::trim_start).collect();
-    let text = VARIABLE_PART.replace_all(&text, "${1}{}${1}").replace("\\\"", "\"");
+    let text = text.replace("\\\"", "\"");
+    let text = STATEMENT.replace_all(&text, "`statement`");
+    let text = VARIABLE_PART.replace_all(&text, "${1}{}${1}");
     let number_placeholders = |sentence: Captures<'_>| {
         let count = sentence[1].matches("{}").count();
         (1..=count).fold(sentence[1].to_owned(), |text, n| text.replacen("{}", &format!("{{{n}}}"), 1))
@@ -80,10 +84,11 @@ async fn translated_advice_keeps_names_and_commands() -> Result<()> {
     browser.open(&format!("http://{}/dashboard/", cluster.member("m1")?.addr())).await?;
     browser.click("header", "中文").await?;
     // The script fills each pattern with awkward values, and surrounds it with sentences that are unknown.
-    let script = r"return (async () => {
+    let script = r#"return (async () => {
         const { loadAdvice, translateAdvice } = await import('./advice.js');
         await loadAdvice();
-        const value = (placeholder, n) => placeholder[0] == '`' ? '`DROP TABLE `a. B`.`$& {1}' + n + '``' : 'db.$&-' + n;
+        const code = n => n % 2 ? '"DROP TABLE `a. B`.`$& {1}' + n + '`;"' : '`dmctl a. B' + n + '`';
+        const value = (placeholder, n) => placeholder[0] == '`' ? code(n) : 'db.$&-' + n;
         const isCorrect = ([english, chinese]) => {
             const values = [];
             const text = english.replace(/`\{\d+\}`|\{\d+\}/g, found => values[values.length] = value(found, values.length));
@@ -92,7 +97,7 @@ async fn translated_advice_keeps_names_and_commands() -> Result<()> {
                 && values.every(value => expected.includes(value)) && !expected.includes('undefined');
         };
         return Object.entries(await (await fetch('advice.zh.json')).json()).filter(entry => !isCorrect(entry));
-    })()";
+    })()"#;
     let wrong = browser.run_script(script, &[]).await?;
     ensure!(wrong == json!([]), "these entries are not translated correctly: {wrong:#}");
     Ok(())
