@@ -49,7 +49,7 @@ export function translateAdvice(text) {
   if (language() === "en" || !patterns.length) return text;
   if (cache.size > MAX_CACHED) cache.clear();
   if (!cache.has(text)) {
-    const sentence = new RegExp(`(?:${CODE_SPAN.source}|[^.\\n]|\\.(?=\\S))+\\.?`, "g");
+    const sentence = new RegExp(`(?:${CODE_SPAN.source}|[^.\\n]|\\.{2,}|\\.(?=\\S))+\\.?`, "g");
     cache.set(text, text.replace(sentence, translateSentence));
   }
   return cache.get(text);

@@ -21,6 +21,8 @@ export function formatDuration(seconds) {
 
 export const formatAge = (ms) => formatDuration((nowMs() - ms) / 1000);
 
+const TIME_FORMAT = { hourCycle: "h23", hour: "2-digit", minute: "2-digit", second: "2-digit" };
+
 /** Returns the browser's time zone at the time `ms` as an offset, because abbreviations such as CST are ambiguous. */
 function formatTimeZone(ms) {
   const offset = -new Date(ms).getTimezoneOffset();
@@ -28,13 +30,13 @@ function formatTimeZone(ms) {
   return offset ? `UTC${offset > 0 ? "+" : "-"}${hours}${minutes ? `:${minutes}` : ""}` : "UTC";
 }
 
-export const formatTime = (ms) =>
-  `${new Date(ms).toLocaleTimeString(language(), { hourCycle: "h23" })}\u00a0${formatTimeZone(ms)}`;
+export const formatTime = (ms, options) =>
+  `${new Date(ms).toLocaleTimeString(language(), { ...TIME_FORMAT, ...options })}\u00a0${formatTimeZone(ms)}`;
 
 /** Formats a timestamp, and omits the date if it is today. */
-export function formatDateTime(ms) {
+export function formatDateTime(ms, options) {
   const day = (at) => new Date(at).toLocaleDateString(language(), { dateStyle: "medium" });
-  return day(ms) === day(nowMs()) ? formatTime(ms) : `${day(ms)} ${formatTime(ms)}`;
+  return day(ms) === day(nowMs()) ? formatTime(ms, options) : `${day(ms)} ${formatTime(ms, options)}`;
 }
 
 /** Reduces an error in DM's format to its code, message, cause and workaround. */

@@ -576,4 +576,12 @@ export const zh = {
     "任务将直接从上游读取。若上游已清理任务仍需要的 binlog，任务将失败。",
   Health: "健康状态",
   "At least {n} more rows conflict.": "至少还有 {n} 行冲突。",
+  "The binlog retention is short": "binlog 保留时间过短",
+  "A binlog that a task needs may be purged soon": "任务所需的 binlog 可能即将被清理",
+  "A binlog that a task needs has been purged": "任务所需的 binlog 已被清理",
+  "A database is accessed without TLS": "数据库连接未使用 TLS",
+  "A source is replicated without GTIDs": "数据源未使用 GTID 同步",
+  "A source may lose the end of its binlog in a power failure": "断电时上游可能丢失 binlog 末尾",
+  "A source may lose commits in a crash": "崩溃时上游可能丢失已提交的事务",
+  "A target may lose commits in a crash": "崩溃时下游可能丢失已提交的事务",
 };

@@ -102,8 +102,8 @@ function summaryCard(cutover, error) {
 }
 
 function timelineEntry(event) {
-  const time = `${formatDateTime(event.at_ms)}.${String(event.at_ms % 1000).padStart(3, "0")}`;
-  return h(`li.${STAGES[event.stage][0]}`, h("time", time), h("div", stageBadge(event), " ", event.text));
+  const time = formatDateTime(event.at_ms, { fractionalSecondDigits: 3 });
+  return h(`li.${STAGES[event.stage][0]}`, h("time", time), h("div", stageBadge(event), " ", translateAdvice(event.text)));
 }
 
 /** Renders a switch, with the `error` that keeps its stage from advancing. */
