@@ -49,9 +49,9 @@ function tlsFields({ tree, change }, path) {
   const mode = String(security["ssl-mode"] || impliedMode).toUpperCase();
   const modes = [
     ["", t("Off")],
-    ["REQUIRED", t("Encrypt (REQUIRED)")],
-    ["VERIFY_CA", t("Verify the CA (VERIFY_CA)")],
-    ["VERIFY_IDENTITY", t("Verify the host (VERIFY_IDENTITY)")],
+    ["REQUIRED", t("Encrypt only")],
+    ["VERIFY_CA", t("Verify the CA")],
+    ["VERIFY_IDENTITY", t("Verify the CA and host")],
   ];
   const onchange = async ({ target }) => {
     if (!target.files.length) return;

@@ -8,12 +8,15 @@ const MAX_ROWS = 300;
 
 export const checkProblems = (inspection) => (inspection?.lines ?? []).filter((line) => line.state !== "success");
 
-function grantStatements(grants) {
-  return [false, true].map((onTarget) => {
+/** Renders the advice of a check, with the missing grants in a block that can be copied. */
+function checkAdvice({ instruction, grants }) {
+  const block = (onTarget) => {
     const statements = grants.filter((grant) => grant.onTarget === onTarget).map(({ statement }) => `${statement};`);
-    const title = onTarget ? t("Run on the target as an administrator:") : t("Run on the source as an administrator:");
+    const title = onTarget ? t("On the target:") : t("On the source:");
     return statements.length > 0 && h("div.sql", h("p.hint", title), copyableCommand(statements.join("\n")));
-  });
+  };
+  const shortened = instruction.replace(`"${grants.map(({ statement }) => statement).join("; ")};"`, "`GRANT …`");
+  return [instruction && h("p.hint", renderAdvice(shortened)), block(false), block(true)];
 }
 
 export function checkLine(line) {
@@ -21,7 +24,7 @@ export function checkLine(line) {
   return h(
     `div.check.${failed ? "bad" : "warn"}`,
     badge(failed ? "bad" : "warn", failed ? t("Failed") : t("Warning")),
-    h("div", h("p", line.message), line.instruction && h("p.hint", renderAdvice(line.instruction)), grantStatements(line.grants)),
+    h("div", h("p", line.message), checkAdvice(line)),
   );
 }
 

@@ -39,6 +39,9 @@ from:
 `,
 };
 
+/** An embedded certificate would bury the other changes. */
+const BASE64_TEXT = /([\w+/]{24})[\w+/=]{200,}/;
+
 /** Unsaved edits, kept while the user visits other views. They may contain passwords, so they stay in memory only. */
 const drafts = new Map();
 
@@ -206,7 +209,7 @@ export function editorView(kind, name) {
     const line = ([mark, text], at) => {
       if (!isNear(at)) return isNear(at - 1) && at > 0 && h("div.gap", "⋯");
       const shown = text.replace(/(\bpassword["']?\s*:\s*)(?!\s|["']{2}\s*$).+/, "$1'******'");
-      return h({ " ": "div", "-": "del", "+": "ins" }[mark], `${mark} ${shown}`);
+      return h({ " ": "div", "-": "del", "+": "ins" }[mark], `${mark} ${shown.replace(BASE64_TEXT, "$1…")}`);
     };
     return h("div.diff", lines.map(line));
   }
