@@ -60,6 +60,16 @@ impl ClusterClient {
         Ok(Self { security, addresses, address, client })
     }
 
+    /// Returns the addresses of all known masters.
+    pub fn addresses(&self) -> &[String] {
+        &self.addresses
+    }
+
+    /// Returns the base URL of the connected master.
+    pub fn url(&self) -> String {
+        format!("{}://{}", self.security.scheme(), self.address)
+    }
+
     pub fn has_multiple_addresses(&self) -> bool {
         self.addresses.len() > 1
     }

@@ -3,6 +3,7 @@
 pub mod args;
 pub mod client;
 pub mod commands;
+mod connection;
 pub mod context;
 mod cutover;
 mod diff;
@@ -14,22 +15,20 @@ mod interactive;
 mod interrupts;
 pub mod jsonpb;
 mod manual;
+mod migrate;
 mod output;
 mod parse_error;
 mod passwords;
+mod private_cluster;
 mod shell_words;
 mod table;
 mod terminal;
 mod view;
 
-use args::{Command, ConnectionArgs, OutputFormat, Root, SINGLE_DASH_FLAGS, normalise_bool_flags};
+use args::{Command, OutputFormat, Root, SINGLE_DASH_FLAGS, normalise_bool_flags};
 use clap::{CommandFactory, Parser};
-use client::ClusterClient;
-use context::{Context, shows_progress};
-use dm_net::Security;
-use dm_process::Signals;
-use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, normalize_long_flags, parse_duration};
-use dm_proto::error::Code;
+use context::shows_progress;
+use dm_proto::config::normalize_long_flags;
 use failure::Failure;
 use interrupts::Interrupts;
 use output::{write_stderr, write_stdout};
@@ -42,7 +41,7 @@ const TABLE_OUTPUT_HINT: &str = "For a table, add --output table, or export DMCT
 
 /// The exit code for an error, as in DM.
 const ERROR_CODE: u8 = 1;
-/// The exit code of `diff` for an error or a signal, because its 0 means equal and its 1 means different.
+/// The exit code of `diff` and `migrate` for an error or a signal, because 0 means equal and 1 means different.
 const DIFF_ERROR_CODE: u8 = 2;
 
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
@@ -57,7 +56,11 @@ pub async fn run(words: Vec<String>) -> u8 {
         Err(error) => {
             let root = Root::command();
             let name = words.iter().find(|word| root.find_subcommand(word).is_some());
-            let code = if name.is_some_and(|name| name == "diff") { DIFF_ERROR_CODE } else { ERROR_CODE };
+            let code = if name.is_some_and(|name| name == "diff" || name == "migrate") {
+                DIFF_ERROR_CODE
+            } else {
+                ERROR_CODE
+            };
             let output = OutputFormat::from_invalid_arguments(&words);
             return print_result(Err(Failure::from_clap(&error, root, &words)), code, output, &words);
         }
@@ -65,6 +68,10 @@ pub async fn run(words: Vec<String>) -> u8 {
     let output = root.output;
     if let Some(done) = run_without_masters(&root, &words) {
         return print_result(done, ERROR_CODE, output, &words);
+    }
+    if let Some(Command::Migrate(args)) = root.command {
+        let result = migrate::run_migrate(*args, &root.connection, &root.source, output).await;
+        return print_result(result, migrate::ERROR_CODE, output.or(Some(OutputFormat::Auto)), &words);
     }
     let interactive = root.command.is_none();
     let is_diff = matches!(root.command, Some(Command::Diff(_)));
@@ -102,7 +109,12 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
         write_stderr(&format!("Release Version: v{version}\n"));
         return Some(Ok(String::new()));
     }
-    if words.is_empty() && std::env::var_os("DM_MASTER_ADDR").is_none_or(|list| list.is_empty()) {
+    if words.is_empty()
+        && matches!(
+            connection::ClusterChoice::new(&root.connection),
+            Ok(connection::ClusterChoice::Unspecified)
+        )
+    {
         write_stdout(&help::render_help(Root::command(), &[]));
         // A script that sends commands without an address must still fail.
         return (std::io::stdin().is_terminal() && is_interactive_job()).then(|| Ok(String::new()));
@@ -112,63 +124,23 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
 
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.
 async fn run_command(root: Root, interrupts: Interrupts) -> Result<String, Failure> {
-    let mut context = connect(&root.connection, root.output, interrupts).await?;
+    let ends_cutover = matches!(&root.command, Some(Command::Cutover(args)) if args.finish || args.undo);
+    let (progress, connect) = (
+        Progress::new("connecting to the masters"),
+        Box::pin(connection::connect(&root.connection, ends_cutover)),
+    );
+    let (masters, guard) = progress.show_during(shows_progress(root.output), connect).await?;
+    let mut context = connection::new_context(masters, &root.connection, root.output, interrupts)?;
     let stdout = match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
-    }?;
+    };
+    guard.release().await;
+    let stdout = stdout?;
     match context.has_failed && root.exit_code == Some(true) {
         true => Err(Failure::Report { code: ERROR_CODE, stdout, error: None }),
         false => Ok(stdout),
     }
-}
-
-/// Connects to a master with the addresses, certificates and join token from the flags and the environment.
-async fn connect(
-    flags: &ConnectionArgs,
-    output: Option<OutputFormat>,
-    interrupts: Interrupts,
-) -> Result<Context, Failure> {
-    if let Some(path) = &flags.config {
-        // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
-        std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
-    }
-    let keys = TlsKeys {
-        ca: flags.ssl_ca.clone(),
-        cert: flags.ssl_cert.clone(),
-        key: flags.ssl_key.clone(),
-        ..TlsKeys::default()
-    };
-    let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::for_client(tls.as_ref()));
-    let security =
-        tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
-    let token = flags.join_token_path.clone().or_else(|| std::env::var("DM_JOIN_TOKEN_PATH").ok());
-    // The token is optional because scripts are configured with it before the cluster is.
-    let token = token
-        .filter(|path| !path.is_empty())
-        .map(|path| JoinTokenConfig { path: path.into(), optional: true });
-    let security = security.with_join_token(token.as_ref())?;
-    let given = flags.master_addr.clone().filter(|a| !a.is_empty());
-    let addresses = given.or_else(|| std::env::var("DM_MASTER_ADDR").ok()).unwrap_or_default();
-    let addresses = client::parse_addresses(&addresses)?;
-    let rpc_timeout = parse_duration(&flags.rpc_timeout).filter(|d| !d.is_zero()).ok_or_else(|| {
-        Failure::message(format!(
-            "--rpc-timeout `{}` is invalid: expected a positive duration, such as 30s",
-            flags.rpc_timeout
-        ))
-    })?;
-    let progress = Progress::new("connecting to the masters");
-    let masters =
-        progress.show_during(shows_progress(output), ClusterClient::connect(security, addresses)).await?;
-    Ok(Context {
-        masters,
-        rpc_timeout,
-        output,
-        progress,
-        interrupts,
-        has_failed: false,
-        input: tokio::io::BufReader::new(tokio::io::stdin()),
-    })
 }
 
 /// Prints the output or the error of a command, and returns the exit code.
@@ -193,13 +165,6 @@ fn print_result(
 /// Waits for a termination signal and returns the exit code: 0 for SIGTERM and for Ctrl-C in the interactive
 /// mode, otherwise 1. Skips a Ctrl-C that the command catches.
 async fn wait_for_exit_signal(interactive: bool, interrupts: &Interrupts) -> u8 {
-    let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()];
-    while let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])
-    {
-        let signal = signals.first().await;
-        if signal != interrupt || !interrupts.deliver() {
-            return u8::from(signal != terminate && !(interactive && signal == interrupt));
-        }
-    }
-    std::future::pending().await
+    let signal = interrupts.wait_for_exit_signal().await;
+    u8::from(signal != SignalKind::terminate() && !(interactive && signal == SignalKind::interrupt()))
 }

@@ -7,7 +7,7 @@ use dm_proto::pb::{CutoverOptions, StopWrites};
 use std::time::Duration;
 
 /// `cutover`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(
     after_help = "Exit code: 0 if the switch is complete, the dry run has no blocker, or --status, --undo or \
                         --finish has succeeded; otherwise 1."
@@ -53,9 +53,10 @@ pub struct CutoverArgs {
 }
 
 /// The values of `--stop-writes`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub enum StopWritesMethod {
     /// lock the accounts that can write, and close their connections
+    #[default]
     Accounts,
     /// run the worker's `cutover-hook`
     Hook,
@@ -81,7 +82,7 @@ impl CutoverArgs {
     }
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text)
         .filter(|timeout| (Duration::from_millis(1)..=MAX_TIMEOUT).contains(timeout))
         .ok_or_else(|| format!("expected a duration from 1ms to {}s, such as 30s", MAX_TIMEOUT.as_secs()))

@@ -5,6 +5,7 @@ mod commands;
 mod cutover;
 mod diff;
 mod legacy;
+mod migrate;
 mod relay;
 mod validation;
 
@@ -19,6 +20,7 @@ pub use commands::*;
 pub use cutover::*;
 pub use diff::*;
 pub use legacy::*;
+pub use migrate::*;
 pub use relay::*;
 pub use validation::*;
 
@@ -86,6 +88,10 @@ pub struct ConnectionArgs {
     /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
+    /// Directory with the state of a `migrate` that runs without a cluster; other commands connect to that migration.
+    /// Default: the environment variable `DM_DATA_DIR`; for `migrate`, else a directory in `~/.local/state/raft-dm`.
+    #[arg(long, global = true, value_name = "DIR")]
+    pub data_dir: Option<PathBuf>,
     /// Timeout for `query-status`, `doctor`, each request of `diff` and `cutover`, and reading a configuration
     #[arg(long, global = true, default_value = "10m", value_name = "DURATION")]
     pub rpc_timeout: String,
@@ -122,6 +128,8 @@ pub struct InteractiveLine {
 /// The commands of dmctl.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Copy databases to another server, follow their changes and verify every row; needs no cluster
+    Migrate(Box<MigrateArgs>),
     /// Create, update, remove or show sources
     OperateSource(OperateSource),
     /// Start a task

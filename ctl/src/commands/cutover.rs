@@ -58,7 +58,7 @@ struct CutoverCommand<'a> {
 }
 
 /// Runs the command. With JSON output, a failure also carries the document.
-pub(super) async fn run_cutover(
+pub(crate) async fn run_cutover(
     context: &mut Context,
     args: CutoverArgs,
     sources: Vec<String>,

@@ -24,6 +24,9 @@ mod task;
 mod top;
 mod validation;
 
+pub(crate) use cutover::run_cutover;
+pub(crate) use overview::fetch_overview;
+
 pub(crate) use source::SOURCE_OPERATIONS;
 
 use crate::args::{Command, LockCommand, OutputFormat};
@@ -76,6 +79,11 @@ async fn dispatch_command(
     // A status query has succeeded even if it shows a failed source.
     let is_status = matches!(command, Command::QueryStatus(_) | Command::QueryError(_));
     let mut text = match command {
+        Command::Migrate(_) => {
+            let error =
+                dm_proto::error::Code::MigrateArguments.error("`migrate` is not available at the prompt");
+            return Err(error.with_workaround("Run `dmctl migrate` from the shell.").into());
+        }
         // These commands format their own output.
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,

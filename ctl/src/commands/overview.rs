@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// Fetches the cluster overview. An empty `task` or `sources` selects all. Returns `None` if the masters are
 /// too old to provide it.
-pub(super) async fn fetch_overview(
+pub(crate) async fn fetch_overview(
     masters: &mut ClusterClient,
     task: &str,
     sources: &[String],

@@ -19,7 +19,7 @@ const LONG_WAIT: Duration = Duration::from_secs(10);
 pub(super) struct DiffMeter {
     progress: Progress,
     prints_waits: bool,
-    rate: RateWindow,
+    rate: DiffRate,
     waiting_since: Option<Instant>,
     printed_reason: String,
 }
@@ -30,33 +30,19 @@ impl DiffMeter {
             progress,
             // A pseudo-terminal would mix the lines into the JSON that a script reads.
             prints_waits: visible || !std::io::stderr().is_terminal(),
-            rate: RateWindow::default(),
+            rate: DiffRate::default(),
             waiting_since: None,
             printed_reason: String::new(),
         }
     }
 
     pub fn show_progress(&mut self, response: &GetDiffResponse) {
-        let sum = |count: fn(&DiffProgress) -> u64| response.sources.iter().map(count).sum::<u64>();
-        let (rows, estimated) = (sum(|s| s.rows), sum(|s| s.estimated_rows));
-        let rate = self.rate.record(Instant::now(), rows);
+        let (percent, text) = self.rate.describe(&response.sources, response.mode());
         if let Some(reason) = response.sources.iter().find_map(waiting_reason) {
             return self.show_wait(&reason);
         }
         self.waiting_since = None;
-        let mut parts = Vec::new();
-        if let Some(rate) = rate {
-            parts.push(format!("{} rows/s", format_count(rate)));
-            let seconds = estimated.checked_sub(rows).and_then(|left| left.checked_div(rate));
-            parts.extend(seconds.filter(|s| *s > 0).map(|s| format!("{} left", format_duration(s))));
-        }
-        parts.push(match response.mode() {
-            DiffMode::DiffRepair => format!("{} repaired", format_count(sum(|s| s.repaired))),
-            _ => format!("{} differing", format_count(sum(|s| s.missing + s.extra + s.different))),
-        });
-        let done = sum(|s| s.tables_equal + s.tables_different + s.tables_not_compared);
-        parts.push(format!("{done}/{} tables, {} rows", sum(|s| s.tables), format_count(rows)));
-        self.progress.set_percent(percent_read(rows, estimated) as u64, &parts.join(", "));
+        self.progress.set_percent(percent, &text);
     }
 
     pub fn show_wait(&mut self, reason: &str) {
@@ -71,9 +57,29 @@ impl DiffMeter {
 
 /// The recent readings of a row counter.
 #[derive(Default)]
-struct RateWindow(VecDeque<(Instant, u64)>);
+pub struct DiffRate(VecDeque<(Instant, u64)>);
 
-impl RateWindow {
+impl DiffRate {
+    /// Adds a reading, and returns the percentage and a text with the rate and the time left.
+    pub fn describe(&mut self, sources: &[DiffProgress], mode: DiffMode) -> (u64, String) {
+        let sum = |count: fn(&DiffProgress) -> u64| sources.iter().map(count).sum::<u64>();
+        let (rows, estimated) = (sum(|s| s.rows), sum(|s| s.estimated_rows));
+        let rate = self.record(Instant::now(), rows);
+        let mut parts = Vec::new();
+        if let Some(rate) = rate {
+            parts.push(format!("{} rows/s", format_count(rate)));
+            let seconds = estimated.checked_sub(rows).and_then(|left| left.checked_div(rate));
+            parts.extend(seconds.filter(|s| *s > 0).map(|s| format!("{} left", format_duration(s))));
+        }
+        parts.push(match mode {
+            DiffMode::DiffRepair => format!("{} repaired", format_count(sum(|s| s.repaired))),
+            _ => format!("{} differing", format_count(sum(|s| s.missing + s.extra + s.different))),
+        });
+        let done = sum(|s| s.tables_equal + s.tables_different + s.tables_not_compared);
+        parts.push(format!("{done}/{} tables, {} rows", sum(|s| s.tables), format_count(rows)));
+        (percent_read(rows, estimated) as u64, parts.join(", "))
+    }
+
     /// Adds a reading and returns the rows per second, if the readings span enough time.
     fn record(&mut self, now: Instant, rows: u64) -> Option<u64> {
         // The counter falls back when another worker resumes from the stored progress, and it is 0 until that
@@ -94,7 +100,7 @@ mod tests {
 
     #[test]
     fn the_rate_ignores_rows_from_before_attaching_or_a_worker_move() {
-        let (mut window, start) = (RateWindow::default(), Instant::now());
+        let (mut window, start) = (DiffRate::default(), Instant::now());
         let readings = [(0, 9000), (1, 9100), (4, 9400), (5, 0), (8, 9200), (10, 9300), (30, 9300)];
         let rates = readings.map(|(second, rows)| window.record(start + Duration::from_secs(second), rows));
         assert_eq!(rates, [None, None, Some(100), None, None, Some(50), Some(0)]);

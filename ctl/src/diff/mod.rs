@@ -8,6 +8,7 @@ mod script;
 
 pub use client::DiffClient;
 pub use json::format_report;
+pub use meter::DiffRate;
 pub use report::{DiffReport, differing_rows, object_state_name, percent_read, state_name, waiting_reason};
 pub use script::ScriptFile;
 

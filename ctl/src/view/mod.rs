@@ -13,6 +13,7 @@ mod subtasks;
 mod verification;
 
 pub use diff::{render_diff, render_repair_plan};
+pub use findings::render_finding;
 pub use live::LiveView;
 pub use pages::{render_doctor_report, render_plain_findings, render_status};
 pub use quorum::render_quorum_loss;

@@ -5,6 +5,7 @@ mod diff;
 mod doctor;
 mod formats;
 mod help;
+mod migrate;
 mod prompt;
 mod quorum;
 mod status;

@@ -1,0 +1,145 @@
+//! Arguments of `migrate`.
+
+use super::cutover::{CutoverArgs, StopWritesMethod, parse_timeout};
+use clap::Args;
+use dm_proto::config::Secret;
+use std::convert::Infallible;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const AFTER_HELP: &str = "\
+Examples:
+  dmctl migrate mysql://dm@old-host/shop,billing mysql://dm@new-host
+  dmctl migrate mysql://dm@old-host/shop mysql://dm@new-host/shop_copy --once
+  dmctl migrate mysql://dm@old-host/shop mysql://dm@new-host --cutover --reverse
+
+A URL can end in ?ssl-mode=VERIFY_IDENTITY&ssl-ca=FILE. A password that is not
+in the URL comes from DM_SOURCE_PASSWORD or DM_TARGET_PASSWORD, the option file,
+MYSQL_PWD or a prompt. After an interruption, the same command resumes.
+
+Exit code: 0 on success, 1 if the verification finds differences, otherwise 2.";
+
+/// `migrate`.
+#[derive(Debug, Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct MigrateArgs {
+    /// `mysql://USER[:PASSWORD]@HOST[:PORT]/DATABASE[,DATABASE...]`
+    #[arg(value_parser = parse_secret)]
+    pub source_url: Secret,
+    /// `mysql://USER[:PASSWORD]@HOST[:PORT]`, optionally with a new name for each database
+    #[arg(value_parser = parse_secret, required_unless_present = "print_config")]
+    pub target_url: Option<Secret>,
+    /// Exit after the verification instead of following the binlog
+    #[arg(long)]
+    pub once: bool,
+    /// Copy and verify without reading the binlog; later changes are not copied
+    #[arg(long, conflicts_with = "cutover")]
+    pub copy_only: bool,
+    /// Check both servers and list the tables, without copying anything
+    #[arg(long, conflicts_with = "print_config")]
+    pub dry_run: bool,
+    /// Print the equivalent source and task files without their passwords, or write them with their passwords into
+    /// `DIR`, and exit
+    #[arg(long, value_name = "DIR", num_args = 0..=1)]
+    pub print_config: Option<Option<PathBuf>>,
+    /// Let a new migration discard an earlier checkpoint, and overwrite target rows that have the key of a source row
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Name of the task. Default: the name of the first database on the target.
+    #[arg(long)]
+    pub name: Option<String>,
+    /// MySQL option file with the groups `[client]`, `[client_source]` and `[client_target]`. Default: `~/.my.cnf`.
+    #[arg(long, value_name = "FILE", alias = "defaults-extra-file")]
+    pub defaults_file: Option<PathBuf>,
+    /// Comma-separated pre-checks that do not stop the migration (`ignore-checking-items`)
+    #[arg(long, value_name = "CHECKS", value_delimiter = ',')]
+    pub ignore_checks: Vec<String>,
+    #[command(flatten)]
+    pub selection: SelectionArgs,
+    #[command(flatten)]
+    pub limits: LoadLimitArgs,
+    #[command(flatten)]
+    pub switch: SwitchArgs,
+}
+
+/// The flags of `migrate` that select tables and other objects.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Selection")]
+pub struct SelectionArgs {
+    /// Comma-separated tables and views to migrate, as `[DATABASE.]TABLE`; `*` matches any text. Default: all.
+    #[arg(long, value_name = "TABLES", value_delimiter = ',')]
+    pub tables: Vec<String>,
+    /// Comma-separated tables and views to exclude, in the same form
+    #[arg(long, value_name = "TABLES", value_delimiter = ',')]
+    pub exclude: Vec<String>,
+    /// Comma-separated objects to migrate besides tables. Default: views and routines, and also triggers and events if
+    /// a switch can follow.
+    #[arg(long, value_name = "KINDS", value_delimiter = ',')]
+    #[arg(value_parser = ["views", "routines", "triggers", "events", "accounts", "all", "none"])]
+    pub objects: Vec<String>,
+}
+
+/// The flags of `migrate` that throttle the copy and the verification.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Load limits")]
+pub struct LoadLimitArgs {
+    /// Maximum rows per second for the copy and the verification
+    #[arg(long, value_name = "COUNT")]
+    pub max_rows_per_second: Option<u64>,
+    /// Maximum bytes per second, such as `10MiB`
+    #[arg(long, value_name = "SIZE")]
+    pub max_bytes_per_second: Option<String>,
+    /// Pause while a trivial query on the target takes longer than this, such as `50ms`
+    #[arg(long, value_name = "DURATION")]
+    pub max_target_latency: Option<String>,
+    /// Open a new snapshot when the source's InnoDB history list exceeds this length
+    #[arg(long, value_name = "COUNT")]
+    pub max_history_length: Option<u64>,
+}
+
+/// The flags of `migrate` for the cutover.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Cutover")]
+pub struct SwitchArgs {
+    /// After the verification, move the application's writes to the target
+    #[arg(long)]
+    pub cutover: bool,
+    /// After the switch, replicate from the target to the source; without a cluster, the command then keeps running
+    #[arg(long, requires = "cutover")]
+    pub reverse: bool,
+    /// Account that is never locked, as `USER` or `USER@HOST`; can be repeated
+    #[arg(long, value_name = "USER", requires = "cutover")]
+    pub admin: Vec<String>,
+    /// How the application's writes are stopped
+    #[arg(long, value_enum, value_name = "METHOD", default_value = "accounts", requires = "cutover")]
+    pub stop_writes: StopWritesMethod,
+    /// Undo the switch if the wait for a low lag, or the pause of writes, takes longer. Default: 30s.
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, requires = "cutover")]
+    pub timeout: Option<Duration>,
+    /// Do not ask before the switch
+    #[arg(long)]
+    pub yes: bool,
+    /// Program that the private worker runs to repoint a proxy or DNS
+    #[arg(long, value_name = "FILE")]
+    pub cutover_hook: Option<PathBuf>,
+}
+
+impl SwitchArgs {
+    /// Returns the arguments of the equivalent `dmctl cutover`.
+    pub fn for_task(&self, task: &str) -> CutoverArgs {
+        CutoverArgs {
+            task: task.to_owned(),
+            reverse: self.reverse,
+            admin: self.admin.clone(),
+            stop_writes: self.stop_writes,
+            timeout: self.timeout,
+            yes: self.yes,
+            ..CutoverArgs::default()
+        }
+    }
+}
+
+/// Accepts any text, because clap would quote a rejected URL with its password.
+fn parse_secret(text: &str) -> Result<Secret, Infallible> {
+    Ok(Secret::new(text))
+}

@@ -1,0 +1,211 @@
+//! Runs the pre-check, and reports its results in terms of the command's flags.
+
+use super::migration::{Migration, require_success};
+use super::plan::{Plan, to_request};
+use super::server::Side;
+use crate::failure::Failure;
+use crate::terminal::{Tone, pluralise};
+use dm_proto::CheckState;
+use dm_proto::config::{ObjectGroup, did_you_mean};
+use dm_proto::error::Code;
+use dm_proto::pb::{CheckLine, InspectTaskRequest, InspectTaskResponse, TableRoute};
+use serde_json::json;
+
+const MAX_PRINTED_TABLES: usize = 100;
+
+impl Migration {
+    /// Checks the task and prints the problems. Fails if one of them would stop the copy or spoil its result. `visible`
+    /// are the databases that the source's account can see.
+    pub async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
+        let request = InspectTaskRequest {
+            task: to_request(&self.plan.task_file())?,
+            source_files: vec![to_request(&self.plan.source_file())?],
+            remove_meta: is_new && self.plan.args.overwrite,
+            ..Default::default()
+        };
+        let options = self.options();
+        let response =
+            self.context.masters.call(request, options, async |mut c, r| c.inspect_task(r).await).await?;
+        require_success(response.msg.is_empty(), &response.msg, &[])?;
+        let problems = find_problems(&self.plan, &response, visible, is_new);
+        self.report_problems(&problems);
+        let blockers = problems.iter().filter(|line| line.state() == CheckState::Failure).count();
+        if blockers > 0 {
+            let message = format!("the check has found {}", pluralise(blockers, "blocker"));
+            return Err(Code::MigrationStopped.error(message).into());
+        }
+        self.report_tables(&response);
+        Ok(())
+    }
+
+    fn report_problems(&mut self, problems: &[CheckLine]) {
+        for line in problems {
+            match line.state() {
+                CheckState::Failure => self.console.entry(Tone::Bad, "Blocker", &line.message),
+                _ => self.console.entry(Tone::Warning, "Warning", &line.message),
+            }
+            self.console.detail(&line.instruction);
+        }
+        let to_json = |line: &CheckLine| json!({"name": line.name, "state": line.state, "message": line.message, "advice": line.instruction});
+        self.record("checks", problems.iter().map(to_json).collect());
+        let mut grants = json!({});
+        for side in [Side::Source, Side::Target] {
+            let missing = problems.iter().flat_map(|line| &line.grants);
+            let missing = missing.filter(|grant| grant.on_target == (side == Side::Target));
+            let statements = merge_grants(missing.map(|grant| grant.statement.as_str()));
+            if !statements.is_empty() {
+                self.console.entry(
+                    Tone::Strong,
+                    "Grants",
+                    &format!("Run as an administrator on the {}:", side.name()),
+                );
+                statements.iter().for_each(|statement| self.console.command(statement));
+            }
+            grants[side.name()] = json!(statements);
+        }
+        self.record("grants", grants);
+    }
+
+    fn report_tables(&mut self, response: &InspectTaskResponse) {
+        let count = response.tables.len() + response.tables_left_out as usize;
+        let mut parts = vec![pluralise(count, "table")];
+        let (later, now): (Vec<_>, Vec<_>) = (self.plan.objects().into_iter())
+            .partition(|group| matches!(group, ObjectGroup::Triggers | ObjectGroup::Events));
+        parts.extend(now.into_iter().map(|group| group.as_str().to_owned()));
+        let mut text = parts.join(", ");
+        if !later.is_empty() {
+            let names: Vec<&str> = later.into_iter().map(ObjectGroup::as_str).collect();
+            text += &format!("; {} only at the switch", names.join(" and "));
+        }
+        self.console.entry(Tone::Good, "Checked", &text);
+        if !self.plan.args.dry_run {
+            return;
+        }
+        let names = |t: &TableRoute| {
+            (format!("{}.{}", t.schema, t.table), format!("{}.{}", t.target_schema, t.target_table))
+        };
+        for (source, target) in response.tables.iter().take(MAX_PRINTED_TABLES).map(names) {
+            self.console.detail(&if source == target { source } else { format!("{source} -> {target}") });
+        }
+        if count > MAX_PRINTED_TABLES {
+            self.console.detail(&format!("and {}", pluralise(count - MAX_PRINTED_TABLES, "more table")));
+        }
+        let tables = response
+            .tables
+            .iter()
+            .map(names)
+            .map(|(source, target)| json!({"source": source, "target": target}));
+        self.record("tables", tables.collect());
+    }
+}
+
+/// Returns the warnings, followed by the blockers.
+fn find_problems(
+    plan: &Plan,
+    response: &InspectTaskResponse,
+    visible: &[String],
+    is_new: bool,
+) -> Vec<CheckLine> {
+    let mut problems = missing_databases(plan, visible);
+    let sees_all = problems.is_empty();
+    for line in response.lines.iter().filter(|line| line.state() != CheckState::Success) {
+        // Without its database, every rule is reported as unused.
+        let is_consequence = !sees_all && line.state() == CheckState::Warning && line.grants.is_empty();
+        if !is_consequence {
+            problems.push(adapt_line(plan, line.clone(), is_new));
+        }
+    }
+    if response.tables.is_empty() && problems.iter().all(|line| line.state() != CheckState::Failure) {
+        problems
+            .push(blocker("there is no table to migrate".to_owned(), "Check the source URL and --exclude."));
+    }
+    problems.sort_by_key(CheckLine::state);
+    problems
+}
+
+fn missing_databases(plan: &Plan, visible: &[String]) -> Vec<CheckLine> {
+    let fold =
+        |name: &str| if plan.source_facts.case_sensitive { name.to_owned() } else { name.to_lowercase() };
+    let missing =
+        plan.source.databases.iter().filter(|name| !visible.iter().any(|other| fold(other) == fold(name)));
+    let describe = |name: &String| {
+        let suggestion = did_you_mean(name, visible.iter().map(String::as_str));
+        blocker(format!("the source has no database `{name}`, or the account cannot see it{suggestion}"), "")
+    };
+    missing.map(describe).collect()
+}
+
+fn blocker(message: String, advice: &str) -> CheckLine {
+    let (name, state) = ("databases".to_owned(), CheckState::Failure.into());
+    CheckLine { name, state, message, instruction: advice.to_owned(), ..Default::default() }
+}
+
+/// Turns a warning into a blocker if the migration could not end with a verified copy of what the user has selected.
+/// Replaces advice about the task file by advice about flags.
+fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
+    let needs_grants = !line.grants.is_empty();
+    let is_table_rule =
+        line.setting.last().is_some_and(|list| list == "do-tables" || list == "ignore-tables");
+    let is_object_problem = line.code == Code::ObjectNotMigrated.number();
+    let (blocks, advice) = match line.name.as_str() {
+        name if plan.args.ignore_checks.iter().any(|ignored| ignored == name || ignored == "all") => {
+            return line;
+        }
+        "target_rows" if is_new && !plan.args.overwrite && line.code == 0 => (
+            true,
+            "Check the target URL, and empty these tables. Or add --overwrite, which replaces their rows that have the \
+             key of a source row.",
+        ),
+        "rules" if is_table_rule => (is_new, "Correct the name in --tables or --exclude."),
+        "other_objects" if needs_grants && is_object_problem => {
+            (true, "If these privileges cannot be granted, select fewer --objects.")
+        }
+        "other_objects" if line.code == 0 => {
+            (false, "--objects selects them. Triggers and events are created only by a cutover.")
+        }
+        "other_objects" if is_object_problem => {
+            line.instruction += " The flags for these settings are --objects and --ignore-checks.";
+            return line;
+        }
+        "target_privilege" => (true, ""),
+        _ if needs_grants => (false, ""),
+        _ => return line,
+    };
+    if blocks {
+        line.state = CheckState::Failure.into();
+    }
+    CheckLine { instruction: advice.to_owned(), ..line }
+}
+
+/// Combines the GRANT statements that have the same object and account.
+fn merge_grants<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut merged: Vec<(Vec<&str>, &str)> = Vec::new();
+    for statement in statements.map(|statement| statement.trim_start_matches("GRANT ")) {
+        let (list, rest) = statement.split_at(statement.find(" ON ").unwrap_or(0));
+        // The commas of a column list do not separate privileges.
+        let mut privileges: Vec<&str> =
+            if list.contains('(') { vec![list] } else { list.split(", ").collect() };
+        match merged.iter_mut().find(|(_, other)| *other == rest) {
+            Some((known, _)) => {
+                privileges.retain(|privilege| !known.contains(privilege));
+                known.extend(privileges);
+            }
+            None => merged.push((privileges, rest)),
+        }
+    }
+    merged.into_iter().map(|(privileges, rest)| format!("GRANT {}{rest};", privileges.join(", "))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::merge_grants;
+
+    #[test]
+    fn grants_on_the_same_object_are_merged() {
+        let statements = ["GRANT SELECT ON a.* TO u", "GRANT r TO u", "GRANT EVENT, SELECT ON a.* TO u"];
+        assert_eq!(
+            merge_grants(statements.into_iter()),
+            ["GRANT SELECT, EVENT ON a.* TO u;", "GRANT r TO u;"]
+        );
+    }
+}

@@ -1,0 +1,115 @@
+//! Follows the binlog after the verification, and reports whether the target is ready for a switch.
+
+use super::migration::Migration;
+use super::status::TaskStatus;
+use crate::cutover::cutover_command;
+use crate::diff::DiffReport;
+use crate::failure::Failure;
+use crate::terminal::Tone;
+use crate::view::cutover::summarise;
+use dm_proto::error::Code;
+use dm_proto::pb::{CutoverStage, DiffProgress, DiffStage, Severity};
+use std::convert::Infallible;
+
+impl Migration {
+    /// Keeps running until the cutover is finished.
+    pub async fn follow(&mut self, readiness: Readiness) -> Result<(), Failure> {
+        let Err(failure) = self.phase("Following", async |m| m.report_changes(readiness).await).await;
+        // The poll fails when `cutover --finish` has removed the task.
+        match self.fetch_cutover().await? {
+            cutover
+                if matches!(
+                    cutover.stage(),
+                    CutoverStage::CutoverFinishing | CutoverStage::CutoverFinished
+                ) =>
+            {
+                self.follow_switch(&cutover).await.map(drop)
+            }
+            _ => Err(failure),
+        }
+    }
+
+    /// Reports each change of the readiness, and the outcome of each switch.
+    async fn report_changes(&mut self, mut readiness: Readiness) -> Result<Infallible, Failure> {
+        let (mut shown_switch, mut shown_obstacle) = (self.fetch_cutover().await?.id, None);
+        loop {
+            let status = self.next_status().await?;
+            let cutover = &status.cutover;
+            if !cutover.stage().is_settled() {
+                self.console.update(None, &format!("the cutover is {}", cutover.stage().label()));
+                continue;
+            }
+            if cutover.id > shown_switch {
+                (shown_switch, shown_obstacle) = (cutover.id, None);
+                self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
+            }
+            let obstacle = if cutover.target_in_charge() { None } else { readiness.obstacle(&status) };
+            self.has_succeeded = obstacle.is_none();
+            if !cutover.target_in_charge() && shown_obstacle.as_ref() != Some(&obstacle) {
+                self.report_readiness(shown_obstacle.insert(obstacle).as_deref());
+            }
+            self.console
+                .update(None, &format!("task {}, {}", status.subtask.task, status.describe_replication()));
+        }
+    }
+
+    fn report_readiness(&self, obstacle: Option<&str>) {
+        if let Some(obstacle) = obstacle {
+            return self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
+        }
+        let task = &self.plan.task;
+        self.console.entry(
+            Tone::Good,
+            "Ready",
+            "The target is ready to switch, and keeps following the source.",
+        );
+        self.console.command(&cutover_command(task, "--reverse --dry-run"));
+        self.console.command(&format!("dmctl diff {task}"));
+    }
+}
+
+/// Combines the results of successive diffs. The stored states of the tables are not enough, because they cover neither
+/// objects nor a diff that could not compare a table again.
+#[derive(Default)]
+pub struct Readiness {
+    has_compared_tables: bool,
+    has_unequal_objects: bool,
+}
+
+impl Readiness {
+    /// Starts from the result of the migration's own verification, if it has one.
+    pub fn new(report: Option<&DiffReport>) -> Self {
+        let mut readiness = Self::default();
+        report.iter().flat_map(|report| &report.response.sources).for_each(|diff| readiness.record(diff));
+        readiness
+    }
+
+    fn record(&mut self, diff: &DiffProgress) {
+        if diff.stage() == DiffStage::DiffFinished {
+            self.has_compared_tables = diff.tables_not_compared == 0;
+            // A diff of selected tables compares no objects.
+            if diff.objects > 0 {
+                self.has_unequal_objects = diff.objects_different + diff.objects_not_compared > 0;
+            }
+        }
+    }
+
+    /// Returns why the target is not ready for a switch, or `None` if it is.
+    fn obstacle(&mut self, status: &TaskStatus) -> Option<String> {
+        let (subtask, task) = (&status.subtask, &status.subtask.task);
+        subtask.diff.iter().for_each(|diff| self.record(diff));
+        let Some(tables) = subtask.verification.as_ref().filter(|_| status.is_working()) else {
+            return Some(format!("the state of task {task} is \"{}\"", subtask.state().label()));
+        };
+        if tables.different > 0 {
+            Some(format!("tables differ. Run `dmctl diff {task} --repair`"))
+        } else if tables.outdated + tables.never_verified > 0 || !self.has_compared_tables {
+            Some(format!("some tables are not verified. Run `dmctl diff {task}`"))
+        } else if self.has_unequal_objects || status.has_error(Code::ObjectNotMigrated) {
+            Some(format!("some objects are not migrated. Fix the cause, then run `dmctl diff {task}`"))
+        } else {
+            let critical = status.findings.iter().find(|finding| finding.severity() == Severity::Critical);
+            critical.map(|finding| finding.summary.clone())
+        }
+    }
+}

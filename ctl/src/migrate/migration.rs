@@ -1,0 +1,97 @@
+//! The state that the phases of a migration share, and the requests that several of them send.
+
+use super::console::Console;
+use super::plan::Plan;
+use crate::client::CallOptions;
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::terminal::Tone;
+use dm_proto::error::{Code, shell_word};
+use dm_proto::error_text::has_code;
+use dm_proto::pb::{CfgType, CommonWorkerResponse, GetCfgRequest};
+use serde_json::{Map, Value};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Instant;
+
+/// One run of `dmctl migrate` with its connection to the masters.
+pub struct Migration {
+    pub plan: Plan,
+    pub context: Context,
+    pub console: Console,
+    /// The directory of the private cluster, or `None` on the user's cluster.
+    pub data_dir: Option<PathBuf>,
+    /// The fields of the document for `--output json`, or `None` without that flag.
+    pub json: Option<Map<String, Value>>,
+    /// The command has reached its goal, and only keeps replicating.
+    pub has_succeeded: bool,
+    /// The keys of the current findings that are already printed.
+    pub shown_findings: BTreeSet<String>,
+    /// The time since which the task has been unable to run.
+    pub stalled_since: Option<Instant>,
+}
+
+impl Migration {
+    /// Runs `work` while the progress of a phase is shown.
+    pub async fn phase<T>(&mut self, name: &'static str, work: impl AsyncFnOnce(&mut Self) -> T) -> T {
+        let (progress, visible) = (self.console.begin(name), self.console.is_animated());
+        progress.show_during(visible, Box::pin(work(self))).await
+    }
+
+    pub fn options(&self) -> CallOptions {
+        CallOptions { timeout: Some(self.context.rpc_timeout), ..Default::default() }
+    }
+
+    /// Adds a field to the JSON document.
+    pub fn record(&mut self, field: &str, value: Value) {
+        if let Some(json) = &mut self.json {
+            json.insert(field.to_owned(), value);
+        }
+    }
+
+    /// Adds the JSON output of another command to the document.
+    pub fn record_output(&mut self, field: &str, output: &str) -> Result<(), Failure> {
+        if self.json.is_some() {
+            self.record(field, serde_json::from_str(output).map_err(Failure::message)?);
+        }
+        Ok(())
+    }
+
+    /// Fetches a source or task file without its secrets. Returns `None` if it does not exist.
+    pub async fn stored_file(&mut self, kind: CfgType, name: String) -> Result<Option<String>, Failure> {
+        let (request, options) = (GetCfgRequest { r#type: kind.into(), name }, self.options());
+        let response =
+            self.context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
+        if [Code::TaskNotFound, Code::SourceNotFound].into_iter().any(|code| has_code(&response.msg, code)) {
+            return Ok(None);
+        }
+        require_success(response.result, &response.msg, &[]).map(|()| Some(response.cfg))
+    }
+
+    /// Prints how other commands and a browser reach this migration.
+    pub fn print_access(&self) {
+        let (console, masters) = (&self.console, &self.context.masters);
+        console.entry(
+            Tone::Strong,
+            "Watch",
+            &format!("{}/dashboard/, or in another terminal:", masters.url()),
+        );
+        console.command(&match &self.data_dir {
+            Some(directory) => format!("export DM_DATA_DIR={}", shell_word(&directory.to_string_lossy())),
+            None => format!("export DM_MASTER_ADDR={}", shell_word(&masters.addresses().join(","))),
+        });
+        console.command("dmctl top");
+        if self.data_dir.is_some() {
+            console.detail("To make changes on the page, log in with the password in $DM_DATA_DIR/token.");
+        }
+    }
+}
+
+/// Converts a response into an error unless it has succeeded for all its `sources`.
+pub fn require_success(result: bool, message: &str, sources: &[CommonWorkerResponse]) -> Result<(), Failure> {
+    match sources.iter().find(|source| !source.result) {
+        Some(source) => Err(Failure::message(&source.msg)),
+        None if result => Ok(()),
+        None => Err(Failure::message(message)),
+    }
+}

@@ -1,0 +1,188 @@
+//! `migrate`: copies, follows and verifies databases with one command, on a private cluster or on the user's.
+
+mod check;
+mod config_files;
+mod console;
+mod copy;
+mod follow;
+mod migration;
+mod option_file;
+mod phases;
+mod plan;
+mod probe;
+mod selection;
+mod server;
+mod start;
+mod status;
+mod switch;
+mod url;
+mod verify;
+
+use self::console::Console;
+use crate::args::{ConnectionArgs, MigrateArgs, OutputFormat, StopWritesMethod};
+use crate::connection::{self, ClusterChoice};
+use crate::failure::Failure;
+use crate::interrupts::Interrupts;
+use crate::private_cluster::{DataDir, PrivateCluster};
+use crate::terminal::Tone;
+use dm_proto::error::{Code, Error};
+use migration::Migration;
+use plan::Plan;
+use serde_json::{Map, Value, json};
+use std::io::IsTerminal;
+
+/// The exit code for an error or an interruption. As for `diff`, 1 means that the target differs.
+pub const ERROR_CODE: u8 = 2;
+
+/// Runs the command, and returns the JSON document if `output` requests one. Handles signals itself, because the
+/// private cluster has to shut down first.
+pub async fn run_migrate(
+    args: MigrateArgs,
+    flags: &ConnectionArgs,
+    sources: &[String],
+    output: Option<OutputFormat>,
+) -> Result<String, Failure> {
+    if !sources.is_empty() {
+        return Err(Code::MigrateArguments
+            .error("the first URL names the source, so --source does not apply")
+            .into());
+    }
+    let mut json = (output == Some(OutputFormat::Json)).then(Map::new);
+    let outcome = Box::pin(run_on_cluster(args, flags, &mut json)).await;
+    let Some(fields) = json else { return outcome.map(|()| String::new()) };
+    let (code, error) = match outcome {
+        Ok(()) => (0, None),
+        Err(Failure::Report { code, error, .. }) => (code, error),
+        Err(failure) => (ERROR_CODE, Some(failure.text())),
+    };
+    let head = [("result", json!(code == 0)), ("msg", json!(error.clone().unwrap_or_default()))];
+    let document: Value =
+        head.into_iter().map(|(key, value)| (key.to_owned(), value)).chain(fields).collect();
+    let stdout = format!("{document:#}\n");
+    if code == 0 { Ok(stdout) } else { Err(Failure::Report { code, stdout, error }) }
+}
+
+async fn run_on_cluster(
+    args: MigrateArgs,
+    flags: &ConnectionArgs,
+    json: &mut Option<Map<String, Value>>,
+) -> Result<(), Failure> {
+    let (mut plan, choice) = (Plan::new(args)?, ClusterChoice::new(flags)?);
+    check_switch_flags(&plan.args, &choice)?;
+    // A user of the mysql client may expect these flags to protect the connections to the databases.
+    if !matches!(choice, ClusterChoice::Masters) && (flags.ssl_ca.is_some() || flags.ssl_cert.is_some()) {
+        let error = Code::MigrateArguments
+            .error("--ssl-ca and --ssl-cert apply to the masters, not to the databases");
+        return Err(error.with_workaround("Append `?ssl-ca=FILE` to the URL of the server.").into());
+    }
+    if plan.args.print_config != Some(None) {
+        plan.source.prompt_for_password()?;
+        plan.target.prompt_for_password()?;
+    }
+    let cluster = start_private_cluster(&plan, choice).await?;
+    let masters = match &cluster {
+        Some(cluster) => cluster.directory().connect().await?,
+        None => connection::connect_to_masters(flags).await?,
+    };
+    let output = if json.is_some() { OutputFormat::Json } else { OutputFormat::Table };
+    let mut migration = Migration {
+        context: connection::new_context(masters, flags, Some(output), Interrupts::default())?,
+        console: Console::new(json.is_some() || plan.args.print_config == Some(None)),
+        data_dir: cluster.as_ref().map(|cluster| cluster.directory().path().to_owned()),
+        plan,
+        json: json.take(),
+        has_succeeded: false,
+        shown_findings: Default::default(),
+        stalled_since: None,
+    };
+    migration.record("task", json!(migration.plan.task));
+    let outcome = match cluster {
+        Some(cluster) => run_privately(&mut migration, cluster).await,
+        None => run_until_signal(&mut migration).await,
+    };
+    *json = migration.json;
+    outcome
+}
+
+/// Rejects a cutover that could only fail after the copy.
+fn check_switch_flags(args: &MigrateArgs, choice: &ClusterChoice) -> Result<(), Error> {
+    let (switch, is_private) = (&args.switch, !matches!(choice, ClusterChoice::Masters));
+    let rejected = |message: &str, advice: &'static str| {
+        Err(Code::MigrateArguments.error(message).with_workaround(advice))
+    };
+    let starts = !args.dry_run && args.print_config.is_none();
+    if starts && switch.cutover && !switch.yes && !std::io::stdin().is_terminal() {
+        return rejected("there is no terminal on which to confirm --cutover", "Add --yes.");
+    }
+    match (&switch.cutover_hook, switch.stop_writes) {
+        (Some(_), _) if !is_private => rejected(
+            "--cutover-hook applies only to a private worker",
+            "Set `cutover-hook` on the cluster's workers.",
+        ),
+        (Some(hook), _) if rustix::fs::access(hook, rustix::fs::Access::EXEC_OK).is_err() => rejected(
+            &format!("the cutover hook {} is not executable", hook.display()),
+            "Correct --cutover-hook.",
+        ),
+        (None, StopWritesMethod::Hook) if is_private => {
+            rejected("--stop-writes hook has no hook", "Add --cutover-hook.")
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Option<PrivateCluster>, Error> {
+    let directory = match choice {
+        ClusterChoice::Masters => return Ok(None),
+        // The migration's own directory may be in use, and starting its cluster would resume the task.
+        _ if plan.args.dry_run || plan.args.print_config.is_some() => DataDir::temporary()?,
+        ClusterChoice::Private(path) => DataDir::new(&path)?,
+        ClusterChoice::Unspecified => DataDir::default_for(&plan.identity())?,
+    };
+    PrivateCluster::start(directory, &plan.identity(), plan.args.switch.cutover_hook.as_deref())
+        .await
+        .map(Some)
+}
+
+/// Runs the migration, and then stops the private cluster at a safe moment.
+async fn run_privately(migration: &mut Migration, mut cluster: PrivateCluster) -> Result<(), Failure> {
+    let work = async {
+        let outcome = run_until_signal(migration).await;
+        let interrupts = Interrupts::default();
+        let settled = tokio::select! {
+            settled = Box::pin(migration.settle_switch()) => settled,
+            _ = interrupts.wait_for_exit_signal() => Err(Failure::message("interrupted again")),
+        };
+        settled.map_err(|failure| {
+            let message =
+                format!("a switch of task {} may be unfinished, with both sides closed", migration.plan.task);
+            let advice = "Run the same command again now. It completes or undoes the switch.";
+            Code::MigrationStopped.error(message).with_cause(failure.text()).with_workaround(advice)
+        })?;
+        outcome
+    };
+    let outcome = tokio::select! {
+        outcome = Box::pin(work) => outcome,
+        error = cluster.supervise() => Err(error.into()),
+    };
+    cluster.stop().await;
+    outcome
+}
+
+async fn run_until_signal(migration: &mut Migration) -> Result<(), Failure> {
+    let interrupts = migration.context.interrupts.clone();
+    tokio::select! {
+        outcome = Box::pin(migration.run()) => return outcome,
+        _ = interrupts.wait_for_exit_signal() => {}
+    }
+    let text = match migration.data_dir {
+        Some(_) => "Nothing is replicated until you run the same command again.",
+        None => "A task that has started continues in the cluster. The same command attaches to it.",
+    };
+    migration.console.print_rendered("");
+    migration.console.entry(Tone::Strong, "Stopping", text);
+    if migration.has_succeeded {
+        return Ok(());
+    }
+    let error = migration.json.is_some().then(|| "interrupted by a signal".to_owned());
+    Err(Failure::Report { code: ERROR_CODE, stdout: String::new(), error })
+}

@@ -1,0 +1,109 @@
+//! The order of the phases: check, copy, catch up, verify, and then switch or follow.
+
+use super::follow::Readiness;
+use super::migration::Migration;
+use crate::diff::DiffReport;
+use crate::failure::Failure;
+use crate::terminal::Tone;
+use dm_proto::error::Code;
+use dm_proto::pb::{CfgType, CutoverStage};
+
+impl Migration {
+    /// Runs the migration from wherever an earlier run has stopped.
+    pub async fn run(&mut self) -> Result<(), Failure> {
+        if let Some(directory) = self.plan.args.print_config.clone() {
+            return self.print_config(directory.as_deref()).await;
+        }
+        let stored = self.stored_file(CfgType::TaskType, self.plan.task.clone()).await?;
+        let cutover = self.fetch_cutover().await?;
+        // An interrupted switch comes first: the application may be locked out, and a server may be unreachable.
+        if !cutover.stage().is_settled() || cutover.target_in_charge() {
+            match stored.as_deref().filter(|_| !self.plan.args.dry_run) {
+                Some(stored) => self.check_same_migration(stored)?,
+                None => return Err(self.switched_error(&cutover)),
+            }
+            self.print_access();
+            let cutover = self.phase("Switching", async |m| m.follow_switch(&cutover).await).await?;
+            if cutover.target_in_charge() || cutover.stage() == CutoverStage::CutoverFinished {
+                return self.continue_after_switch(&cutover).await;
+            }
+        }
+        self.check_and_start(stored.as_deref()).await?;
+        if self.plan.args.dry_run {
+            self.console.entry(
+                Tone::Good,
+                "Dry run",
+                "Nothing blocks the copy. To start it, omit --dry-run.",
+            );
+            return Ok(());
+        }
+        self.print_access();
+        self.copy_and_verify().await
+    }
+
+    async fn check_and_start(&mut self, stored: Option<&str>) -> Result<(), Failure> {
+        let source = self.phase("Checking", Self::probe_servers).await?;
+        self.offer_copy(&source).await?;
+        if let Some(stored) = stored {
+            self.check_same_migration(stored)?;
+        }
+        let start = async |m: &mut Self| match stored {
+            _ if m.plan.args.dry_run => m.check(&source.databases, stored.is_none()).await,
+            Some(stored) => m.resume(stored, &source.databases).await,
+            None => {
+                m.check(&source.databases, true).await?;
+                m.start().await
+            }
+        };
+        self.phase("Checking", start).await
+    }
+
+    async fn copy_and_verify(&mut self) -> Result<(), Failure> {
+        self.phase("Copying", Self::wait_for_copy).await?;
+        if !self.plan.args.copy_only {
+            let position = self.phase("Following", Self::catch_up).await?;
+            self.console.entry(Tone::Good, "Caught up", &format!("with the binlog at {position}"));
+        }
+        let report = self.phase("Verifying", Self::verify).await;
+        if !self.plan.ends_by_itself() {
+            // Replication has to continue, so that the user can repair the target and compare again.
+            let report =
+                report.inspect_err(|failure| self.console.entry(Tone::Bad, "Error", &failure.text()));
+            return self.follow(Readiness::new(report.as_ref().ok())).await;
+        }
+        self.require_equal(&report?)?;
+        if self.plan.args.switch.cutover {
+            return self.switch().await;
+        }
+        let mut text = "Later changes on the source are not copied.".to_owned();
+        if !self.plan.args.copy_only {
+            // The diff accepts changes that are still on their way to the target.
+            let position = self.phase("Following", Self::catch_up).await?;
+            text = match self.data_dir {
+                Some(_) => format!("at {position}. The same command applies later changes."),
+                None => format!("The cluster keeps replicating until `dmctl stop-task {}`.", self.plan.task),
+            };
+        }
+        self.console.entry(Tone::Good, "Done", &text);
+        Ok(())
+    }
+
+    fn require_equal(&self, report: &DiffReport) -> Result<(), Failure> {
+        let (task, code) = (&self.plan.task, report.exit_code());
+        let error = match code {
+            0 => return Ok(()),
+            1 => Code::TablesDiffer.error(format!("the target of task {task} differs from its source")),
+            _ => Code::MigrationStopped.error(format!("task {task} could not be verified completely")),
+        };
+        let repair = format!("`dmctl diff {task} --repair` makes the rows equal");
+        let advice = match (self.plan.args.copy_only, &self.data_dir) {
+            (true, _) => {
+                format!("If rows differ, stop the writes on the source. {}", self.start_over_advice())
+            }
+            (false, Some(_)) => format!("{repair}, while `dmctl migrate` runs without --once and --cutover."),
+            (false, None) => format!("{repair}."),
+        };
+        let error = report.error().unwrap_or_else(|| error.with_workaround(advice));
+        Err(Failure::Report { code, stdout: String::new(), error: Some(error.to_string()) })
+    }
+}

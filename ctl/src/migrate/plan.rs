@@ -1,0 +1,251 @@
+//! Translates the arguments of `migrate` into a source file and a task file.
+
+use super::option_file::OptionFile;
+use super::selection::{block_allow_list, name_pattern};
+use super::server::{Server, Side, hide_passwords};
+use super::url::ServerUrl;
+use crate::args::MigrateArgs;
+use crate::output::write_stderr;
+use dm_proto::config::{ObjectGroup, Secret, SourceConfig, TaskConfig, with_tls_files, with_values};
+use dm_proto::error::{Code, Error};
+use dm_proto::pb::ServerFacts;
+use serde_json::{Map, Value, json};
+use sha2::{Digest, Sha256};
+
+/// Leaves room for the suffixes of the two source IDs, which have at most 32 characters.
+const MAX_NAME_CHARS: usize = 24;
+const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
+/// The name of the generated block in `block-allow-list` and in `loaders`.
+pub const BLOCK_NAME: &str = "migrate";
+
+/// A migration as the user has requested it.
+pub struct Plan {
+    pub args: MigrateArgs,
+    pub task: String,
+    pub source: Server,
+    pub target: Server,
+    /// The settings of the source, once a worker has connected to it.
+    pub source_facts: ServerFacts,
+    selection: Value,
+}
+
+impl Plan {
+    /// Validates the arguments without connecting to a server.
+    pub fn new(mut args: MigrateArgs) -> Result<Self, Error> {
+        let [source, target] = parse_servers(&mut args)?;
+        check_databases(&source, &target)?;
+        let selection = block_allow_list(&source.databases, &args.selection.tables, &args.selection.exclude)?;
+        let task = match &args.name {
+            Some(name) if is_valid_name(name) => name.clone(),
+            Some(_) => {
+                return Err(invalid(format!(
+                    "--name must have 1 to {MAX_NAME_CHARS} letters, digits, `_` or `-`"
+                )));
+            }
+            None => default_name(&target.databases[0]),
+        };
+        if args.selection.objects.len() > 1 && args.selection.objects.iter().any(|kind| kind == "none") {
+            return Err(invalid("--objects: `none` cannot be combined with other values"));
+        }
+        let plan = Self { args, task, source, target, source_facts: ServerFacts::default(), selection };
+        SourceConfig::parse(&to_request(&plan.source_file())?)?;
+        TaskConfig::parse(&to_request(&plan.task_file())?)?;
+        Ok(plan)
+    }
+
+    /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot take
+    /// over this migration's checkpoint.
+    pub fn source_id(&self) -> String {
+        format!("{}-{}", self.task, short_hash(&self.source.address()))
+    }
+
+    /// Returns a text that distinguishes this migration from others, and is valid as a file name.
+    pub fn identity(&self) -> String {
+        format!(
+            "{}-{}",
+            self.task,
+            short_hash(&format!("{} {}", self.source.address(), self.target.address()))
+        )
+    }
+
+    /// Returns true if the command exits after the verification or the switch.
+    pub fn ends_by_itself(&self) -> bool {
+        self.args.once || self.args.copy_only || self.args.switch.cutover
+    }
+
+    /// Returns the objects that are migrated besides tables.
+    pub fn objects(&self) -> Vec<ObjectGroup> {
+        let requested = &self.args.selection.objects;
+        let is_selected = |group: &ObjectGroup| match group {
+            _ if !requested.is_empty() => {
+                requested.iter().any(|kind| kind == "all" || kind == group.as_str())
+            }
+            ObjectGroup::Views | ObjectGroup::Routines => true,
+            // Only a switch creates these. If none can follow, the pre-check must list them as not migrated.
+            ObjectGroup::Triggers | ObjectGroup::Events => self.args.switch.cutover || !self.ends_by_itself(),
+            ObjectGroup::Accounts => false,
+        };
+        ObjectGroup::ALL.into_iter().filter(is_selected).collect()
+    }
+
+    pub fn source_file(&self) -> Value {
+        let mut file = json!({"source-id": self.source_id(), "from": self.source.connection_block()});
+        if self.args.copy_only {
+            file["require-binlog"] = json!(false);
+        } else if self.source_facts.gtid {
+            file["enable-gtid"] = json!(true);
+        }
+        file
+    }
+
+    pub fn task_file(&self) -> Value {
+        let limits = &self.args.limits;
+        let mut file = json!({
+            "name": self.task,
+            "task-mode": if self.args.copy_only { "full" } else { "all" },
+            "case-sensitive": self.source_facts.case_sensitive,
+            "objects": self.objects().into_iter().map(ObjectGroup::as_str).collect::<Vec<_>>(),
+            "target-database": self.target.connection_block(),
+            "mysql-instances": [
+                {"source-id": self.source_id(), "block-allow-list": BLOCK_NAME, "loader-config-name": BLOCK_NAME}
+            ],
+            "block-allow-list": {BLOCK_NAME: self.selection},
+            "loaders": {BLOCK_NAME: {
+                "max-rows-per-second": limits.max_rows_per_second.unwrap_or(0),
+                "max-bytes-per-second": limits.max_bytes_per_second.as_deref().unwrap_or("0"),
+                "max-target-latency": limits.max_target_latency.as_deref().unwrap_or("0s"),
+                "max-history-length": limits.max_history_length.unwrap_or(0),
+            }},
+        });
+        let routes = self.routes();
+        if !routes.is_empty() {
+            file["mysql-instances"][0]["route-rules"] = routes.keys().cloned().collect();
+            file["routes"] = routes.into();
+        }
+        if !self.args.ignore_checks.is_empty() {
+            file["ignore-checking-items"] = json!(self.args.ignore_checks);
+        }
+        file
+    }
+
+    fn routes(&self) -> Map<String, Value> {
+        let renamed =
+            self.source.databases.iter().zip(&self.target.databases).filter(|(from, to)| from != to);
+        let route = |(from, to): (&String, &String)| json!({"schema-pattern": name_pattern(from), "target-schema": to});
+        (1..).map(|number| format!("rename-{number}")).zip(renamed.map(route)).collect()
+    }
+}
+
+/// Formats a source or task file as YAML.
+pub fn to_yaml(file: &Value) -> Result<String, Error> {
+    with_values(&file.to_string(), [])
+}
+
+/// Formats a file for the masters, with the contents of the certificate files that it names.
+pub fn to_request(file: &Value) -> Result<String, Error> {
+    with_tls_files(&to_yaml(file)?)
+}
+
+/// Returns the source and the target. The target has the names of all databases.
+fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
+    let (source_text, target_text) = match args.target_url.clone() {
+        Some(target) => (args.source_url.clone(), target),
+        // `--print-config` has taken the next URL for its optional value.
+        None => {
+            let first = args.print_config.as_mut().and_then(Option::take);
+            let first = first.ok_or_else(|| invalid("the target URL is missing"))?;
+            let mut texts = [Secret::new(first.to_string_lossy()), args.source_url.clone()];
+            texts.sort_by_key(|text| std::env::args().position(|argument| argument == text.expose()));
+            texts.into()
+        }
+    };
+    let parse = |side: Side, text: &Secret| {
+        ServerUrl::parse(text.expose()).map_err(|reason| side.invalid_url(reason))
+    };
+    let (source, mut target) = (parse(Side::Source, &source_text)?, parse(Side::Target, &target_text)?);
+    if let Err(error) =
+        hide_passwords([(Side::Source, &source_text, &source), (Side::Target, &target_text, &target)])
+    {
+        write_stderr(&format!("Warning: the passwords stay visible in the process list: {error}\n"));
+    }
+    if target.databases.is_empty() {
+        target.databases.clone_from(&source.databases);
+    }
+    let file = OptionFile::load(args.defaults_file.as_deref())?;
+    Ok([Server::new(Side::Source, source, &file)?, Server::new(Side::Target, target, &file)?])
+}
+
+fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {
+    if source.databases.is_empty() {
+        return Err(Side::Source.invalid_url("it names no database, as in mysql://USER@HOST/shop,billing"));
+    }
+    if target.databases.len() != source.databases.len() {
+        return Err(
+            Side::Target.invalid_url("it must name no database, or one for each database of the source")
+        );
+    }
+    for server in [source, target] {
+        if let Some(name) =
+            server.databases.iter().find(|name| SYSTEM_DATABASES.contains(&&*name.to_lowercase()))
+        {
+            return Err(server.side.invalid_url(format!("`{name}` is a system database")));
+        }
+    }
+    let shared = source.databases.iter().find(|name| target.databases.contains(name));
+    match shared.filter(|_| source.address() == target.address()) {
+        Some(name) => {
+            Err(invalid(format!("database `{name}` at {} is both source and target", source.address())))
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    (1..=MAX_NAME_CHARS).contains(&name.len()) && !name.starts_with('-') && name.chars().all(is_name_char)
+}
+
+fn is_name_char(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_-".contains(c)
+}
+
+fn default_name(database: &str) -> String {
+    if is_valid_name(database) {
+        return database.to_owned();
+    }
+    let hash = short_hash(database);
+    let readable = database.chars().filter(|c| is_name_char(*c) && *c != '-');
+    format!("{}_{hash}", String::from_iter(readable.take(MAX_NAME_CHARS - 1 - hash.len())))
+}
+
+/// Stored checkpoints and data directories have this hash in their names, so it must never change.
+fn short_hash(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..3])
+}
+
+fn invalid(message: impl Into<String>) -> Error {
+    Code::MigrateArguments.error(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_names_are_valid_and_stable() {
+        assert_eq!((default_name("shop-1"), short_hash("abc")), ("shop-1".into(), "ba7816".into()));
+        for database in ["商店", "-x", "a b/..", &"n".repeat(64)] {
+            assert!(is_valid_name(&default_name(database)), "{database}");
+        }
+    }
+
+    #[test]
+    fn passwords_survive_the_conversion_to_yaml() {
+        for password in ["007", "null", "~", "1e3", "no", " a: b #c ", "\"'\\", "a\nb\t", "密码🔑"] {
+            let file = json!({"source-id": "s", "from": {"host": "::1", "port": 1, "user": "u", "password": password}});
+            assert_eq!(
+                SourceConfig::parse(&to_request(&file).unwrap()).unwrap().from.password.expose(),
+                password
+            );
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Has a worker connect to both servers, which decides on TLS and on whether the binlog can be followed.
+
+use super::migration::{Migration, require_success};
+use super::plan::to_request;
+use super::server::{Server, Side, Tls};
+use crate::client::{CallOptions, ClusterClient, none_if_unimplemented};
+use crate::failure::Failure;
+use crate::terminal::Tone;
+use dm_proto::CheckState;
+use dm_proto::config::SslMode;
+use dm_proto::error::Code;
+use dm_proto::pb::{InspectSourceRequest, InspectSourceResponse};
+use serde_json::json;
+use std::io::IsTerminal;
+
+/// The pre-checks that explain why a binlog cannot be followed.
+const BINLOG_CHECKS: [&str; 2] = ["binlog_enable", "binlog_format"];
+
+impl Migration {
+    /// Connects to both servers and prints what they are. Returns the result for the source.
+    pub async fn probe_servers(&mut self) -> Result<InspectSourceResponse, Failure> {
+        let options = self.options();
+        let Self { plan, context, console, .. } = self;
+        let (mut first, mut second) = (context.masters.clone(), context.masters.clone());
+        let (source, target) = tokio::join!(
+            Box::pin(probe(&mut first, options, &mut plan.source)),
+            Box::pin(probe(&mut second, options, &mut plan.target))
+        );
+        let source = source?;
+        plan.source_facts = source.server.clone().ok_or_else(|| {
+            let failure = source.lines.iter().find(|line| line.state() == CheckState::Failure);
+            failure.map_or_else(outdated_cluster, |line| Code::MigrationStopped.error(&line.message).into())
+        })?;
+        console.entry(Tone::Strong, "Source", &describe(&plan.source, &source));
+        console.entry(Tone::Strong, "Target", &describe(&plan.target, &target?));
+        Ok(source)
+    }
+
+    /// Offers a one-time copy if the source has no row binlog. Fails unless the user accepts it.
+    pub async fn offer_copy(&mut self, source: &InspectSourceResponse) -> Result<(), Failure> {
+        let args = &self.plan.args;
+        if self.plan.source_facts.row_binlog || args.copy_only {
+            return Ok(());
+        }
+        for line in source.lines.iter().filter(|line| BINLOG_CHECKS.contains(&line.name.as_str())) {
+            if line.state() != CheckState::Success {
+                self.console.entry(
+                    Tone::Warning,
+                    "Binlog",
+                    &format!("{}. {}", line.message, line.instruction),
+                );
+            }
+        }
+        let question = "Copy the databases once, without the changes that follow?";
+        let may_ask = std::io::stdin().is_terminal() && !args.switch.cutover && !args.switch.yes;
+        if may_ask && self.context.confirm(question).await? == Some(true) {
+            self.plan.args.copy_only = true;
+            return Ok(());
+        }
+        let message = format!("the source {} has no row binlog to follow", self.plan.source.address());
+        let advice = "Change the setting. For a one-time copy instead, stop the writes on the source and use --copy-only.";
+        Err(Code::MigrationStopped.error(message).with_workaround(advice).into())
+    }
+}
+
+/// Connects to `server`, and replaces [`Tls::Preferred`] by the setting that works.
+async fn probe(
+    masters: &mut ClusterClient,
+    options: CallOptions,
+    server: &mut Server,
+) -> Result<InspectSourceResponse, Failure> {
+    let requested = server.tls;
+    let attempts = match requested {
+        Tls::Preferred => vec![Tls::Enabled(SslMode::Required), Tls::Disabled],
+        tls => vec![tls],
+    };
+    let mut causes = Vec::new();
+    for tls in attempts {
+        server.tls = tls;
+        let file = to_request(&json!({
+            "source-id": format!("migrate-{}", server.side.name()),
+            "from": server.connection_block(),
+            "require-binlog": server.side == Side::Source,
+        }))?;
+        let request = InspectSourceRequest { file, ..Default::default() };
+        let call =
+            masters.call(request, options, async |mut c, r| none_if_unimplemented(c.inspect_source(r).await));
+        let response = call.await?.ok_or_else(outdated_cluster)?;
+        require_success(response.msg.is_empty(), &response.msg, &[])?;
+        match response.lines.iter().find(|line| line.name == "source_connection") {
+            Some(line) if line.state() == CheckState::Success => return Ok(response),
+            // The message starts by calling either server a source.
+            Some(line) => {
+                causes.push(line.message.split_once(": ").map_or(&*line.message, |parts| parts.1).to_owned())
+            }
+            None => return Err(outdated_cluster()),
+        }
+    }
+    server.tls = requested;
+    causes.dedup();
+    causes.reverse();
+    let advice = format!(
+        "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from the URL, {}, the option \
+         file, MYSQL_PWD or a prompt.",
+        server.side.password_variable()
+    );
+    let message = format!("cannot connect to the {} {}", server.side.name(), server.address());
+    Err(Code::MigrationStopped
+        .error(message)
+        .with_cause(causes.join("; with TLS: "))
+        .with_workaround(advice)
+        .into())
+}
+
+fn describe(server: &Server, response: &InspectSourceResponse) -> String {
+    let version = response.server.as_ref().map_or("", |facts| &facts.version);
+    let product = match version.split_once('-').unwrap_or((version, "")) {
+        ("", _) => "a server".to_owned(),
+        (_, suffix) if suffix.starts_with("TiDB") => suffix.replacen('-', " ", 1),
+        (number, suffix) if suffix.contains("MariaDB") => format!("MariaDB {number}"),
+        (number, _) => format!("MySQL {number}"),
+    };
+    let tls = if server.tls == Tls::Disabled { "not encrypted" } else { "TLS" };
+    format!("{} on {product} at {}, {tls}", server.databases.join(", "), server.address())
+}
+
+fn outdated_cluster() -> Failure {
+    let error = Code::MigrationStopped.error("a master or a worker is too old for `dmctl migrate`");
+    error.with_workaround("Upgrade dm-master and dm-worker to the version of dmctl.").into()
+}

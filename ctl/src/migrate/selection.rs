@@ -1,0 +1,154 @@
+//! Translates the databases of the source URL, `--tables` and `--exclude` into a block-allow-list.
+
+use dm_proto::error::{Code, Error};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const MAX_PATTERN_CHARS: usize = 65;
+
+/// An entry of `--tables` or `--exclude`. Only `*` in `table` is a wildcard.
+struct Entry<'a> {
+    database: &'a str,
+    table: &'a str,
+}
+
+/// Builds the block-allow-list.
+pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[String]) -> Result<Value, Error> {
+    let (tables, exclude) =
+        (parse_entries("--tables", tables, databases)?, parse_entries("--exclude", exclude, databases)?);
+    let rule = |entry: &Entry<'_>, table: String| json!({"db-name": name_pattern(entry.database), "tbl-name": table});
+    let mut list = json!({"do-dbs": databases.iter().map(|name| name_pattern(name)).collect::<Vec<_>>()});
+    if !tables.is_empty() {
+        let rules = tables.iter().map(|entry| Ok(rule(entry, pattern_without(entry, &exclude)?)));
+        list["do-tables"] = rules.collect::<Result<_, Error>>()?;
+    }
+    if !exclude.is_empty() {
+        list["ignore-tables"] = exclude.iter().map(|entry| rule(entry, table_pattern(entry.table))).collect();
+    }
+    Ok(list)
+}
+
+fn parse_entries<'a>(
+    flag: &str,
+    texts: &'a [String],
+    databases: &'a [String],
+) -> Result<Vec<Entry<'a>>, Error> {
+    let parse = |text: &'a str| {
+        let qualified = databases.iter().filter_map(|database| {
+            Some(Entry { database, table: text.strip_prefix(database.as_str())?.strip_prefix('.')? })
+        });
+        let entry = match (qualified.max_by_key(|entry| entry.database.len()), databases) {
+            (None, [database]) if !text.contains('.') => Some(Entry { database, table: text }),
+            (qualified, _) => qualified,
+        };
+        entry.filter(|entry| (1..=MAX_PATTERN_CHARS).contains(&entry.table.chars().count())).ok_or_else(
+            || {
+                Code::MigrateArguments
+                    .error(format!("{flag}: `{text}` is not a table of a database in the source URL"))
+                    .with_workaround(format!(
+                        "Write DATABASE.TABLE, where DATABASE is {}.",
+                        databases.join(" or ")
+                    ))
+            },
+        )
+    };
+    texts.iter().map(|text| parse(text.trim())).collect()
+}
+
+/// Returns the pattern of a task file that matches exactly `name`.
+pub fn name_pattern(name: &str) -> String {
+    if name.contains('*') { format!("~^{}$", escape(name)) } else { table_pattern(name) }
+}
+
+fn table_pattern(table: &str) -> String {
+    if !table.starts_with('~') && !table.contains(['?', '[']) && literal_prefix(table).is_some() {
+        return table.to_owned();
+    }
+    format!("~^{}$", table.split('*').map(escape).collect::<Vec<_>>().join(".*"))
+}
+
+/// Returns the text before a final `*`, or `None` if `table` has a `*` elsewhere.
+fn literal_prefix(table: &str) -> Option<&str> {
+    Some(table.strip_suffix('*').unwrap_or(table)).filter(|prefix| !prefix.contains('*'))
+}
+
+fn escape(text: &str) -> String {
+    text.chars()
+        .flat_map(|c| r"\.+*?()|[]{}^$#&-~".contains(c).then_some('\\').into_iter().chain([c]))
+        .collect()
+}
+
+/// Returns the pattern for the tables of `entry` that are not excluded. The pattern itself must omit them, because
+/// `do-tables` takes precedence over `ignore-tables`.
+fn pattern_without(entry: &Entry<'_>, exclude: &[Entry<'_>]) -> Result<String, Error> {
+    let conflict =
+        |reason: String| Code::MigrateArguments.error(format!("--tables `{}`: {reason}", entry.table));
+    let mut suffixes = Vec::new();
+    for excluded in exclude.iter().filter(|other| other.database == entry.database).map(|other| other.table) {
+        let (prefix, excluded_prefix) = (literal_prefix(entry.table).zip(literal_prefix(excluded)))
+            .ok_or_else(|| {
+                conflict("together with --exclude, `*` is allowed only at the end of a name".into())
+            })?;
+        if excluded == entry.table || (excluded.ends_with('*') && prefix.starts_with(excluded_prefix)) {
+            return Err(conflict(format!("--exclude `{excluded}` excludes all of it")));
+        }
+        suffixes.extend(excluded.strip_prefix(prefix));
+    }
+    Ok(match entry.table.strip_suffix('*').filter(|_| !suffixes.is_empty()) {
+        Some(prefix) => format!("~^{}{}$", escape(prefix), any_text_except(&suffixes)),
+        None => table_pattern(entry.table),
+    })
+}
+
+/// Returns a regular expression for every text except the `excluded` ones, which may end in `*`. The filters have no
+/// negative look-ahead, so the expression branches at each character.
+fn any_text_except(excluded: &[&str]) -> String {
+    let initials: BTreeSet<char> = excluded.iter().filter_map(|text| text.chars().next()).collect();
+    if initials.is_empty() {
+        return ".+".to_owned();
+    }
+    let mut branches = vec![format!("[^{}].*", escape(&String::from_iter(&initials)))];
+    for initial in initials {
+        let rests: Vec<&str> = excluded.iter().filter_map(|text| text.strip_prefix(initial)).collect();
+        if !rests.contains(&"*") {
+            branches.push(escape(&initial.to_string()) + &any_text_except(&rests));
+        }
+    }
+    branches.extend((!excluded.contains(&"")).then(String::new));
+    format!("({})", branches.join("|"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(databases: &str, tables: &str, exclude: &str) -> Result<Value, Error> {
+        let words = |text: &str| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+        block_allow_list(&words(databases), &words(tables), &words(exclude))
+    }
+
+    #[test]
+    fn only_a_star_in_a_table_name_is_a_wildcard() {
+        assert_eq!(
+            list("a a* ~b c?", "", "").unwrap(),
+            json!({"do-dbs": ["a", r"~^a\*$", r"~^\~b$", r"~^c\?$"]})
+        );
+        for (tables, exclude, pattern) in [
+            ("t*", "", "t*"),
+            ("*_[1]", "", r"~^.*_\[1\]$"),
+            ("d.a.b", "x", "a.b"),
+            ("t*", "t tab*", "~^t([^a].*|a([^b].*|))$"),
+        ] {
+            assert_eq!(list("d", tables, exclude).unwrap()["do-tables"][0]["tbl-name"], pattern);
+        }
+    }
+
+    #[test]
+    fn ambiguous_selections_are_rejected() {
+        for (databases, tables, exclude) in
+            [("a b", "t", ""), ("a", "", "b.t"), ("a", "a.", ""), ("a", "t1", "t*"), ("a", "t*", "*x")]
+        {
+            assert!(list(databases, tables, exclude).is_err(), "{tables} {exclude}");
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Creates the source and the task, or resumes those of an earlier run.
+
+use super::migration::{Migration, require_success};
+use super::plan::{BLOCK_NAME, to_request};
+use crate::failure::Failure;
+use crate::private_cluster::DataDir;
+use crate::terminal::Tone;
+use dm_proto::config::{effective_config, parse_yaml_tree, with_tls_files, with_values};
+use dm_proto::error::{Code, shell_word};
+use dm_proto::pb::{
+    CfgType, OperateSourceRequest, SourceOp, StartTaskRequest, SubtaskState, TaskOp, UpdateTaskRequest,
+};
+use serde_json::Value;
+
+/// The settings that cannot change without a new copy, as JSON pointers with their descriptions.
+const FIXED_SETTINGS: [(&str, &str); 6] = [
+    ("/mysql-instances/0/source-id", "another source"),
+    ("/mysql-instances/1", "several sources"),
+    ("/target-database/host", "another target"),
+    ("/target-database/port", "another target"),
+    ("/routes", "other database names"),
+    ("/task-mode", "another setting of --copy-only"),
+];
+const ACCOUNT_KEYS: [&str; 3] = ["user", "password", "security"];
+
+impl Migration {
+    /// Fails unless the `stored` task is an earlier run of this migration.
+    pub fn check_same_migration(&self, stored: &str) -> Result<(), Failure> {
+        let (stored, wanted) = (parse_tree(stored)?, self.plan.task_file());
+        let Some((_, difference)) =
+            FIXED_SETTINGS.iter().find(|(at, _)| stored.pointer(at) != wanted.pointer(at))
+        else {
+            return Ok(());
+        };
+        let task = &self.plan.task;
+        let advice = format!("For a separate migration, choose another --name. {}", self.start_over_advice());
+        let error = Code::MigrateArguments.error(format!("task {task} already exists with {difference}"));
+        Err(error.with_workaround(advice).into())
+    }
+
+    pub fn start_over_advice(&self) -> String {
+        let remove = match &self.data_dir {
+            Some(directory) => {
+                format!("delete the data directory {}", shell_word(&directory.to_string_lossy()))
+            }
+            None => format!("run `dmctl stop-task {}`", self.plan.task),
+        };
+        format!("To start over, empty the target tables, {remove} and add --overwrite.")
+    }
+
+    /// Creates the source and starts the task. The task resumes if the target has its checkpoint.
+    pub async fn start(&mut self) -> Result<(), Failure> {
+        if let Some(directory) = &self.data_dir {
+            DataDir::new(directory)?.claim(self.plan.identity())?;
+        }
+        self.store_source().await?;
+        let (task, remove_meta) = (to_request(&self.plan.task_file())?, self.plan.args.overwrite);
+        self.send_start(StartTaskRequest { task, remove_meta, ..Default::default() }).await
+    }
+
+    /// Applies changed flags and passwords to the `stored` task, and makes it run.
+    pub async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
+        let file = self.updated_task_file(stored)?;
+        let has_changed = parse_tree(&effective_config(&file)?)? != parse_tree(&effective_config(stored)?)?;
+        if has_changed {
+            self.check(visible, false).await?;
+        }
+        self.store_source().await?;
+        let status = self.wait_for_first_report().await?;
+        // The masters do not return passwords, so only a rejected login shows that the stored one is outdated.
+        let needs_update = has_changed || status.has_error(Code::DatabaseOpen);
+        if needs_update {
+            self.update_task(file, status.subtask.state()).await?;
+        }
+        if needs_update || !status.is_working() {
+            self.send_start(StartTaskRequest { stored: self.plan.task.clone(), ..Default::default() })
+                .await?;
+        }
+        let changes = if has_changed { ", with the changed options" } else { "" };
+        self.console.entry(Tone::Good, "Resumed", &format!("task {}{changes}", self.plan.task));
+        Ok(())
+    }
+
+    /// Returns the stored file with the settings that the flags determine. Other edits of the task are kept.
+    fn updated_task_file(&self, stored: &str) -> Result<String, Failure> {
+        let wanted = self.plan.task_file();
+        let limits = wanted["loaders"][BLOCK_NAME].as_object().into_iter().flat_map(|limits| limits.keys());
+        let mut paths = vec![vec!["objects"], vec!["block-allow-list"]];
+        paths.extend(ACCOUNT_KEYS.map(|key| vec!["target-database", key]));
+        paths.extend(limits.map(|key| vec!["loaders", BLOCK_NAME, key]));
+        paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
+        copy_settings(stored, &wanted, &paths)
+    }
+
+    async fn update_task(&mut self, task: String, state: SubtaskState) -> Result<(), Failure> {
+        if state != SubtaskState::NotStarted {
+            let paused = self.context.operate_task(TaskOp::Pause, self.plan.task.clone(), Vec::new()).await?;
+            require_success(paused.result, &paused.msg, &[])?;
+        }
+        let (request, options) = (UpdateTaskRequest { task, sources: Vec::new() }, self.options());
+        let response =
+            self.context.masters.call(request, options, async |mut c, r| c.update_task(r).await).await?;
+        require_success(response.result, &(response.msg + &response.check_result), &response.sources)
+    }
+
+    async fn store_source(&mut self) -> Result<(), Failure> {
+        let wanted = self.plan.source_file();
+        let (op, file) = match self.stored_file(CfgType::SourceType, self.plan.source_id()).await? {
+            // The masters return files with their defaults. Storing that form makes an unchanged update a no-op.
+            None => (SourceOp::StartSource, effective_config(&to_request(&wanted)?)?),
+            Some(stored) => (SourceOp::UpdateSource, stored),
+        };
+        let mut paths = Vec::from(ACCOUNT_KEYS.map(|key| vec!["from", key]));
+        paths.push(vec!["require-binlog"]);
+        let config = vec![copy_settings(&file, &wanted, &paths)?];
+        let (request, options) =
+            (OperateSourceRequest { op: op.into(), config, ..Default::default() }, self.options());
+        let response =
+            self.context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await?;
+        require_success(response.result, &response.msg, &response.sources)
+    }
+
+    async fn send_start(&mut self, request: StartTaskRequest) -> Result<(), Failure> {
+        let options = self.options();
+        let response =
+            self.context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
+        for notice in response.sources.iter().filter(|source| source.result && !source.msg.is_empty()) {
+            self.console.entry(Tone::Strong, "Task", &notice.msg);
+        }
+        // An error of the started task is reported as a finding, together with its remedies.
+        require_success(response.result, &(response.msg + &response.check_result), &[])
+    }
+}
+
+/// Returns `file` with the values that `wanted` has at `paths`.
+fn copy_settings(file: &str, wanted: &Value, paths: &[Vec<&str>]) -> Result<String, Failure> {
+    let change = |path: &Vec<&str>| {
+        let value = path.iter().try_fold(wanted, |value, key| value.get(key));
+        (path.iter().map(ToString::to_string).collect(), value.map(Value::to_string))
+    };
+    Ok(with_tls_files(&with_values(file, paths.iter().map(change))?)?)
+}
+
+fn parse_tree(file: &str) -> Result<Value, Failure> {
+    serde_json::to_value(parse_yaml_tree(file)?).map_err(Failure::message)
+}

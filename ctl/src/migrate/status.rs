@@ -1,0 +1,149 @@
+//! Polls the state of the task, prints new problems, and decides whether to keep waiting.
+
+use super::migration::{Migration, require_success};
+use crate::commands::fetch_overview;
+use crate::failure::Failure;
+use crate::terminal::{format_count, format_duration};
+use crate::view::render_finding;
+use dm_proto::FindingKind;
+use dm_proto::error::Code;
+use dm_proto::pb::{Cutover, Finding, GetOverviewResponse, Severity, SubtaskState, SubtaskView};
+use std::collections::BTreeSet;
+use std::io::IsTerminal;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Younger findings are not printed, because a restart causes some for a moment.
+const MIN_FINDING_AGE_MS: u64 = 3000;
+
+/// The state of the direction that replicates: the task, or its reverse task after a switch.
+#[derive(Default)]
+pub struct TaskStatus {
+    pub subtask: SubtaskView,
+    pub findings: Vec<Finding>,
+    pub cutover: Cutover,
+    now_ms: u64,
+}
+
+impl TaskStatus {
+    /// Returns true if the task is copying or replicating, or has finished.
+    pub fn is_working(&self) -> bool {
+        use SubtaskState::{Done, Loading, Replicating, Switched};
+        matches!(self.subtask.state(), Loading | Replicating | Done | Switched)
+    }
+
+    pub fn has_error(&self, code: Code) -> bool {
+        self.findings.iter().any(|finding| finding.code == code.number())
+    }
+
+    /// Describes the lag and the rate, or else the state.
+    pub fn describe_replication(&self) -> String {
+        let subtask = &self.subtask;
+        match subtask.lag_seconds.filter(|_| subtask.state() == SubtaskState::Replicating) {
+            Some(lag) => {
+                format!("{} behind, {} rows/s", format_duration(lag), format_count(subtask.rows_per_second))
+            }
+            None => subtask.state().label().to_owned(),
+        }
+    }
+}
+
+impl Migration {
+    /// Waits for the next poll and returns the status. Fails if the task is stopped and nobody is expected to repair it.
+    pub async fn next_status(&mut self) -> Result<TaskStatus, Failure> {
+        let status = self.poll().await?;
+        let state = status.subtask.state();
+        self.stalled_since = (!status.is_working()).then(|| self.stalled_since.unwrap_or_else(Instant::now));
+        let has_timed_out =
+            self.stalled_since.is_some_and(|since| since.elapsed() >= self.context.rpc_timeout);
+        let gives_up = self.is_unattended() && (state == SubtaskState::Failed || has_timed_out);
+        self.print_new_findings(&status, gives_up);
+        if !gives_up {
+            return Ok(status);
+        }
+        let message = format!("task {} cannot continue: its state is \"{}\"", self.plan.task, state.label());
+        let mut error = Code::MigrationStopped.error(message);
+        if let Some(finding) = status.findings.first() {
+            error = error.with_cause(&finding.cause);
+        }
+        if self.data_dir.is_some() && !self.plan.args.copy_only {
+            error = error.with_workaround(
+                "Fix the cause, then run the same command again. To use another dmctl command for that, first run \
+                 `dmctl migrate` without --once and --cutover, so that it waits for the repair.",
+            );
+        }
+        Err(error.into())
+    }
+
+    fn is_unattended(&self) -> bool {
+        let args = &self.plan.args;
+        !self.has_succeeded
+            && (args.once || args.copy_only || (args.switch.cutover && !std::io::stdin().is_terminal()))
+    }
+
+    /// Waits until a worker has tried to run the task, for at most [`POLL_TIMEOUT`].
+    pub async fn wait_for_first_report(&mut self) -> Result<TaskStatus, Failure> {
+        use SubtaskState::{NoWorker, Starting, StateUnknown};
+        let started = Instant::now();
+        loop {
+            let status = self.poll().await?;
+            if !matches!(status.subtask.state(), StateUnknown | NoWorker | Starting)
+                || started.elapsed() > POLL_TIMEOUT
+            {
+                return Ok(status);
+            }
+        }
+    }
+
+    async fn poll(&mut self) -> Result<TaskStatus, Failure> {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let mut overview = self.fetch_overview(&self.plan.task.clone()).await?;
+        let cutover = overview.cutovers.pop().unwrap_or_default();
+        if let Some(reverse) = cutover.reverse_tasks.first().filter(|_| cutover.target_in_charge()) {
+            overview = self.fetch_overview(reverse).await?;
+        }
+        let subtask = overview.subtasks.pop().unwrap_or_default();
+        Ok(TaskStatus { subtask, findings: overview.findings, cutover, now_ms: overview.now_ms })
+    }
+
+    /// Fetches the overview of `task`, and waits for a leader for at most `--rpc-timeout`.
+    async fn fetch_overview(&mut self, task: &str) -> Result<GetOverviewResponse, Failure> {
+        let started = Instant::now();
+        loop {
+            let failure = match fetch_overview(&mut self.context.masters, task, &[], POLL_TIMEOUT).await {
+                Ok(overview) => {
+                    let overview = overview.unwrap_or_default();
+                    self.context
+                        .masters
+                        .add_addresses(overview.masters.iter().map(|master| master.address.clone()));
+                    return require_success(overview.result, &overview.msg, &[]).map(|()| overview);
+                }
+                Err(failure) => failure,
+            };
+            if started.elapsed() >= self.context.rpc_timeout {
+                return Err(failure);
+            }
+            self.console.update(None, &format!("waiting for the masters: {}", failure.text()));
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
+        let mut current = BTreeSet::new();
+        for finding in &status.findings {
+            // The progress line already shows the lag and the stage of a cutover.
+            let is_routine = finding.severity() == Severity::Notice
+                || matches!(finding.kind(), Some(FindingKind::Lag | FindingKind::Cutover));
+            if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
+                continue;
+            }
+            let key = format!("{} {} {} {}", finding.kind, finding.code, finding.place, finding.member);
+            if !self.shown_findings.contains(&key) {
+                self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
+            }
+            current.insert(key);
+        }
+        self.shown_findings = current;
+    }
+}

@@ -1,0 +1,99 @@
+//! Runs the cutover of `migrate --cutover`, and settles a switch that was interrupted.
+
+use super::follow::Readiness;
+use super::migration::Migration;
+use crate::commands::run_cutover;
+use crate::cutover::{CutoverClient, CutoverUpdate, switch_error};
+use crate::failure::Failure;
+use crate::terminal::Tone;
+use crate::view::cutover::{render_outcome, render_update, summarise};
+use dm_proto::error::Code;
+use dm_proto::error_text::has_code;
+use dm_proto::pb::Cutover;
+
+impl Migration {
+    /// Moves the application's writes to the target.
+    pub async fn switch(&mut self) -> Result<(), Failure> {
+        self.console.print_rendered("");
+        let args = self.plan.args.switch.for_task(&self.plan.task);
+        let outcome = Box::pin(run_cutover(&mut self.context, args, Vec::new())).await;
+        if let Ok(stdout) | Err(Failure::Report { stdout, .. }) = &outcome {
+            self.record_output("cutover", stdout)?;
+        }
+        if let Err(Failure::Report { error: Some(error), .. }) = outcome {
+            return Err(Failure::message(error));
+        }
+        outcome?;
+        let cutover = self.fetch_cutover().await?;
+        self.continue_after_switch(&cutover).await
+    }
+
+    /// Keeps running if the reverse task or the user needs the private cluster.
+    pub async fn continue_after_switch(&mut self, cutover: &Cutover) -> Result<(), Failure> {
+        let is_complete = cutover.target_in_charge() && switch_error(cutover).is_none();
+        if self.plan.ends_by_itself() && !(self.plan.args.switch.cutover && is_complete) {
+            return Err(self.switched_error(cutover));
+        }
+        self.has_succeeded = true;
+        let runs_reverse_task = self.data_dir.is_some() && !cutover.reverse_tasks.is_empty();
+        if runs_reverse_task {
+            self.console.entry(
+                Tone::Strong,
+                "Way back",
+                "The source follows the target only while this command runs.",
+            );
+        }
+        if self.plan.args.once || (self.plan.args.switch.cutover && !runs_reverse_task) {
+            return Ok(());
+        }
+        self.follow(Readiness::default()).await
+    }
+
+    pub fn switched_error(&self, cutover: &Cutover) -> Failure {
+        let task = &self.plan.task;
+        let error =
+            Code::TaskSwitched.error(format!("nothing was copied or verified. {}", summarise(task, cutover)));
+        error.with_workaround("For a new migration, empty the target and choose another --name.").into()
+    }
+
+    /// Fetches the running or the last switch of the task, which need not exist.
+    pub async fn fetch_cutover(&mut self) -> Result<Cutover, Failure> {
+        match CutoverClient::new(&self.context, self.plan.task.clone()).fetch().await {
+            Err(failure) if has_code(&failure.text(), Code::TaskNotFound) => Ok(Cutover::default()),
+            fetched => fetched,
+        }
+    }
+
+    /// Waits until a switch that this run has not started is settled, and prints the outcome.
+    pub async fn follow_switch(&mut self, cutover: &Cutover) -> Result<Cutover, Failure> {
+        let (task, console) = (&self.plan.task, &self.console);
+        let mut client = CutoverClient::new(&self.context, task.clone());
+        let show = |update: CutoverUpdate<'_>| {
+            if !matches!(update, CutoverUpdate::Event(event) if cutover.timeline.contains(event)) {
+                console.print(&render_update(&update, task, &console.screen()));
+            }
+        };
+        let settled = Box::pin(client.follow(cutover.id, None, show)).await;
+        console.print(&render_outcome(&client.report, &console.screen()));
+        settled
+    }
+
+    /// Undoes or completes a running switch, because nothing would reopen a server after the private cluster has exited.
+    pub async fn settle_switch(&mut self) -> Result<(), Failure> {
+        let cutover = self.fetch_cutover().await?;
+        if cutover.stage().is_settled() {
+            return Ok(());
+        }
+        self.console.entry(
+            Tone::Warning,
+            "Waiting",
+            "until one side accepts writes, because a switch is running.",
+        );
+        if cutover.stage().can_undo()
+            && let Err(failure) = CutoverClient::new(&self.context, self.plan.task.clone()).undo().await
+        {
+            self.console.detail(&failure.text());
+        }
+        self.follow_switch(&cutover).await.map(drop)
+    }
+}

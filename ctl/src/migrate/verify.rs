@@ -1,0 +1,53 @@
+//! Compares every row and object.
+
+use super::migration::Migration;
+use crate::diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, waiting_reason};
+use crate::failure::Failure;
+use crate::terminal::{Tone, pluralise};
+use crate::view::render_diff;
+use dm_proto::pb::{DiffMode, DiffStage};
+
+impl Migration {
+    /// Runs a diff of the entire task, and prints its result.
+    pub async fn verify(&mut self) -> Result<DiffReport, Failure> {
+        let scope = DiffScope { task: self.plan.task.clone(), ..Default::default() };
+        let mut client = DiffClient::new(&self.context);
+        // A complete diff that was interrupted is resumed. Any other diff has to end first.
+        let running = client.fetch(&scope, false).await?;
+        let is_complete = running.selected_tables.is_empty() && running.mode() == DiffMode::DiffCompare;
+        if running.stage() == DiffStage::DiffRunning && !is_complete {
+            self.wait_for_diff(running.id).await?;
+        }
+        let id = client.start(&scope, DiffMode::DiffCompare).await?.id;
+        self.wait_for_diff(id).await?;
+        let report = client.wait(&scope, id).await?;
+        self.record_output("diff", &format_report(&report, report.error().is_none(), "")?)?;
+        if report.exit_code() == 0 {
+            let (rows, tables) = (report.totals().rows as usize, report.response.tables.len());
+            let mut text = format!("{} in {}", pluralise(rows, "row"), pluralise(tables, "table"));
+            if let objects @ 1.. = report.object_totals().all {
+                text += &format!(", and {}", pluralise(objects as usize, "other object"));
+            }
+            self.console.entry(Tone::Good, "Verified", &format!("{text}: all equal"));
+        } else {
+            self.console.print_rendered(&format!("\n{}\n", render_diff(&report, "", &self.console.screen())));
+        }
+        Ok(report)
+    }
+
+    async fn wait_for_diff(&mut self, id: u64) -> Result<(), Failure> {
+        let mut rate = DiffRate::default();
+        loop {
+            let status = self.next_status().await?;
+            match status.subtask.diff.filter(|diff| diff.id >= id) {
+                _ if status.cutover.target_in_charge() => return Ok(()),
+                Some(diff) if diff.id > id || diff.stage() != DiffStage::DiffRunning => return Ok(()),
+                Some(diff) => match (waiting_reason(&diff), rate.describe(&[diff], DiffMode::DiffCompare)) {
+                    (Some(reason), _) => self.console.update(None, &reason),
+                    (None, (percent, text)) => self.console.update(Some(percent), &text),
+                },
+                None => self.console.update(None, "starting"),
+            }
+        }
+    }
+}

@@ -1,0 +1,186 @@
+//! The directory with the state of a private cluster. `docs/migrate.md` lists its files.
+
+use crate::client::ClusterClient;
+use crate::failure::Failure;
+use dm_net::Security;
+use dm_proto::config::JoinTokenConfig;
+use dm_proto::error::{Code, Error};
+use serde::{Deserialize, Serialize};
+use std::fs::{DirBuilder, File, TryLockError};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use tempfile::{NamedTempFile, TempDir};
+
+pub(super) const TOKEN: &str = "token";
+pub(super) const SECRET_KEY: &str = "private/secret.key";
+/// Holds the servers' own directories and logs. Only the owner can enter it, whatever the mode of its parent.
+pub(super) const PRIVATE: &str = "private";
+const SETTINGS: &str = "private/cluster.json";
+/// The running cluster holds an exclusive lock on this file.
+pub(super) const CLUSTER_LOCK: &str = "private/cluster.lock";
+/// Each other dmctl that is connected holds a shared lock on this file.
+pub(super) const CLIENT_LOCK: &str = "private/client.lock";
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+/// The settings that outlast a run.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub(super) struct Settings {
+    /// Identifies the migration that the directory belongs to.
+    pub migration: String,
+    /// The master's client and peer ports, and the worker's port.
+    pub ports: [u16; 3],
+    pub cutover_hook: Option<PathBuf>,
+}
+
+/// A data directory, which need not exist yet.
+pub struct DataDir {
+    path: PathBuf,
+    _temporary: Option<TempDir>,
+}
+
+impl DataDir {
+    pub fn new(path: &Path) -> Result<Self, Error> {
+        Ok(Self {
+            path: std::path::absolute(path).map_err(|error| io_error(path, &error))?,
+            _temporary: None,
+        })
+    }
+
+    /// Returns the directory of a migration below the user's state directory.
+    pub fn default_for(migration: &str) -> Result<Self, Error> {
+        let root = state_home().ok_or_else(|| {
+            let error =
+                Code::PrivateCluster.error("there is no home directory for the state of the migration");
+            error.with_workaround("Specify --data-dir.")
+        })?;
+        Self::new(&root.join("raft-dm").join(migration))
+    }
+
+    /// Creates a directory that is deleted when the value is dropped.
+    pub fn temporary() -> Result<Self, Error> {
+        // A container may have no writable /tmp.
+        let directory = TempDir::with_prefix("raft-dm-")
+            .or_else(|error| TempDir::new_in(state_home().ok_or(error)?))
+            .map_err(|error| {
+                io_error(&std::env::temp_dir(), &error).with_workaround("Set TMPDIR to a writable directory.")
+            })?;
+        Ok(Self { path: directory.path().to_owned(), _temporary: Some(directory) })
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn create(&self) -> Result<(), Error> {
+        let path = self.path.join(PRIVATE);
+        let created =
+            DirBuilder::new().recursive(true).mode(0o700).create(&path).and_then(|()| path.metadata());
+        // The directory's owner could read the passwords, and choose the hook that runs.
+        if created.map_err(|error| io_error(&path, &error))?.uid() != rustix::process::geteuid().as_raw() {
+            return Err(io_error(&path, &std::io::Error::other("it belongs to another user")));
+        }
+        Ok(())
+    }
+
+    /// Creates the random token and the key that encrypts the stored passwords.
+    pub(super) fn create_secrets(&self) -> Result<(), Error> {
+        let mut missing = [TOKEN, SECRET_KEY].into_iter().filter(|name| !self.path.join(name).exists());
+        missing.try_for_each(|name| self.write(name, &hex::encode(rand::random::<[u8; 32]>())))
+    }
+
+    /// Returns the stored settings, or `None` if no cluster has run in the directory.
+    pub(super) fn settings(&self) -> Result<Option<Settings>, Error> {
+        let path = self.path.join(SETTINGS);
+        match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            settings => settings.map(Some).map_err(|error| io_error(&path, &error)),
+        }
+    }
+
+    pub(super) fn existing_settings(&self) -> Result<Settings, Error> {
+        self.settings()?.ok_or_else(|| {
+            Code::PrivateCluster
+                .error(format!("{} is not the data directory of a migration", self.path.display()))
+                .with_workaround(
+                    "Set --data-dir or DM_DATA_DIR to the directory that `dmctl migrate` has printed.",
+                )
+        })
+    }
+
+    /// Reserves the directory for `migration`. Until then, a corrected command can reuse it.
+    pub fn claim(&self, migration: String) -> Result<(), Error> {
+        self.store_settings(&Settings { migration, ..self.existing_settings()? })
+    }
+
+    pub(super) fn store_settings(&self, settings: &Settings) -> Result<(), Error> {
+        self.write(
+            SETTINGS,
+            &serde_json::to_string(settings).map_err(|error| io_error(&self.path, &error.into()))?,
+        )
+    }
+
+    /// Replaces a file atomically and durably. Only the owner can read it.
+    fn write(&self, name: &str, text: &str) -> Result<(), Error> {
+        let path = self.path.join(name);
+        let parent = path.parent().unwrap_or(&self.path);
+        let written = NamedTempFile::new_in(parent).and_then(|mut file| {
+            writeln!(file, "{text}")?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+            File::open(parent)?.sync_all()
+        });
+        written.map_err(|error| io_error(&path, &error))
+    }
+
+    fn open_lock(&self, name: &str) -> Result<File, Error> {
+        let path = self.path.join(name);
+        let file = File::options().read(true).append(true).create(true).mode(0o600).open(&path);
+        file.map_err(|error| io_error(&path, &error))
+    }
+
+    /// Takes an exclusive lock. Returns `None` if another process still holds the lock after `timeout`.
+    pub(super) async fn lock(&self, name: &str, timeout: Duration) -> Result<Option<File>, Error> {
+        let (file, started) = (self.open_lock(name)?, Instant::now());
+        loop {
+            match file.try_lock() {
+                Ok(()) => return Ok(Some(file)),
+                Err(TryLockError::WouldBlock) if started.elapsed() >= timeout => return Ok(None),
+                Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
+                Err(TryLockError::Error(error)) => return Err(io_error(&self.path.join(name), &error)),
+            }
+        }
+    }
+
+    /// Registers this process as a client for as long as the returned file is open. Returns `None` if the cluster is not
+    /// running.
+    pub async fn register_client(&self) -> Result<Option<File>, Error> {
+        self.existing_settings()?;
+        if self.lock(CLUSTER_LOCK, Duration::ZERO).await?.is_some() {
+            return Ok(None);
+        }
+        let file = self.open_lock(CLIENT_LOCK)?;
+        file.lock_shared().map_err(|error| io_error(&self.path.join(CLIENT_LOCK), &error))?;
+        Ok(Some(file))
+    }
+
+    /// Connects to the private master, which has to prove that it knows the token.
+    pub async fn connect(&self) -> Result<ClusterClient, Failure> {
+        let token = JoinTokenConfig { path: self.path.join(TOKEN), optional: false };
+        let security = Security::for_client(None)?.with_join_token(Some(&token))?;
+        ClusterClient::connect(security, vec![format!("127.0.0.1:{}", self.existing_settings()?.ports[0])])
+            .await
+    }
+}
+
+fn state_home() -> Option<PathBuf> {
+    let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    configured.or_else(|| Some(std::env::home_dir()?.join(".local/state")))
+}
+
+pub(super) fn io_error(path: &Path, cause: &std::io::Error) -> Error {
+    let error = Code::PrivateCluster.error(format!("cannot use {}", path.display())).with_cause(cause);
+    error.with_workaround("Check the permissions and the free space, or specify another --data-dir.")
+}

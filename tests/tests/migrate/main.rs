@@ -1,0 +1,8 @@
+//! `dmctl migrate` between real servers, as a user without a cluster runs it.
+
+mod connections;
+mod copy;
+mod lifecycle;
+mod selection;
+mod switch;
+mod user;

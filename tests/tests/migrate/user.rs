@@ -1,0 +1,200 @@
+//! A user with an empty home directory, two servers, and the commands that the user runs.
+
+use std::cell::Cell;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{
+    ChildProcess, Database, DatabaseOptions, Program, Scratch, Server, bin_dir, compare_databases, wait_until,
+};
+use mysql_async::prelude::{FromRow, Queryable};
+use rustix::process::Signal;
+
+pub const TIMEOUT: Duration = Duration::from_secs(120);
+/// No output may contain this part of the password.
+pub const SECRET: &str = "hunter2";
+pub const PASSWORD: &str = "hunter2@/?#% é";
+const ENCODED_PASSWORD: &str = "hunter2%40%2F%3F%23%25%20%C3%A9";
+
+pub struct User {
+    pub source: Database,
+    pub target: Database,
+    pub home: Scratch,
+    commands: Cell<u32>,
+}
+
+impl User {
+    /// Starts two MariaDB servers on which the account `mover` has every privilege.
+    pub async fn new() -> Result<Self> {
+        let user =
+            Self::between([Server::MariaDb; 2].map(|server| (server, DatabaseOptions::default()))).await?;
+        user.grant_everything().await?;
+        Ok(user)
+    }
+
+    /// Starts two servers on which `mover` has no privilege. The source has the database `shop`.
+    pub async fn between([source, target]: [(Server, DatabaseOptions); 2]) -> Result<Self> {
+        let (source, target) = tokio::try_join!(
+            Box::pin(Database::start(source.0, source.1)),
+            Box::pin(Database::start(target.0, target.1))
+        )?;
+        for server in [&source, &target] {
+            let create = format!("CREATE USER mover IDENTIFIED BY '{PASSWORD}'");
+            server
+                .run(&["SET NAMES utf8mb4", &create, "CREATE USER owner", "GRANT ALL ON shop.* TO owner"])
+                .await?;
+        }
+        let schema = [
+            "CREATE DATABASE shop",
+            "USE shop",
+            "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, note VARCHAR(200))",
+            "INSERT INTO orders VALUES (1, 'a'), (2, 'b'), (3, NULL)",
+            "CREATE DEFINER = owner VIEW totals AS SELECT COUNT(*) AS n FROM orders",
+            "CREATE DEFINER = owner PROCEDURE place() INSERT INTO orders VALUES ()",
+        ];
+        source.run(&schema).await?;
+        Ok(Self { source, target, home: Scratch::new("migrate")?, commands: Cell::new(0) })
+    }
+
+    pub async fn grant_everything(&self) -> Result<()> {
+        self.source.run(&["GRANT ALL ON *.* TO mover WITH GRANT OPTION"]).await?;
+        self.target.run(&["GRANT ALL ON *.* TO mover WITH GRANT OPTION"]).await
+    }
+
+    /// Returns the path of a file in the home directory.
+    pub fn path(&self, name: &str) -> String {
+        self.home.path().join(name).display().to_string()
+    }
+
+    /// Starts `dmctl` in a clean environment. `prefix` has variables, and then commands such as `nohup`.
+    pub fn dmctl(&self, prefix: &[&str], args: &[&str]) -> Result<Run> {
+        let log = self.home.path().join(format!("output-{}", self.commands.replace(self.commands.get() + 1)));
+        let program =
+            Program::new("env").args(["-i", "PATH=/usr/bin:/bin", &format!("HOME={}", self.path(""))]);
+        let process =
+            program.args(prefix).arg(bin_dir()?.join("dmctl")).args(args).output_to(&log).start()?;
+        Ok(Run { process, log })
+    }
+
+    /// Migrates `shop`.
+    pub fn migrate(&self, flags: &[&str]) -> Result<Run> {
+        self.migrate_with(&[], ["shop", ""], flags)
+    }
+
+    /// Starts `migrate` with these paths in its two URLs.
+    pub fn migrate_with(&self, prefix: &[&str], [source, target]: [&str; 2], flags: &[&str]) -> Result<Run> {
+        self.dmctl(
+            prefix,
+            &[&["migrate", &url(&self.source, source), &url(&self.target, target)], flags].concat(),
+        )
+    }
+
+    /// Runs a command in another terminal, after the `export` that `run` has printed.
+    pub fn beside(&self, run: &Run, command: &str) -> Result<Run> {
+        let words = shlex::split(command).context("invalid quoting")?;
+        self.dmctl(&[&run.after("export ")?], &words.iter().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    pub async fn wait_until_equal(&self, databases: &[&str]) -> Result<()> {
+        wait_until(TIMEOUT, "equal data", async || self.assert_equal(databases).await.map(|()| true)).await
+    }
+
+    pub async fn assert_equal(&self, databases: &[&str]) -> Result<()> {
+        let diff = compare_databases(&self.source, &self.target, databases).await?;
+        ensure!(diff.is_equal(), "{diff}");
+        Ok(())
+    }
+}
+
+pub fn url(server: &Database, path: &str) -> String {
+    format!("mysql://mover:{ENCODED_PASSWORD}@127.0.0.1:{}/{path}", server.port())
+}
+
+pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) -> Result<T> {
+    server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
+}
+
+/// A `dmctl` whose output goes to a file.
+pub struct Run {
+    pub process: ChildProcess,
+    log: PathBuf,
+}
+
+impl Run {
+    /// Returns the output so far, which must have neither a password nor an escape sequence.
+    pub fn output(&self) -> Result<String> {
+        let text = std::fs::read_to_string(&self.log)?;
+        ensure!(!text.contains(SECRET) && !text.contains('\u{1b}'), "{text}");
+        Ok(text)
+    }
+
+    /// Returns the rest of the first line that contains `start`.
+    pub fn after(&self, start: &str) -> Result<String> {
+        let text = self.output()?;
+        let rest = text.lines().find_map(|line| Some(line.split_once(start)?.1.to_owned()));
+        rest.with_context(|| format!("no {start:?} in:\n{text}"))
+    }
+
+    /// Waits until the output contains `parts` in this order, or until the command has exited.
+    pub async fn wait_for(&self, parts: &[&str]) -> Result<()> {
+        wait_until(TIMEOUT, "the output", async || match is_running(self.process.pid()) {
+            true => self.assert_output(parts).map(|_| true),
+            false => Ok(true),
+        })
+        .await?;
+        self.assert_output(parts).map(drop)
+    }
+
+    /// Waits for the exit, checks its code and the output, and returns the output.
+    pub async fn expect(&mut self, code: i32, parts: &[&str]) -> Result<String> {
+        let status = self.process.wait_for_exit(TIMEOUT).await;
+        println!("{}", self.output()?);
+        ensure!(
+            status.as_ref().is_ok_and(|status| status.code() == Some(code)),
+            "{status:?}:\n{}",
+            self.output()?
+        );
+        self.assert_output(parts)
+    }
+
+    /// Presses Ctrl-C, and checks that the servers have exited before the command.
+    pub async fn interrupt(&mut self, code: i32) -> Result<String> {
+        let children = self.children()?;
+        self.process.signal(Signal::INT)?;
+        let output = self.expect(code, &["Stopping"]).await?;
+        ensure!(!children.into_iter().any(is_running), "a server has outlived the command");
+        Ok(output)
+    }
+
+    /// Returns the process IDs of the private master and worker, in the order of their start.
+    pub fn children(&self) -> Result<Vec<u32>> {
+        let pids =
+            std::fs::read_dir("/proc")?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let parent = self.process.pid().to_string();
+        let mut children: Vec<u32> =
+            pids.filter(|pid| stat_field(*pid, 1).as_ref() == Some(&parent)).collect();
+        children.sort_by_key(|pid| std::fs::read_to_string(format!("/proc/{pid}/comm")).ok());
+        Ok(children)
+    }
+
+    fn assert_output(&self, parts: &[&str]) -> Result<String> {
+        let text = self.output()?;
+        parts.iter().try_fold(text.as_str(), |rest, part| {
+            rest.split_once(part)
+                .map(|(_, rest)| rest)
+                .with_context(|| format!("no {part:?} of {parts:?} in:\n{text}"))
+        })?;
+        Ok(text)
+    }
+}
+
+pub fn is_running(pid: u32) -> bool {
+    stat_field(pid, 0).is_some_and(|state| state != "Z")
+}
+
+/// Returns a field of `/proc/PID/stat`, counted from the one after the name.
+fn stat_field(pid: u32, index: usize) -> Option<String> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    stat.rsplit_once(')')?.1.split_whitespace().nth(index).map(str::to_owned)
+}
