@@ -197,6 +197,15 @@ impl Grants {
         self.version.contains("TiDB")
     }
 
+    /// Returns the statement that lets the account read the bodies of other accounts' routines.
+    pub fn grant_routine_bodies(&self) -> String {
+        let number: Vec<u32> = self.version.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
+        if self.version.contains("MariaDB") || number[..] < [8][..] {
+            return format!("GRANT SELECT ON mysql.proc TO {}", self.account);
+        }
+        self.grant_globally(&[if number[..] >= [8, 0, 20][..] { "SHOW_ROUTINE" } else { "SELECT" }])
+    }
+
     /// Returns the statement that adds global privileges.
     pub fn grant_globally(&self, privileges: &[&str]) -> String {
         format!("GRANT {} ON *.* TO {}", privileges.join(", "), self.account)

@@ -108,9 +108,14 @@ fn find_problems(
 ) -> Vec<CheckLine> {
     let mut problems = missing_databases(plan, visible);
     let sees_all = problems.is_empty();
+    let lacks_grants =
+        response.lines.iter().any(|line| line.name == "target_privilege" && !line.grants.is_empty());
     for line in response.lines.iter().filter(|line| line.state() != CheckState::Success) {
-        // Without its database, every rule is reported as unused.
-        let is_consequence = !sees_all && line.state() == CheckState::Warning && line.grants.is_empty();
+        // Without its database, every rule is reported as unused. Without privileges, queries fail.
+        let is_consequence = (!sees_all && line.state() == CheckState::Warning && line.grants.is_empty())
+            || (lacks_grants
+                && plan.args.ignore_checks.is_empty()
+                && line.code == Code::DatabaseQuery.number());
         if !is_consequence {
             problems.push(adapt_line(plan, line.clone(), is_new));
         }

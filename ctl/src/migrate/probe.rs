@@ -15,6 +15,8 @@ use std::io::IsTerminal;
 
 /// The pre-checks that explain why a binlog cannot be followed.
 const BINLOG_CHECKS: [&str; 2] = ["binlog_enable", "binlog_format"];
+/// DM's format of an error from a server starts with this text, as in `Error 1045 (28000): Access denied`.
+const SERVER_ERROR_PREFIX: &str = "Error ";
 
 impl Migration {
     /// Connects to both servers and prints what they are. Returns the result for the source.
@@ -74,7 +76,7 @@ async fn probe(
         Tls::Preferred => vec![Tls::Enabled(SslMode::Required), Tls::Disabled],
         tls => vec![tls],
     };
-    let mut causes = Vec::new();
+    let mut cause = String::new();
     for tls in attempts {
         server.tls = tls;
         let file = to_request(&json!({
@@ -87,29 +89,29 @@ async fn probe(
             masters.call(request, options, async |mut c, r| none_if_unimplemented(c.inspect_source(r).await));
         let response = call.await?.ok_or_else(outdated_cluster)?;
         require_success(response.msg.is_empty(), &response.msg, &[])?;
-        match response.lines.iter().find(|line| line.name == "source_connection") {
-            Some(line) if line.state() == CheckState::Success => return Ok(response),
-            // The message starts by calling either server a source.
-            Some(line) => {
-                causes.push(line.message.split_once(": ").map_or(&*line.message, |parts| parts.1).to_owned())
-            }
-            None => return Err(outdated_cluster()),
+        let line = response
+            .lines
+            .iter()
+            .find(|line| line.name == "source_connection")
+            .ok_or_else(outdated_cluster)?;
+        if line.state() == CheckState::Success {
+            return Ok(response);
+        }
+        // The message starts by calling either server a source.
+        cause = line.message.split_once(": ").map_or(&*line.message, |parts| parts.1).to_owned();
+        // The server's own error is not a lack of TLS, and a second failed login could lock the account.
+        if cause.starts_with(SERVER_ERROR_PREFIX) {
+            break;
         }
     }
     server.tls = requested;
-    causes.dedup();
-    causes.reverse();
     let advice = format!(
         "Check the host, the port, the user and `ssl-mode` in the URL. The password comes from the URL, {}, the option \
          file, MYSQL_PWD or a prompt.",
         server.side.password_variable()
     );
     let message = format!("cannot connect to the {} {}", server.side.name(), server.address());
-    Err(Code::MigrationStopped
-        .error(message)
-        .with_cause(causes.join("; with TLS: "))
-        .with_workaround(advice)
-        .into())
+    Err(Code::MigrationStopped.error(message).with_cause(cause).with_workaround(advice).into())
 }
 
 fn describe(server: &Server, response: &InspectSourceResponse) -> String {

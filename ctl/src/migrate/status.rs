@@ -99,9 +99,12 @@ impl Migration {
     async fn poll(&mut self) -> Result<TaskStatus, Failure> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut overview = self.fetch_overview(&self.plan.task.clone()).await?;
+        require_success(overview.result, &overview.msg, &[])?;
         let cutover = overview.cutovers.pop().unwrap_or_default();
         if let Some(reverse) = cutover.reverse_tasks.first().filter(|_| cutover.target_in_charge()) {
-            overview = self.fetch_overview(reverse).await?;
+            // The switch names the reverse task before it creates it.
+            overview =
+                Some(self.fetch_overview(reverse).await?).filter(|found| found.result).unwrap_or(overview);
         }
         let subtask = overview.subtasks.pop().unwrap_or_default();
         Ok(TaskStatus { subtask, findings: overview.findings, cutover, now_ms: overview.now_ms })
@@ -117,7 +120,7 @@ impl Migration {
                     self.context
                         .masters
                         .add_addresses(overview.masters.iter().map(|master| master.address.clone()));
-                    return require_success(overview.result, &overview.msg, &[]).map(|()| overview);
+                    return Ok(overview);
                 }
                 Err(failure) => failure,
             };

@@ -6,8 +6,8 @@ use serde_json::Value as Json;
 
 use crate::user::{User, value};
 
-/// The first round makes the databases visible, the second their objects, and the third covers the definers.
-const MAX_GRANT_ROUNDS: usize = 3;
+/// The first round makes the objects visible, and the second covers their definers.
+const MAX_GRANT_ROUNDS: usize = 2;
 
 /// Runs the printed GRANT statements until the dry run passes.
 async fn grant_as_printed(user: &User, databases: &str, flags: &[&str]) -> Result<()> {
@@ -134,6 +134,10 @@ async fn a_source_without_a_row_binlog_is_copied_once() -> Result<()> {
     for (source, reason) in [
         ((Server::MariaDb, no_binlog.clone()), "log_bin is OFF"),
         ((Server::MySql57, no_binlog), "log_bin is OFF"),
+        (
+            (Server::MySql57, DatabaseOptions::default().line("binlog-format=STATEMENT")),
+            "binlog_format is STATEMENT",
+        ),
         ((Server::MariaDb, DatabaseOptions::default().line("binlog-format=MIXED")), "binlog_format is MIXED"),
     ] {
         let user = User::between([source, (Server::MariaDb, DatabaseOptions::default())]).await?;

@@ -65,9 +65,9 @@ async fn the_private_cluster_serves_its_owner_and_survives_crashes() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_command_resumes_a_copy_after_ctrl_c_and_kill() -> Result<()> {
     let user = User::new().await?;
-    user.source.run(&["INSERT INTO shop.orders SELECT seq, MD5(seq) FROM shop.seq_10_to_60000"]).await?;
+    user.source.run(&["INSERT INTO shop.orders SELECT seq, MD5(seq) FROM shop.seq_10_to_150000"]).await?;
     let rows = async || value::<u32>(&user.target, "SELECT COUNT(*) FROM shop.orders").await;
-    let slow = ["--once", "--max-rows-per-second", "200"];
+    let slow = ["--once", "--max-rows-per-second", "1000"];
     let mut run = user.migrate(&slow)?;
     run.wait_for(&["Copying", " %, ", " rows/s, ", " left"]).await?;
     run.interrupt(2).await?;
@@ -80,7 +80,7 @@ async fn the_same_command_resumes_a_copy_after_ctrl_c_and_kill() -> Result<()> {
     assert_eq!(servers.len(), 2);
     run.process.kill9()?;
     wait_until(TIMEOUT, "the servers to exit", async || Ok(!servers.iter().copied().any(is_running))).await?;
-    assert!(rows().await? < 59_000, "the limit had no effect");
+    assert!(rows().await? < 149_000, "the limit had no effect");
 
     // Another program takes the port, and rows change that are already copied.
     let address = master_address(&run)?;
@@ -88,7 +88,7 @@ async fn the_same_command_resumes_a_copy_after_ctrl_c_and_kill() -> Result<()> {
         dm_tests::wait_until_value(TIMEOUT, "the port", async || Ok(Some(TcpListener::bind(&address)?)))
             .await?;
     user.source.run(&["UPDATE shop.orders SET note = 'new' WHERE id % 100 = 1"]).await?;
-    user.migrate(&["--once"])?.expect(0, &["with the changed options", "59,994 rows", "all equal"]).await?;
+    user.migrate(&["--once"])?.expect(0, &["with the changed options", "149,994 rows", "all equal"]).await?;
     user.assert_equal(&["shop"]).await
 }
 

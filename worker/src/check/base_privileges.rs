@@ -58,9 +58,12 @@ pub fn check_source_privileges(
         return items.pass(item);
     }
     let mut privileges = [&["SELECT"][..], &LISTING_PRIVILEGES].concat();
-    privileges.extend(subtask.filter(|s| s.objects.contains(&ObjectGroup::Views)).map(|_| "SHOW VIEW"));
+    let selects = |group| subtask.is_some_and(|subtask| subtask.objects.contains(&group));
+    privileges.extend(selects(ObjectGroup::Views).then_some("SHOW VIEW"));
     let schemas = subtask.into_iter().flat_map(named_schemas).cloned().collect();
-    let failure = lacking("SELECT on the migrated schemas", grant_statements(grants, &privileges, &schemas));
+    let mut statements = grant_statements(grants, &privileges, &schemas);
+    statements.extend(selects(ObjectGroup::Routines).then(|| grants.grant_routine_bodies()));
+    let failure = lacking("SELECT on the migrated schemas", statements);
     items.fail_unless_role_grants(item, grants, failure);
 }
 

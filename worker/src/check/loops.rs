@@ -30,7 +30,7 @@ const ITEM: &str = "replication_loop";
 /// A server of another task that is down must not block this task. The stream still detects a loop through it.
 const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_SERVERS: usize = 32;
-/// Stands for the future tables of a task that has no table yet.
+/// Represents the future tables of a task that has no table yet.
 const ANY_NAME: &str = "*";
 
 /// A task or a native replication channel that copies changes from one server to another.

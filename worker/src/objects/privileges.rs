@@ -29,13 +29,8 @@ fn reads_routine_bodies(server: &ServerFacts) -> bool {
 
 /// Returns the statement that lets the account read the definitions of a group.
 fn read_grant(server: &ServerFacts, group: ObjectGroup, schema: &str) -> String {
-    let account = server.grants.account();
     match group {
-        ObjectGroup::Routines if server.is_mysql_since(&[8, 0, 20]) => {
-            format!("GRANT SHOW_ROUTINE ON *.* TO {account}")
-        }
-        ObjectGroup::Routines if server.is_mysql_since(&[8]) => format!("GRANT SELECT ON *.* TO {account}"),
-        ObjectGroup::Routines => format!("GRANT SELECT ON mysql.proc TO {account}"),
+        ObjectGroup::Routines => server.grants.grant_routine_bodies(),
         ObjectGroup::Triggers => server.grants.grant_on_schema(&["TRIGGER"], schema),
         ObjectGroup::Events => server.grants.grant_on_schema(&["EVENT"], schema),
         ObjectGroup::Views | ObjectGroup::Accounts => {

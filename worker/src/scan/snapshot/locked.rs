@@ -110,7 +110,7 @@ fn grant_workaround(user: &str, locks: &[SnapshotLock]) -> String {
 
 /// Returns the end of the binlog. A task without replication gets an empty position instead of an error,
 /// because it needs no position and its account may lack the privilege.
-async fn read_position(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
+pub async fn read_position(context: &SubtaskContext, conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     match mysql_position(conn).await {
         Err(_) if !context.subtask.task_mode.syncs() => Ok(BinlogLocation::default()),
         result => result,

@@ -55,7 +55,7 @@ pub async fn open_without_binlog(mut conn: Conn) -> Result<Snapshot, Failure> {
 }
 
 /// Starts a consistent snapshot on one connection, and returns its binlog position.
-async fn begin_with_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
+pub async fn begin_with_position(conn: &mut Conn) -> Result<BinlogPosition, Failure> {
     begin_snapshot(conn).await?;
     let rows: Vec<(String, String)> = conn
         .query("SHOW STATUS LIKE 'binlog_snapshot_%'")

@@ -114,11 +114,16 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
     let mut conn = connect(&context.source).await?;
     let query = async {
         match context.identity.flavor {
+            // The account of a one-time copy may lack the privilege for SHOW MASTER STATUS.
+            Flavor::MariaDb if !context.subtask.task_mode.syncs() => {
+                let position = mariadb::begin_with_position(&mut conn).await?;
+                mariadb::with_gtids(&mut conn, position).await
+            }
             Flavor::MariaDb => {
                 let end = read_binlog_status(&mut conn).await?.ok_or_else(no_binlog_position_error)?;
                 mariadb::with_gtids(&mut conn, end.location.position).await
             }
-            Flavor::MySql => mysql_position(&mut conn).await,
+            Flavor::MySql => locked::read_position(context, &mut conn).await,
         }
     };
     let end = QUERY_TIMEOUT.run("cannot read the current binlog position from the source", query).await?;
