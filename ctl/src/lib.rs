@@ -81,6 +81,9 @@ pub async fn run(words: Vec<String>) -> u8 {
         Some(Command::Cutover(_)) => Some(ERROR_CODE),
         _ => (root.exit_code == Some(true)).then_some(ERROR_CODE),
     };
+    // These commands print tables on a terminal by default, so their errors are formatted too.
+    let output = output
+        .or((is_diff || matches!(root.command, Some(Command::Cutover(_)))).then_some(OutputFormat::Auto));
     let interrupts = Interrupts::default();
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()

@@ -23,7 +23,7 @@ Exit code: 0 on success, 1 if the verification finds differences, otherwise 2.";
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct MigrateArgs {
-    /// `mysql://USER[:PASSWORD]@HOST[:PORT]/DATABASE[,DATABASE...]`
+    /// `mysql://USER[:PASSWORD]@HOST[:PORT]/DB[,DB...]`
     #[arg(value_parser = parse_secret)]
     pub source_url: Secret,
     /// `mysql://USER[:PASSWORD]@HOST[:PORT]`, optionally with a new name for each database

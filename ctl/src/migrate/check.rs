@@ -124,6 +124,17 @@ fn find_problems(
         problems
             .push(blocker("there is no table to migrate".to_owned(), "Check the source URL and --exclude."));
     }
+    if plan.args.switch.cutover && !plan.objects().contains(&ObjectGroup::Accounts) {
+        problems.push(CheckLine {
+            name: "accounts".to_owned(),
+            state: CheckState::Warning.into(),
+            message: "accounts are not migrated".to_owned(),
+            instruction:
+                "Create the application's accounts on the target before the switch, or add --objects all."
+                    .to_owned(),
+            ..Default::default()
+        });
+    }
     problems.sort_by_key(CheckLine::state);
     problems
 }
@@ -169,8 +180,9 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
             (false, "--objects selects them. Triggers and events are created only by a cutover.")
         }
         "other_objects" if is_object_problem => {
-            line.instruction += " The flags for these settings are --objects and --ignore-checks.";
-            return line;
+            let advice = line.instruction.replace("the task's `objects`", "--objects");
+            let instruction = advice.replace("the task's `ignore-checking-items`", "--ignore-checks");
+            return CheckLine { instruction, ..line };
         }
         "target_privilege" => (true, ""),
         _ if needs_grants => (false, ""),

@@ -46,6 +46,7 @@ impl Migration {
             let obstacle = if cutover.target_in_charge() { None } else { readiness.obstacle(&status) };
             self.has_succeeded = obstacle.is_none();
             if !cutover.target_in_charge() && shown_obstacle.as_ref() != Some(&obstacle) {
+                self.print_new_findings(&status, obstacle.is_some());
                 self.report_readiness(shown_obstacle.insert(obstacle).as_deref());
             }
             self.console

@@ -84,7 +84,20 @@ impl Migration {
                 None => format!("The cluster keeps replicating until `dmctl stop-task {}`.", self.plan.task),
             };
         }
+        self.require_usable_objects().await?;
         self.console.entry(Tone::Good, "Done", &text);
+        Ok(())
+    }
+
+    /// Fails if an object is equal but cannot be used, for example because its definer is missing.
+    async fn require_usable_objects(&mut self) -> Result<(), Failure> {
+        let status = self.next_status().await?;
+        self.print_new_findings(&status, true);
+        if status.has_error(Code::ObjectNotMigrated) {
+            let message =
+                format!("the rows of task {} are equal, but some objects are not usable", self.plan.task);
+            return Err(Code::MigrationStopped.error(message).into());
+        }
         Ok(())
     }
 

@@ -132,17 +132,18 @@ impl Migration {
         }
     }
 
-    fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
+    /// Prints each finding once for as long as it lasts.
+    pub fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
         let mut current = BTreeSet::new();
         for finding in &status.findings {
             // The progress line already shows the lag and the stage of a cutover.
             let is_routine = finding.severity() == Severity::Notice
                 || matches!(finding.kind(), Some(FindingKind::Lag | FindingKind::Cutover));
-            if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
-                continue;
-            }
             let key = format!("{} {} {} {}", finding.kind, finding.code, finding.place, finding.member);
             if !self.shown_findings.contains(&key) {
+                if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
+                    continue;
+                }
                 self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
             }
             current.insert(key);

@@ -114,6 +114,9 @@ async fn a_target_that_differs_is_neither_done_nor_ready() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_task_ends_an_unattended_run_and_resumes_after_the_repair() -> Result<()> {
     let user = User::new().await?;
+    user.target.run(&["RENAME USER owner TO absent"]).await?;
+    user.migrate(&["--once"])?.expect(2, &["definers", "to --objects", "all equal", "not usable"]).await?;
+    user.target.run(&["RENAME USER absent TO owner"]).await?;
     user.migrate(&["--once"])?.expect(0, &[]).await?;
     user.target.run(&["INSERT INTO shop.orders VALUES (4, 'target')"]).await?;
     user.source.run(&["INSERT INTO shop.orders VALUES (4, 'source')"]).await?;
@@ -142,11 +145,16 @@ async fn a_source_without_a_row_binlog_is_copied_once() -> Result<()> {
     ] {
         let user = User::between([source, (Server::MariaDb, DatabaseOptions::default())]).await?;
         user.source
-            .run(&["CREATE TABLE shop.legacy (id INT PRIMARY KEY) ENGINE=MyISAM SELECT 1 AS id"])
+            .run(&[
+                "CREATE TABLE shop.legacy (id INT PRIMARY KEY) ENGINE=MyISAM",
+                "INSERT INTO shop.legacy VALUES (1)",
+                "CREATE TABLE shop.keyless (n INT)",
+                "INSERT INTO shop.keyless VALUES (1), (1)",
+            ])
             .await?;
         user.migrate(&[])?.expect(2, &[reason, "--copy-only"]).await?;
         grant_as_printed(&user, "shop", &["--copy-only"]).await?;
-        user.migrate(&["--copy-only"])?.expect(0, &["4 rows in 2 tables", "all equal", "not copied"]).await?;
+        user.migrate(&["--copy-only"])?.expect(0, &["6 rows in 3 tables", "all equal", "not copied"]).await?;
         assert_eq!(value::<u32>(&user.target, "SELECT n + id FROM shop.totals, shop.legacy").await?, 4);
         user.source.run(&["CALL shop.place()"]).await?;
         user.migrate(&["--copy-only"])?.expect(2, &["shop.orders", "stop the writes"]).await?;
