@@ -85,14 +85,17 @@ pub async fn create(conn: &mut Conn, rows: u32) -> Result<()> {
     Ok(())
 }
 
-/// Creates the application's account, grants the task's accounts the privileges for a cutover, and returns the
-/// application's connection options. The cutover unlocks a `locked` account.
-pub async fn create_accounts(server: &Database, locked: bool) -> Result<Opts> {
-    let (password, lock) = (server.password(), if locked { "LOCK" } else { "UNLOCK" });
+/// Creates the application's account, grants the task's account the privileges for a cutover, and returns the
+/// application's connection options. The cutover unlocks the account on the target.
+pub async fn create_accounts(server: &Database, is_target: bool) -> Result<Opts> {
+    let (password, lock) = (server.password(), if is_target { "LOCK" } else { "UNLOCK" });
     server.run(&[&format!("CREATE USER app IDENTIFIED BY '{password}' ACCOUNT {lock}")]).await?;
     for schema in SCHEMAS {
         server.run(&[&format!("GRANT SELECT, INSERT, UPDATE, DELETE ON {schema}.* TO app")]).await?;
     }
-    server.run(&[&format!("GRANT ALL ON *.* TO {SOURCE_USER}, {TARGET_USER} WITH GRANT OPTION")]).await?;
+    let (used, unused) = if is_target { (TARGET_USER, SOURCE_USER) } else { (SOURCE_USER, TARGET_USER) };
+    server
+        .run(&[&format!("GRANT ALL ON *.* TO {used} WITH GRANT OPTION"), &format!("DROP USER {unused}")])
+        .await?;
     Ok(server.opts_for("app", password))
 }

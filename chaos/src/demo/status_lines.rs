@@ -76,11 +76,11 @@ fn load_lines(load: &Value) -> Vec<String> {
         sum("rowsTotal"),
         format_rate_and_eta(load)
     )];
-    for table in tables {
-        let (done, total) = (number(&table["rowsDone"]), number(&table["rowsTotal"]).max(1));
+    for table in tables.iter().filter(|table| number(&table["rowsTotal"]) > 0) {
+        let (done, total) = (number(&table["rowsDone"]), number(&table["rowsTotal"]));
         let part = usize::try_from(done.saturating_mul(PROGRESS_BAR_WIDTH as u64) / total)
             .map_or(PROGRESS_BAR_WIDTH, |n| n.min(PROGRESS_BAR_WIDTH));
-        // A finished table gets a full bar even if it is empty.
+        // A finished table gets a full bar even if its total was overestimated.
         let (filled, pace) = match table["finished"] == Value::Bool(true) {
             true => (PROGRESS_BAR_WIDTH, format!("{} rows/s, done", number(&table["rowsPerSecond"]))),
             false => (part, format_rate_and_eta(table)),

@@ -35,7 +35,7 @@ pub(super) struct Prompt {
 }
 
 impl Prompt {
-    pub(super) fn open() -> Result<Self, Failure> {
+    pub(super) fn open(context: &Context) -> Result<Self, Failure> {
         if !(is_interactive_job() && stdin().is_terminal() && Screen::detect().supports_escapes) {
             return Ok(Self::default());
         }
@@ -51,6 +51,9 @@ impl Prompt {
         }
         prompt.editor = Some(editor);
         write_stderr("`help` lists the commands, Tab completes, and `exit` or Ctrl-D quits.\n");
+        if context.output.is_none() {
+            write_stderr("For tables instead of JSON, start dmctl with --output table.\n");
+        }
         Ok(prompt)
     }
 

@@ -47,19 +47,24 @@ fn format_response(response: &str, screen: &Screen) -> String {
 
 /// Appends a table to `out` for each flat object and each list of objects within `object`.
 fn append_nested_tables(object: &Map<String, Value>, screen: &Screen, out: &mut String) {
-    for value in object.values() {
+    for (key, value) in object {
         match value {
             Value::Object(inner) if inner.values().any(|v| v.is_array() || v.is_object()) => {
                 append_nested_tables(inner, screen, out)
             }
-            Value::Object(inner) => append_table(&[inner], screen, out),
+            Value::Object(inner) => append_table(key, &[inner], screen, out),
+            Value::Array(items)
+                if items.is_empty() && key == "error" && out.is_empty() && !screen.is_pipe() =>
+            {
+                out.push_str("No matching errors are recorded.");
+            }
             Value::Array(items) => {
                 let objects: Vec<&Map<String, Value>> = items.iter().filter_map(Value::as_object).collect();
                 let flat =
                     |object: &&&Map<String, Value>| object.values().any(|v| !v.is_object() && !v.is_null());
                 match objects.iter().filter(flat).copied().collect::<Vec<_>>().as_slice() {
                     [] => objects.iter().for_each(|object| append_nested_tables(object, screen, out)),
-                    flat => append_table(flat, screen, out),
+                    flat => append_table(key, flat, screen, out),
                 }
             }
             _ => {}
@@ -67,10 +72,16 @@ fn append_nested_tables(object: &Map<String, Value>, screen: &Screen, out: &mut 
     }
 }
 
-/// Appends JSON objects to `out` as the rows of a table. The keys of the first object are the column titles.
-fn append_table(objects: &[&Map<String, Value>], screen: &Screen, out: &mut String) {
+/// Appends the JSON objects under `key` to `out` as the rows of a table. The keys of the first object are the
+/// column titles.
+fn append_table(key: &str, objects: &[&Map<String, Value>], screen: &Screen, out: &mut String) {
     let names: Vec<&String> = objects.iter().take(1).flat_map(|first| first.keys()).collect();
-    let titles = names.iter().map(|name| column_title(name, screen)).collect();
+    // Otherwise the tables of the leader, the masters and the workers would all start with NAME.
+    let name_title = if screen.is_pipe() { "name" } else { key.trim_end_matches('s') };
+    let titles = names
+        .iter()
+        .map(|name| column_title(if *name == "name" { name_title } else { name }, screen))
+        .collect();
     let mut table = Table { titles, rows: Vec::new() };
     for object in objects {
         table.push(names.iter().map(|name| format_cell(object.get(*name))));

@@ -1,5 +1,10 @@
 //! Escapes, measures and wraps untrusted text for a terminal.
 
+use crate::shell_words::split_arguments;
+
+/// The end of a line after which a shell continues to read the command.
+const CONTINUATION: &str = " \\";
+
 /// Returns true for control characters other than newline and tab, and for bidirectional marks, which can
 /// disguise the text after them.
 fn is_terminal_control(c: char) -> bool {
@@ -56,6 +61,10 @@ pub fn wrap(text: &str, cells: usize) -> Vec<String> {
             line.push_str(word);
             continue;
         }
+        if let Some(parts) = wrap_command(word, cells) {
+            lines.extend(parts.into_iter().map(|part| std::mem::replace(&mut line, part)));
+            continue;
+        }
         while !word.is_empty() {
             let (head, rest) = word.split_at(fitting_prefix(word, cells).len());
             lines.push(std::mem::replace(&mut line, head.to_owned()));
@@ -67,26 +76,45 @@ pub fn wrap(text: &str, cells: usize) -> Vec<String> {
     lines
 }
 
-/// Splits `text` at spaces. A command in backticks counts as one word if it fits into `cells`, so that it can be
-/// copied.
+/// Splits `text` at spaces. A command in backticks counts as one word if [`wrap_command`] can lay it out.
 fn split_words(text: &str, cells: usize) -> Vec<&str> {
     let (mut words, mut rest) = (Vec::new(), text.trim_start_matches(' '));
     while !rest.is_empty() {
         let word_end = |from: usize| rest[from..].find(' ').map_or(rest.len(), |at| from + at);
         let command = rest.strip_prefix('`').filter(|quoted| quoted.starts_with("dm"));
         let command_end = command.and_then(|quoted| quoted.find('`')).map(|at| word_end(at + 1));
-        let end =
-            command_end.filter(|end| display_width(&rest[..*end]) <= cells).unwrap_or_else(|| word_end(0));
+        let end = command_end
+            .filter(|end| wrap_command(&rest[..*end], cells).is_some())
+            .unwrap_or_else(|| word_end(0));
         words.push(&rest[..end]);
         rest = rest[end..].trim_start_matches(' ');
     }
     words
 }
 
+/// Wraps a command between its arguments, with line continuations, so that a copy of the lines runs as one
+/// command. Returns `None` if an argument is wider than `cells`.
+fn wrap_command(command: &str, cells: usize) -> Option<Vec<String>> {
+    let (mut lines, mut rest) = (Vec::new(), command);
+    while display_width(rest) > cells {
+        let head = fitting_prefix(rest, cells + 1 - CONTINUATION.len());
+        let (at, _) = head.rmatch_indices(' ').find(|(at, _)| split_arguments(&head[..*at]).is_ok())?;
+        lines.push(format!("{}{CONTINUATION}", &head[..at]));
+        rest = &rest[at + 1..];
+    }
+    lines.push(rest.to_owned());
+    Some(lines)
+}
+
 /// Escapes `text` and wraps only those of its lines that are wider than `cells`.
 pub fn wrap_lines(text: &str, cells: usize) -> Vec<String> {
-    let fit =
-        |line: &str| if display_width(line) <= cells { vec![line.to_owned()] } else { wrap(line, cells) };
+    let fit = |line: &str| -> Vec<String> {
+        if display_width(line) <= cells {
+            return vec![line.to_owned()];
+        }
+        let indent = (line.len() - line.trim_start_matches(' ').len()).min(cells / 4);
+        wrap(line, cells - indent).iter().map(|part| " ".repeat(indent) + part).collect()
+    };
     escape_controls(text).lines().flat_map(fit).collect()
 }
 

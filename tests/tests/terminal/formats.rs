@@ -1,7 +1,7 @@
 //! Runs every command with JSON output and as a table on a terminal.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Fixture, TARGET_USER};
+use dm_tests::{ClusterOptions, DatabaseOptions, Fixture, FixtureOptions, Server, TARGET_USER};
 
 use crate::{
     help::command_paths,
@@ -94,7 +94,12 @@ fn every_command_is_run_in_both_formats() {
 
 #[tokio::test]
 async fn json_is_valid_and_tables_fit_the_terminal() -> Result<()> {
-    let fixture = Fixture::start(1, 1).await?;
+    let fixture = Fixture::start_with(FixtureOptions {
+        source: (Server::MySql57, DatabaseOptions::default()),
+        target: (Server::MySql80, DatabaseOptions::default()),
+        ..FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..Default::default() })
+    })
+    .await?;
     let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 50).await?;
     start_shop(&fixture).await?;
     let mut denied = fixture.task_file("denied", "s1", &["shop"]);
@@ -104,6 +109,7 @@ async fn json_is_valid_and_tables_fit_the_terminal() -> Result<()> {
     terminal.run(&format!("cd {}; export DMCTL_OUTPUT=auto", fixture.cluster.dir().display())).await?;
     check_failed_pre_check(&terminal).await?;
     check_streams(&terminal).await?;
+    check_wrapped_advice(&terminal).await?;
     check_validation_tables(&fixture, &terminal).await?;
 
     let mut errors = run_all(&fixture, &terminal, WHILE_RUNNING).await;
@@ -164,6 +170,18 @@ async fn check_failed_pre_check(terminal: &Terminal) -> Result<()> {
         &terminal.run("dmctl --output json check-task shop.yaml").await?,
     )?;
     Ok(())
+}
+
+/// Runs an advised command that is wider than the terminal, exactly as it is printed.
+async fn check_wrapped_advice(terminal: &Terminal) -> Result<()> {
+    terminal.resize(30, 50).await?;
+    let text = terminal.run("! dmctl diff shop --repair --detach").await?;
+    require_width(&text, 30)?;
+    let advised =
+        text.split('`').nth(1).filter(|command| command.contains('\n')).context("no wrapped command")?;
+    terminal.resize(80, 50).await?;
+    find_line(&terminal.run(advised).await?, &["has started"])?;
+    terminal.run_until("dmctl diff shop --status", &["are equal"]).await.map(drop)
 }
 
 /// Checks the commands that print several JSON documents.

@@ -20,6 +20,7 @@ async fn the_prompt_completes_and_remembers_commands_without_passwords() -> Resu
     wait_for_prompt(&terminal, 1, "").await?;
     check_completion(&terminal).await?;
     let lines = [
+        "audit",
         "dmctl list-member",
         "encrypt hunter2",
         "hunter2",
@@ -35,7 +36,7 @@ async fn the_prompt_completes_and_remembers_commands_without_passwords() -> Resu
     terminal.press("C-d").await?;
     ensure!(terminal.wait_for_exit().await?.1 == 0);
     let file = fixture.cluster.dir().join(".local/state/raft-dm/dmctl.history");
-    ensure!(!std::fs::read_to_string(&file)?.contains("hunter2"));
+    ensure!(std::fs::read_to_string(&file)?.lines().skip(1).eq(["audit", "dmctl list-member"]));
     ensure!(file.metadata()?.permissions().mode() & 0o777 == 0o600);
 
     // Unlike bash's own prompt, the inner shell does not repair the terminal after the signal.

@@ -48,6 +48,15 @@ async fn a_surviving_follower_lists_its_peers_in_every_tool() -> Result<()> {
     ensure!(overview["result"] == false && loss["quorum"] == 2 && loss["graceMs"] == 600_000, "{overview}");
     ensure!(loss["leaderSeenAgoMs"].as_u64() >= Some(outage_ms), "{overview}");
 
+    // The other cluster stands for a majority from which the survivor is cut off.
+    let majority = Cluster::start(1, 0).await?;
+    terminal
+        .run(&format!(
+            "dmctl --master-addr {address},{} --output table query-status",
+            majority.master_addrs()
+        ))
+        .await?;
+
     cluster.kill9(survivor)?;
     cluster.restart(survivor)?;
     let unknown = [
