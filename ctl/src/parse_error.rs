@@ -1,10 +1,11 @@
 //! Converts command-line parsing errors to the wording of DM's dmctl.
 
+use crate::args::Root;
 use crate::failure::Failure;
 use crate::help::{find_command, render_help};
 use crate::passwords::mask_password;
 use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, Command};
+use clap::{Arg, Command, CommandFactory};
 use dm_proto::config::did_you_mean;
 
 impl Failure {
@@ -41,6 +42,9 @@ fn convert(error: &clap::Error, mut root: Command, words: &[String]) -> Failure 
         ErrorKind::InvalidSubcommand => {
             usage(format!("unknown command \"{name}\"{}", did_you_mean(&name, command_names(command))))
         }
+        ErrorKind::UnknownArgument if is_startup_flag(&root, &flag) => {
+            Failure::Message(format!("unknown flag: {flag}\nGive this flag when you start dmctl."))
+        }
         ErrorKind::UnknownArgument if flag.starts_with("--") => {
             let known = command.get_arguments().filter_map(Arg::get_long);
             // The common dashes would make all flags look similar.
@@ -71,6 +75,12 @@ fn convert(error: &clap::Error, mut root: Command, words: &[String]) -> Failure 
             Failure::Message(format!("{}{suggestion}", lines.join(" ").trim_start_matches("error: ")))
         }
     }
+}
+
+/// Returns true if `root` is the interactive mode, and only the command line accepts `flag`.
+fn is_startup_flag(root: &Command, flag: &str) -> bool {
+    let Some(name) = flag.strip_prefix("--") else { return false };
+    root.is_no_binary_name_set() && Root::command().get_arguments().any(|arg| arg.get_long() == Some(name))
 }
 
 fn command_names(command: &Command) -> impl Iterator<Item = &str> {
