@@ -48,6 +48,7 @@ pub mod error;
 pub mod error_text;
 pub mod finding;
 mod kinds;
+mod lock_wait;
 pub mod metadata;
 pub mod status;
 pub mod validation_status;

@@ -85,6 +85,7 @@ impl ObservedSubtask<'_> {
             !report.waits_for_server && report.errors.iter().any(|e| e.verdict() != Verdict::Retryable);
         match (report.stage(), report.unit()) {
             (Stage::Paused, _) if has_error && !report.waits_for_server => SubtaskState::Failed,
+            (stage, _) if report.lock_wait.is_some() && stage != Stage::Finished => SubtaskState::Blocked,
             // The error from before a resume stays in the reports until the task runs.
             _ if is_resumed => SubtaskState::Starting,
             _ if has_error => SubtaskState::Retrying,
@@ -125,6 +126,7 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
             _ => None,
         };
         let ddl = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref());
+        let lock_wait = report.lock_wait.as_ref().map(|wait| crate::pb::ProcessError::from(wait.to_error()));
         SubTaskStatus {
             name: report.task.clone(),
             unresolved_ddl_lock_id: ddl.map(|ddl| lock_id(&report.task, ddl)).unwrap_or_default(),
@@ -136,7 +138,7 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
             validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
             verification: report.verification.clone(),
             diff: report.diff.as_ref().map(diff_summary),
-            findings: report.findings.iter().cloned().map(Into::into).collect(),
+            findings: report.findings.iter().cloned().map(Into::into).chain(lock_wait).collect(),
         }
     }
 }

@@ -49,7 +49,7 @@ pub const RETRY_AFTER_OTHER_OPERATION: &str = "Wait for the other operation to f
 
 /// The workaround for a read-only request that a worker did not respond to.
 pub const RETRY_WHEN_WORKER_ONLINE: &str =
-    "Check with `list-member --worker` that the worker is online, then retry.";
+    "Check with `dmctl list-member --worker` that the worker is online, then retry.";
 
 /// Converts a rejection by the state machine to an error, preserving a code that this version does not know.
 pub fn rejection_error(code: i32, message: String) -> Error {

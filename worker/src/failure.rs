@@ -7,6 +7,7 @@ use dm_proto::{
     pb::MissingGrant,
     worker::StopPoint,
 };
+use dm_schema::TableModel;
 
 /// The workaround for a table whose definition on the target cannot be parsed.
 pub const UNPARSEABLE_TARGET_TABLE_WORKAROUND: &str = "Remove the unsupported clause from the table on the \
@@ -51,6 +52,35 @@ pub struct Failure {
     pub advises_reload: bool,
     /// The GRANT statements that the workaround advises.
     pub grants: Vec<MissingGrant>,
+    /// Whether skipping the transaction would only lose its changes, because the next one would fail in the same way.
+    pub forbids_skip: bool,
+    /// What has to be repaired, and the part of the workaround that the exact statement replaces.
+    pub repair: Option<Box<(Repair, String)>>,
+}
+
+/// A cause of a failure for which [`crate::advice`] can build the statement that removes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Repair {
+    /// The account on the server in the error's scope lacks a privilege.
+    Privileges,
+    /// The target table with this quoted name does not accept the source's rows.
+    Table {
+        target: String,
+        defect: TableDefect,
+        /// The source's definition at the failed position, if it is known.
+        tracked: Option<Box<TableModel>>,
+    },
+}
+
+/// Why a target table does not accept rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TableDefect {
+    /// The table or one of its columns does not exist.
+    Missing,
+    /// A column cannot hold a value. The server's errors have no field for the column's name.
+    Narrow(Option<String>),
+    /// A column that only the target has requires a value.
+    RequiredColumn,
 }
 
 // The generated `StopPoint` lacks `Eq`, although it has no floating-point field.
@@ -89,7 +119,7 @@ impl Failure {
     /// Replaces the workaround with one that does not involve copying all tables again.
     #[must_use]
     pub fn workaround(mut self, text: impl Into<String>) -> Self {
-        self.advises_reload = false;
+        (self.advises_reload, self.repair) = (false, None);
         self.edit_workaround(|_| text.into())
     }
 
@@ -106,6 +136,41 @@ impl Failure {
         let text = edit(&self.error.workaround);
         self.error = self.error.with_workaround(text);
         self
+    }
+
+    /// Marks the failure as one that `binlog skip` does not resolve.
+    #[must_use]
+    pub fn without_skip(self) -> Self {
+        Self { forbids_skip: true, ..self }
+    }
+
+    /// Marks the failure as caused by a missing privilege.
+    #[must_use]
+    pub fn missing_privilege(self) -> Self {
+        self.workaround("Grant the missing privilege to the account, then run `resume-task`.")
+            .without_skip()
+            .with_repair(Repair::Privileges)
+    }
+
+    /// Marks the failure as caused by the definition of the target table with the quoted name `target`.
+    #[must_use]
+    pub fn table_defect(mut self, target: String, defect: TableDefect) -> Self {
+        // The other defects affect only some rows, which the user may prefer to lose.
+        self.forbids_skip |= defect == TableDefect::Missing;
+        self.with_repair(Repair::Table { target, defect, tracked: None })
+    }
+
+    /// Adds the source's definition to a [`Self::table_defect`]. The source may have altered the table since.
+    #[must_use]
+    pub fn with_source_definition(mut self, model: &TableModel) -> Self {
+        if let Some((Repair::Table { tracked, .. }, _)) = self.repair.as_deref_mut() {
+            *tracked = Some(Box::new(model.clone()));
+        }
+        self
+    }
+
+    fn with_repair(self, repair: Repair) -> Self {
+        Self { repair: Some(Box::new((repair, self.error.workaround.to_string()))), ..self }
     }
 
     /// Sets the binlog position of the transaction that caused the failure.
@@ -189,6 +254,7 @@ impl From<Error> for Failure {
             Verdict::NeedsPerson | Verdict::Fatal => RetryPolicy::Manual,
         };
         let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
+        let forbids_skip = error.is(Code::ReplayNotPossible);
         Self {
             error,
             retry_policy,
@@ -196,6 +262,8 @@ impl From<Error> for Failure {
             owner_cluster: None,
             advises_reload,
             grants: Vec::new(),
+            forbids_skip,
+            repair: None,
         }
     }
 }
@@ -233,6 +301,9 @@ pub fn login_workaround(code: u16) -> Option<&'static str> {
 /// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
 pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
 
+/// MySQL's errors for a missing privilege on a database, a table, a column or the server.
+pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
+
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
@@ -257,6 +328,10 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
     match error {
         mysql_async::Error::Server(e) => match login_workaround(e.code) {
             Some(text) => failure.workaround(text),
+            // Checks and diffs report these errors too, so the workaround does not mention the task.
+            None if PRIVILEGE_ERRORS.contains(&e.code) => {
+                failure.without_skip().with_repair(Repair::Privileges)
+            }
             None => failure,
         },
         _ => failure,

@@ -1,6 +1,7 @@
 //! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
 
 pub mod accounts;
+pub mod advice;
 pub mod binding;
 pub mod catalog;
 pub mod check;
@@ -12,6 +13,7 @@ pub mod desired;
 pub mod dump_files;
 pub mod failure;
 pub mod guards;
+pub mod locks;
 pub mod metrics;
 pub mod objects;
 pub mod privileges;

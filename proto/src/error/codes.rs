@@ -37,7 +37,7 @@ codes! {
         "Check that the database server responds, and fix the error that it reported.";
     DatabaseExecute 10006 "database" NotSet High NeedsPerson,
         "A statement failed on the target.",
-        "Fix the data or the table definition that the target's error refers to, then run `resume-task`.";
+        "Fix the data or the table definition that the target's error refers to, then run `dmctl resume-task`.";
     GtidUnparseable 11009 "functional" Internal High NeedsPerson,
         "A GTID set cannot be parsed.",
         "Check `binlog-gtid` in the task file, and `relay-binlog-gtid` in the source file.";
@@ -103,7 +103,7 @@ codes! {
         "Set `target-database`.";
     MetaMissing 20022 "config" Internal Medium NeedsPerson,
         "A task has no binlog position to start from.",
-        "Set `meta` in the task file, or run `start-task` with `--start-time`.";
+        "Set `meta` in the task file, or run `dmctl start-task` with `--start-time`.";
     RouteUnknown 20023 "config" Internal Medium NeedsPerson,
         "`route-rules` refers to a route that `routes` does not define.",
         "Define the route in `routes`, or correct the name.";
@@ -124,7 +124,7 @@ codes! {
         "Define the block in `syncers`, or correct the name.";
     TaskSourceUnknown 20031 "config" Internal Medium NeedsPerson,
         "A task refers to a source that does not exist in the cluster.",
-        "Create the source with `operate-source create FILE`, or correct its `source-id` in the task file.";
+        "Create the source with `dmctl operate-source create FILE`, or correct its `source-id` in the task file.";
     RuleRepeated 20032 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` lists a rule twice.",
         "List each rule only once.";
@@ -217,7 +217,7 @@ codes! {
         "Write the position as FILE:OFFSET, for example `mysql-bin.000001:4`.";
     CheckpointBroken 24002 "checkpoint" Internal High NeedsPerson,
         "The task's checkpoint on the target is unreadable or inconsistent.",
-        "Upgrade all workers to the same version, then run `resume-task`. If the error persists, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
+        "Upgrade all workers to the same version, then run `dmctl resume-task`. If the error persists, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
     TargetsDifferByCase 26001 "task-check" Internal Medium NeedsPerson,
         "The names of two tables on the target differ only in letter case.",
         "Change the routes so that the target table names differ in more than letter case.";
@@ -244,25 +244,25 @@ codes! {
         "Grant RELOAD or LOCK TABLES to the source account.";
     LoadFailed 34019 "load-unit" Internal High NeedsPerson,
         "Rows cannot be loaded into the target.",
-        "Fix the reported cause, then run `resume-task`.";
+        "Fix the reported cause, then run `dmctl resume-task`.";
     DmlStatement 36014 "sync-unit" Internal High NeedsPerson,
         "A change was logged in statement format instead of row format.",
         "Set `binlog_format=ROW` on the source, including in sessions that are already open.";
     ColumnCountMismatch 36027 "sync-unit" Internal High NeedsPerson,
-        "The columns of a row event do not match the tracked definition of its table.",
-        "Run `pause-task`, set the definition that the table had at this position with `binlog-schema update TASK DATABASE TABLE FILE`, then run `resume-task`.";
+        "The columns of a row event do not match the target table, or the tracked definition of the source table.",
+        "If the target table lacks a column, add the column there. If the tracked definition is wrong, set the definition that the table had at this position with `dmctl binlog-schema update TASK DATABASE TABLE FILE`. Then run `dmctl resume-task`.";
     ShardConflict 36062 "sync-unit" Internal High NeedsPerson,
         "A shard's DDL statement conflicts with the other shards of the merged table, and `strict-optimistic-shard-mode` is set.",
-        "Apply the same change to the other shards, or inspect the lock with `shard-ddl-lock`. Then run `resume-task`.";
+        "Apply the same change to the other shards, or inspect the lock with `dmctl shard-ddl-lock`. Then run `dmctl resume-task`.";
     DdlUnparseable 36067 "sync-unit" Internal High NeedsPerson,
         "A DDL statement or table definition cannot be parsed, or cannot be executed on the target as written.",
-        "Apply the change on the target manually, then run `binlog skip`. Alternatively, exclude the table with the task's `block-allow-list`.";
+        "Apply the change on the target manually, then run `dmctl binlog skip`. Alternatively, exclude the table with the task's `block-allow-list`.";
     BinlogRead 36069 "sync-unit" Upstream High Retryable,
         "The next event of the source's binlog could not be read.",
         "Check that the source is running and reachable. If it is, inspect its binlog with mysqlbinlog.";
     TargetTableMissing 36070 "sync-unit" Downstream High NeedsPerson,
         "A table does not exist on the target.",
-        "Create the table on the target, then run `resume-task`.";
+        "Create the table on the target, then run `dmctl resume-task`. Afterwards, `dmctl diff --repair` copies the missing values.";
     MasterConfigToml 38011 "dm-master" Internal Medium NeedsPerson,
         "The configuration file of dm-master is unreadable or invalid.",
         "Check the path of the configuration file, or correct the reported key.";
@@ -304,7 +304,7 @@ codes! {
         "Specify a file name such as `mysql-bin.000001`.";
     WorkerStage 40050 "dm-worker" Internal High NeedsPerson,
         "The operation is not possible in the current state of the task.",
-        "Check the state of the task with `query-status`.";
+        "Check the state of the task with `dmctl query-status`.";
     SubtaskNotFound 40054 "dm-worker" Internal High NeedsPerson,
         "The source is not part of the task, or its worker is not running the task.",
         "Check the names of the task and the source.";
@@ -319,37 +319,37 @@ codes! {
         "Narrow the route patterns so that only one route matches the table.";
     ValidatorNotFound 43006 "validator" Internal Medium NeedsPerson,
         "Validation has not been started for the task.",
-        "Run `validation start`.";
+        "Run `dmctl validation start`.";
     WorkerNameTaken 46003 "scheduler" Internal Medium NeedsPerson,
         "Another worker has this name.",
         "Choose another `name`, or stop the worker that uses this one.";
     WorkerUnknown 46004 "scheduler" Internal Medium NeedsPerson,
         "The worker does not exist.",
-        "Check the name with `list-member --worker`.";
+        "Check the name with `dmctl list-member --worker`.";
     WorkerOnline 46005 "scheduler" Internal Medium NeedsPerson,
         "The worker is still online.",
         "Stop the worker first.";
     SourceExists 46007 "scheduler" Internal Medium NeedsPerson,
         "A source with this ID already exists.",
-        "Choose another `source-id`, or update the existing source with `operate-source update FILE`.";
+        "Choose another `source-id`, or update the existing source with `dmctl operate-source update FILE`.";
     SourceNotFound 46008 "scheduler" Internal Medium NeedsPerson,
         "The source does not exist.",
-        "Check the ID with `operate-source show`, or create the source with `operate-source create FILE`.";
+        "Check the ID with `dmctl operate-source show`, or create the source with `dmctl operate-source create FILE`.";
     SourcesUnbound 46009 "dm-master" Internal Medium Retryable,
         "Some sources are not bound to a worker.",
         "Start more workers, or restart the workers that are offline.";
     SourceHasTasks 46010 "dm-master" Internal Medium NeedsPerson,
         "Tasks still use the source.",
-        "Stop these tasks first, with `stop-task`.";
+        "Stop these tasks first, with `dmctl stop-task`.";
     SubtaskExists 46014 "scheduler" Internal Medium NeedsPerson,
         "The task already exists for these sources.",
-        "Run `stop-task` first, or choose another task name.";
+        "Run `dmctl stop-task` first, or choose another task name.";
     SubtasksNotFound 46016 "dm-master" Internal Medium NeedsPerson,
         "The task does not exist for these sources.",
-        "Check the task and source names with `query-status`.";
+        "Check the task and source names with `dmctl query-status`.";
     TaskNotFound 46018 "scheduler" Internal Medium NeedsPerson,
         "The task does not exist.",
-        "Check the name with `query-status`.";
+        "Check the name with `dmctl query-status`.";
     CtlConnect 48001 "dmctl" Internal High Retryable,
         "dmctl could not reach any master.",
         "Please check your network connection.";
@@ -358,13 +358,13 @@ codes! {
         "Check the files passed to `--ssl-ca`, `--ssl-cert` and `--ssl-key`, and the join token file if you use one.";
     Fenced 51001 "fence" Downstream High Fatal,
         "Another worker has taken over this source, so the target rejects this worker's writes.",
-        "No action is needed: the other worker continues the task. `list-member --worker` shows which worker has the source.";
+        "No action is needed: the other worker continues the task. `dmctl list-member --worker` shows which worker has the source.";
     ForeignCluster 51002 "fence" Downstream High NeedsPerson,
         "The task's checkpoint tables on the target belong to another cluster.",
-        "To continue the task in this cluster, run `resume-task`; this stops the other cluster's task. Otherwise run `stop-task`, or choose another `meta-schema`.";
+        "To continue the task in this cluster, run `dmctl resume-task`; this stops the other cluster's task. Otherwise run `dmctl stop-task`, or choose another `meta-schema`.";
     MetaMissingAtTarget 51003 "fence" Downstream High NeedsPerson,
         "The task's checkpoint tables, or rows in them, are missing on the target.",
-        "Restore the checkpoint tables from a backup that is consistent with the target's data, or reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
+        "Restore the checkpoint tables from a backup that is consistent with the target's data, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
     PacketRefused 51004 "fence" Downstream Medium Retryable,
         "The target rejected a write because the task's checkpoint had changed.",
         "No action is needed: the task reconnects and resumes from its checkpoint.";
@@ -373,16 +373,16 @@ codes! {
         "Connect to the target directly, not through a proxy that splits statements.";
     RowMissed 51006 "sync-unit" Downstream High NeedsPerson,
         "An UPDATE or DELETE did not match exactly one row on the target.",
-        "Correct the row on the target, then run `resume-task`. During replication, you can instead run `binlog skip` and then `dmctl diff --repair`.";
+        "Correct the row on the target, then run `dmctl resume-task`. During replication, you can instead run `dmctl binlog skip` and then `dmctl diff --repair`.";
     LoadNotRestartable 51007 "load-unit" Downstream High NeedsPerson,
         "An interrupted load cannot resume, because the rows that it wrote cannot be distinguished from other rows.",
-        "Reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
+        "Reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     SourceIdentityChanged 51008 "sync-unit" Upstream High NeedsPerson,
         "The source's address points to a different server, or the server's binlog was reset.",
-        "Check the address in the source file. If this is the correct server, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
+        "Check the address in the source file. If this is the correct server, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
     SourceLacksTransactions 51009 "sync-unit" Upstream High NeedsPerson,
         "The source lacks transactions that were already applied, or has purged transactions that the task still needs.",
-        "Point the source to the server that the task was replicating from, or reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
+        "Point the source to the server that the task was replicating from, or reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     NotSupportedYet 51010 "config" Internal Medium NeedsPerson,
         "A setting is not supported, and ignoring it would change what is replicated.",
         "Remove the setting.";
@@ -391,10 +391,10 @@ codes! {
         "Inspect the table on the target, then apply or undo the statement manually.";
     ValueTruncated 51013 "sync-unit" Downstream High NeedsPerson,
         "A source value does not fit into its column on the target.",
-        "Widen the target column to match the source column, then run `resume-task`.";
+        "Widen the target column to match the source column, then run `dmctl resume-task`.";
     BinlogCorrupt 51014 "sync-unit" Upstream High NeedsPerson,
         "A binlog event is corrupt or has an unknown format.",
-        "Inspect the source's binlog with mysqlbinlog, then run `resume-task` to read the event again.";
+        "Inspect the source's binlog with mysqlbinlog, then run `dmctl resume-task` to read the event again.";
     OutcomeUnknown 51015 "dm-master" Internal High Retryable,
         "It is not known whether the cluster accepted a change.",
         "Retry the command. This is safe even if the change was accepted.";
@@ -403,7 +403,7 @@ codes! {
         "Set `gtid_strict_mode=ON` on the source, or `enable-gtid: false` in the source file.";
     EventUnsupported 51019 "sync-unit" Upstream High NeedsPerson,
         "The binlog has an event that cannot be replicated.",
-        "Run `binlog skip`, then `dmctl diff --repair` to write the skipped rows. If the event changes a table's definition, alter the table on the target first.";
+        "Run `dmctl binlog skip`, then `dmctl diff --repair` to write the skipped rows. If the event changes a table's definition, alter the table on the target first.";
     Internal 51020 "functional" Internal High Fatal,
         "An internal check failed, and continuing could corrupt data.",
         "Report this as a bug, with the logs of the masters and workers.";
@@ -418,40 +418,40 @@ codes! {
         "Run `stop-task` in this cluster. Resume the task in DM and stop it there with `stop-task` while it is running, so that DM writes an exact checkpoint. Then run `start-task` here again. Alternatively, exclude the table with `block-allow-list`, or reload it.";
     DmCheckpointUnusable 51024 "checkpoint" Downstream High NeedsPerson,
         "The target has a checkpoint written by DM from which the task cannot resume.",
-        "Use the same `source-id` as in DM, or let DM finish its load. To start without the checkpoint, run `start-task --remove-meta`.";
+        "Use the same `source-id` as in DM, or let DM finish its load. To start without the checkpoint, run `dmctl start-task --remove-meta`.";
     StartTimeInvalid 51025 "config" Internal Medium NeedsPerson,
         "`--start-time` is not a valid time, or the task mode does not allow it.",
         "Specify a time such as `2026-11-25 16:45:00`. Append `Z` or an offset such as `+02:00` unless the time is in the source's time zone.";
     SpoolFull 51030 "sync-unit" Internal High NeedsPerson,
         "The worker does not have enough disk space to buffer a large transaction.",
-        "Free disk space under the worker's `data-dir`, or raise its `spool-limit-mb`, then run `resume-task`.";
+        "Free disk space under the worker's `data-dir`, or raise its `spool-limit-mb`, then run `dmctl resume-task`.";
     XaUndecided 51031 "sync-unit" Upstream High NeedsPerson,
         "An XA transaction cannot be buffered until its commit or rollback, or was prepared before the task's start position.",
-        "Commit or roll back prepared XA transactions on the source (`XA RECOVER` lists them), then run `resume-task`.";
+        "Commit or roll back prepared XA transactions on the source (`XA RECOVER` lists them), then run `dmctl resume-task`.";
     FilterStops 51033 "sync-unit" Upstream High NeedsPerson,
         "An event matches a filter with the action `Error`, or a filter covers only part of a statement.",
-        "Change the filter in the task file and restart the task, or run `binlog skip`.";
+        "Change the filter in the task file and restart the task, or run `dmctl binlog skip`.";
     ExpressionUndecided 51034 "sync-unit" Upstream High NeedsPerson,
         "An expression filter cannot be evaluated for a row exactly as the source would evaluate it.",
         "Change the expression in the task file so that it compares numbers or binary strings.";
     TargetFull 51035 "sync-unit" Downstream High NeedsPerson,
         "The target is out of disk space, or a change exceeds its `max_allowed_packet`.",
-        "Free disk space on the target, or set its `max_allowed_packet` to 1G, then run `resume-task`.";
+        "Free disk space on the target, or set its `max_allowed_packet` to 1G, then run `dmctl resume-task`.";
     ExtractColumn 51038 "sync-unit" Downstream High NeedsPerson,
         "A column that a route fills (`extract-table`, `extract-schema`, `extract-source`) is missing on the target, cannot hold its value, or exists on the source as well.",
-        "Add the column to the target table only, with a type that can hold the value, then run `resume-task`.";
+        "Add the column to the target table only, with a type that can hold the value, then run `dmctl resume-task`.";
     ExtractTarget 51039 "sync-unit" Downstream High NeedsPerson,
         "The target table of a route with `extract-table`, `extract-schema` or `extract-source` does not exist. It is not created automatically, because you have to choose its keys.",
-        "Create the table on the target with these columns, usually in its primary key, then run `resume-task`.";
+        "Create the table on the target with these columns, usually in its primary key, then run `dmctl resume-task`.";
     ExtractRename 51040 "sync-unit" Upstream High NeedsPerson,
         "A table was renamed, which changes the values that a route extracts from its name.",
-        "Update the extracted column in this table's rows on the target, then skip the statement with `binlog skip`.";
+        "Update the extracted column in this table's rows on the target, then skip the statement with `dmctl binlog skip`.";
     TablesAdded 51041 "task-check" Internal High NeedsPerson,
         "The changed rules of an existing task include tables that were never loaded.",
         "Start the task with its previous rules, and migrate the added tables in a separate task.";
     GtidOutOfOrder 51042 "sync-unit" Upstream High NeedsPerson,
         "A MariaDB source logged a GTID out of order, which `gtid_strict_mode=ON` would have rejected. The GTID does not show whether the transaction was already applied.",
-        "Run `stop-task`. Set `enable-gtid: false` in the source file and run `operate-source update FILE`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `start-task --remove-meta`.";
+        "Run `dmctl stop-task`. Set `enable-gtid: false` in the source file and run `dmctl operate-source update FILE`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `dmctl start-task --remove-meta`.";
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A configuration cannot be encrypted or decrypted, because the masters have no secret key or the wrong one.",
         "Set `secret-key-path` to the cluster's key file on every master, then restart the masters.";
@@ -472,19 +472,19 @@ codes! {
         "Use a certificate that has the required role, or assign that role to your common name in `[roles]` on every dm-master.";
     MasterOffline 51057 "dm-master" Internal Medium Retryable,
         "A master does not respond.",
-        "Check with `list-member --master` whether the master is alive.";
+        "Check with `dmctl list-member --master` whether the master is alive.";
     WorkerOfOtherCluster 51059 "dm-master" Internal Medium Retryable,
         "A worker tried to register with a master of a different cluster.",
         "Set the worker's `join` to the masters of its own cluster. To move the worker to another cluster, empty its `data-dir`.";
     WorkerOffline 51060 "scheduler" Internal Medium NeedsPerson,
         "The worker is offline.",
-        "Choose a worker that `list-member --worker` shows as free or bound.";
+        "Choose a worker that `dmctl list-member --worker` shows as free or bound.";
     RelayWrite 51061 "relay-unit" Internal High Retryable,
         "The relay log cannot be written or read on the worker's disk.",
         "Check the worker's disk. The worker retries automatically, and tasks read directly from the source in the meantime.";
     RelayAbsent 51062 "relay-unit" Internal Medium NeedsPerson,
         "The source has no relay log, or the relay log does not contain the file.",
-        "Check `relayStatus` in `query-status`. To start a relay log, run `start-relay -s SOURCE`.";
+        "Check `relayStatus` in `dmctl query-status`. To start a relay log, run `dmctl start-relay -s SOURCE`.";
     DocumentExists 51070 "dm-master" Internal Medium NeedsPerson,
         "A template with this name already exists.",
         "Choose another name, or update the existing template.";
@@ -493,25 +493,25 @@ codes! {
         "Check the name of the template.";
     ShardLockNotFound 51072 "dm-master" Internal Medium NeedsPerson,
         "No shard DDL lock has this ID, or the shard is not waiting at the lock.",
-        "List the locks with `shard-ddl-lock`. A lock is released automatically when all shards have applied the same DDL statement.";
+        "List the locks with `dmctl shard-ddl-lock`. A lock is released automatically when all shards have applied the same DDL statement.";
     ShardOperator 51073 "sync-unit" Internal Low Retryable,
         "A skip, replace or inject operation was requested for a DDL statement that was waiting for other shards.",
         "No action is needed: the task resumes automatically.";
     ValidationRuns 51080 "validator" Internal Medium NeedsPerson,
         "The mode or start time cannot be changed while validation is running.",
-        "Run `validation stop` first.";
+        "Run `dmctl validation stop` first.";
     ValidationWaits 51081 "validator" Internal Low Retryable,
         "Validation is unavailable until the task is replicating the binlog.",
-        "Check the state of the task with `query-status`.";
+        "Check the state of the task with `dmctl query-status`.";
     RowErrorUnknown 51082 "validator" Internal Medium NeedsPerson,
         "No validation error has this ID.",
-        "Use an ID from the output of `validation show-error`.";
+        "Use an ID from the output of `dmctl validation show-error`.";
     LaterFormat 51090 "checkpoint" Internal High NeedsPerson,
         "A checkpoint, relay log or dump was written by a newer version of dm-worker. It is left unchanged.",
-        "Upgrade this worker, or move the source to an upgraded worker with `transfer-source SOURCE WORKER`.";
+        "Upgrade this worker, or move the source to an upgraded worker with `dmctl transfer-source SOURCE WORKER`.";
     WorkerTooOld 51091 "scheduler" Internal Medium NeedsPerson,
         "The worker's version does not support the checkpoint format of one of the source's tasks.",
-        "Upgrade that worker, or use a worker that is already upgraded. To downgrade instead, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
+        "Upgrade that worker, or use a worker that is already upgraded. To downgrade instead, reload the tables: run `dmctl stop-task`, empty the copied tables on the target, then run `dmctl start-task --remove-meta`.";
     ReplicationLoop 51100 "task-check" Internal High NeedsPerson,
         "The task would read its own writes, or writes that came from its target.",
         "Route the tables to another database or server, or stop the task that replicates in the opposite direction.";
@@ -536,6 +536,9 @@ codes! {
     ValueNotRepresentable 51107 "sync-unit" Internal High NeedsPerson,
         "A value or a definition cannot be read or written without changing it.",
         "Change the reported column, or exclude its table from the task.";
+    TargetLocked 51108 "sync-unit" Downstream Medium Retryable,
+        "The task is waiting for a lock that another session holds on the target.",
+        "The task continues automatically when the lock is released.";
     DiffFailed 51110 "validator" Internal Medium NeedsPerson,
         "The diff could not be completed. Replication is not affected.",
         "Fix the reported cause, then run `dmctl diff` again.";

@@ -55,7 +55,7 @@ async fn operate_on_source(
         let message = format!("task {} has no source {source}", request.task);
         return source_failure(
             Error::new(Code::TaskNotFound, message)
-                .with_workaround("Check the task and source names with `query-status`.")
+                .with_workaround("Check the task and source names with `dmctl query-status`.")
                 .to_string(),
             source,
             "",
@@ -96,7 +96,7 @@ async fn operate_on_source(
         source_failure(
             Error::new(Code::WorkerTimeout, message)
                 .with_workaround(
-                    "Check with `list-member --worker` that the worker is online, then retry. A \
+                    "Check with `dmctl list-member --worker` that the worker is online, then retry. A \
                      requested change may already have taken effect.",
                 )
                 .with_cause(cause)

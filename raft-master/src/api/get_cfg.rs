@@ -100,7 +100,7 @@ async fn fetch_master_config(ctx: &LeaderContext, name: &str) -> Result<String, 
     let member = ctx.node.consensus.members().into_iter().find(|m| m.name == name);
     let member = member.ok_or_else(|| {
         Error::new(Code::InvalidOperation, format!("master not found: {name}"))
-            .with_workaround("Check the name with `list-member --master`.")
+            .with_workaround("Check the name with `dmctl list-member --master`.")
     })?;
     let fetch_error = |cause: String| {
         Error::new(Code::MasterOffline, format!("cannot fetch the configuration of dm-master {name}"))
@@ -126,7 +126,7 @@ async fn fetch_worker_config(ctx: &LeaderContext, name: &str) -> Result<String, 
     let fetch_error = |cause: &str| {
         Error::new(Code::WorkerOffline, format!("cannot fetch the configuration of dm-worker {name}"))
             .with_cause(cause)
-            .with_workaround("Check with `list-member --worker` that the worker is online.")
+            .with_workaround("Check with `dmctl list-member --worker` that the worker is online.")
     };
     let channel = ctx.leader.workers.get(name).and_then(|observation| observation.channel);
     let mut client =

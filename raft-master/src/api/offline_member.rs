@@ -49,7 +49,7 @@ async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
 async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let Some(member) = ctx.node.consensus.members().into_iter().find(|m| m.name == name) else {
         return Err(Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists"))
-            .with_workaround("Check the name with `list-member --master`.")
+            .with_workaround("Check the name with `dmctl list-member --master`.")
             .into());
     };
     match ctx.node.consensus.remove_member(member.id).await {
@@ -62,7 +62,7 @@ async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
         Err(MembershipError::Rejected(reason)) => {
             Err(Error::new(Code::InvalidOperation, format!("cannot remove dm-master {name}: {reason}"))
                 .with_workaround(
-                    "Check the masters with `list-member --master`. At least one master must remain, \
+                    "Check the masters with `dmctl list-member --master`. At least one master must remain, \
                      and a majority of the remaining masters must be running.",
                 )
                 .into())

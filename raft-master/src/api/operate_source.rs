@@ -87,7 +87,7 @@ fn parse_sources(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<
             Code::InvalidOperation,
             "operate-source create needs at least one source file",
         )
-        .with_workaround("Run `operate-source create FILE`."));
+        .with_workaround("Run `dmctl operate-source create FILE`."));
     }
     Ok(requested)
 }
@@ -238,7 +238,9 @@ async fn remove_sources(
     }
     if ids.is_empty() {
         return Err(Error::new(Code::InvalidOperation, "operate-source stop needs a source")
-            .with_workaround("Specify the ID or the file of a source. `operate-source show` lists the IDs.")
+            .with_workaround(
+                "Specify the ID or the file of a source. `dmctl operate-source show` lists the IDs.",
+            )
             .into());
     }
     let mut rows = Vec::new();
@@ -260,7 +262,7 @@ async fn remove_sources(
         });
         if !known {
             return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
-                .with_workaround("Check the ID with `operate-source show`.")
+                .with_workaround("Check the ID with `dmctl operate-source show`.")
                 .into());
         }
         ctx.check_cutover_allows(&Body::RemoveSource(RemoveSource { source_id: id.clone() }))?;

@@ -132,7 +132,7 @@ fn check_relay_enabled(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
     match enabled {
         true => Ok(()),
         false => Err(Error::new(Code::RelayAbsent, format!("source {source} has no relay log"))
-            .with_workaround(format!("Run `start-relay -s {}` first.", shell_word(source)))),
+            .with_workaround(format!("Run `dmctl start-relay -s {}` first.", shell_word(source)))),
     }
 }
 
@@ -242,7 +242,7 @@ async fn purge_source(
         source_failure(
             Error::new(Code::WorkerTimeout, message)
                 .with_workaround(
-                    "Check with `list-member --worker` that the worker is online, then retry. The \
+                    "Check with `dmctl list-member --worker` that the worker is online, then retry. The \
                      files may already have been purged.",
                 )
                 .with_cause(cause)

@@ -46,7 +46,7 @@ pub fn select_tasks(
         let message = format!("cannot get subtask by {of_task}sources `[{}]`", sources.join(" "));
         return Err(Code::TaskNotFound
             .error(message)
-            .with_workaround("Check the task and source names with `query-status`.")
+            .with_workaround("Check the task and source names with `dmctl query-status`.")
             .into());
     }
     let mut chosen = Vec::new();

@@ -4,8 +4,10 @@
 //! The history is observed state, so it is not stored in Raft. Followers copy it from the leader, and it is
 //! lost only if all masters are down at the same time.
 
+mod incidents;
 mod samples;
 mod store;
 
+pub use incidents::is_subtask_error;
 pub use samples::SAMPLE_INTERVAL_MS;
 pub use store::{AnnouncedMove, History};

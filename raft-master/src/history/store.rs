@@ -2,9 +2,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::pb::{ClusterEvent, EventCause, GetHistoryRequest, GetHistoryResponse, Series, SubtaskView};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
-use super::samples::{Sample, Samples};
+use super::{
+    incidents::Incidents,
+    samples::{Sample, Samples},
+};
 
 /// The number of subtasks that have samples. Each series takes 30 KB.
 const MAX_SERIES: usize = 1000;
@@ -32,6 +35,7 @@ struct HistoryData {
     /// By time and source.
     events: BTreeMap<(u64, String), ClusterEvent>,
     first_seen: BTreeMap<String, u64>,
+    incidents: Incidents,
     /// By source.
     announced: BTreeMap<String, AnnouncedMove>,
 }
@@ -50,6 +54,11 @@ impl History {
             ((subtask.task.clone(), subtask.source.clone()), [Sample { at_ms, lag_seconds, rows_per_second }])
         });
         self.lock().extend(samples);
+    }
+
+    /// Locks the history and returns its open incidents.
+    pub fn incidents(&self) -> MappedMutexGuard<'_, Incidents> {
+        MutexGuard::map(self.lock(), |data| &mut data.incidents)
     }
 
     /// Adds an event, replacing any event with the same time and source.
@@ -122,6 +131,8 @@ impl History {
         }));
         response.events.into_iter().for_each(|event| data.record(event));
         data.first_seen = response.since;
+        // The incidents of an earlier term would be outdated if this master led again.
+        data.incidents = Incidents::default();
     }
 }
 

@@ -7,15 +7,16 @@ use std::{
 
 use dm_proto::{
     FindingKind,
-    pb::{GetOverviewResponse, SourceView, SubtaskState},
+    pb::{Finding, GetOverviewResponse, SourceView, SubtaskState},
     worker::Stage,
 };
 use dm_state::State;
 
-use super::{cutovers, findings, locks, members, subtasks};
+use super::{cutovers, findings, locks, members, source_health, subtasks};
 use crate::{
     audit::paused_by,
     context::LeaderContext,
+    history::is_subtask_error,
     leader::{SourceSummary, TaskSummary, listed_locks, workers_too_old_error},
     node::now_ms,
     status::ObservedSource,
@@ -60,18 +61,21 @@ fn add_observed(
     for id in state.sources.keys() {
         let observed = ObservedSource::capture(ctx, state, id);
         let observed = observed.as_ref().filter(|observed| observed.is_alive && observed.is_monitored());
+        let (health, health_error) = source_health::source_health(observed);
         let source = SourceView {
             source: id.clone(),
             address: sources.get(id).map(|summary| summary.address.clone()).unwrap_or_default(),
             enabled: sources.get(id).is_none_or(|summary| summary.enabled),
             worker: observed.map(|observed| observed.binding.worker.clone()).unwrap_or_default(),
             relay: observed.and_then(ObservedSource::relay),
-            ..Default::default()
+            health: health.into(),
+            health_error,
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
         overview
             .findings
             .extend(findings::source_finding(&source, has_tasks, || workers_too_old_error(state, id, &live)));
+        overview.findings.extend(source_health::health_finding(&source));
         for (task, stored) in state.tasks_of(id) {
             let mut view = subtasks::subtask_view(
                 task,
@@ -99,6 +103,7 @@ fn add_observed(
                 .iter_mut()
                 .filter(|finding| finding.kind() == Some(FindingKind::Paused))
                 .for_each(|f| f.since_ms = since_ms);
+            ctx.node.history.incidents().track(&mut view, report, &mut found, overview.now_ms);
             overview.findings.extend(found);
             overview.subtasks.push(view);
         }
@@ -115,12 +120,9 @@ fn add_start_times(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
         overview.subtasks.iter().all(|s| s.state() != SubtaskState::StateUnknown || s.report_age_ms > 0);
     let mut keys: Vec<String> =
         overview.subtasks.iter().map(|s| format!("{}/{}/{}", s.state, s.task, s.source)).collect();
-    keys.extend(
-        overview
-            .findings
-            .iter()
-            .map(|f| format!("{}/{}/{}/{}/{}", f.kind, f.task, f.source, f.member, f.place)),
-    );
+    keys.extend(overview.findings.iter().map(finding_key));
+    // An incident keeps its age while the task is paused or has no worker.
+    keys.extend(ctx.node.history.incidents().retain(&overview.subtasks).map(finding_key));
     let times = overview
         .subtasks
         .iter_mut()
@@ -133,4 +135,18 @@ fn add_start_times(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
         *time = seen;
     }
     overview.findings.iter_mut().for_each(|finding| findings::escalate(finding, overview.now_ms));
+    for error in overview.findings.iter().filter(|finding| is_subtask_error(finding)) {
+        if let Some(view) =
+            overview.subtasks.iter_mut().find(|s| s.task == error.task && s.source == error.source)
+        {
+            view.since_ms = error.since_ms;
+        }
+    }
+}
+
+/// Identifies a finding in the history. A failure and its retries are one incident.
+fn finding_key(finding: &Finding) -> String {
+    let Finding { task, source, member, place, .. } = finding;
+    let kind = if is_subtask_error(finding) { FindingKind::TaskError.into() } else { finding.kind.clone() };
+    format!("{kind}/{task}/{source}/{member}/{place}")
 }

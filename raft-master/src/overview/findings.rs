@@ -41,12 +41,17 @@ fn with_advice(finding: Finding, advice: impl Into<String>) -> Finding {
     Finding { advice: advice.into(), ..finding }
 }
 
-/// Raises a finding about a retrying task, a shard DDL lock or missing worker reports to critical once it has
+/// Raises a finding about a retrying task, a lock or missing worker reports to critical once it has
 /// lasted [`ESCALATION_DELAY_MS`].
 pub fn escalate(finding: &mut Finding, now_ms: u64) {
     let stops_rows = matches!(
         finding.kind(),
-        Some(FindingKind::TaskRetrying | FindingKind::ShardLock | FindingKind::NoReport)
+        Some(
+            FindingKind::TaskRetrying
+                | FindingKind::ShardLock
+                | FindingKind::TargetLock
+                | FindingKind::NoReport
+        )
     );
     if stops_rows && finding.since_ms + ESCALATION_DELAY_MS <= now_ms {
         finding.set_severity(Severity::Critical);
@@ -89,16 +94,21 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     let verification = report.and_then(|r| r.verification.as_ref());
     let is_repaired =
         verification.is_some_and(|tables| tables.verified > 0 && tables.outdated + tables.different == 0);
-    if let Some(missed) =
-        report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0 && !is_repaired)
-    {
-        let summary = format!("{subject}: row changes matched no row on the target ({missed})");
-        let advice = &format!(
-            "Check whether another client writes to the target tables. The worker's log names the tables, and \
-             `dmctl diff {} --repair` restores their rows.",
+    if let Some(sync) = report.and_then(|r| r.sync.as_ref()).filter(|s| s.rows_missed > 0 && !is_repaired) {
+        let summary = format!("{subject}: row changes matched no row on the target ({})", sync.rows_missed);
+        let tables: Vec<String> =
+            sync.rows_missed_by_table.iter().map(|(table, rows)| format!("{table}: {rows}")).collect();
+        let advice = format!(
+            "Check whether another client writes to the target tables. The log of worker {} names the keys, and \
+             `dmctl diff {} --repair` restores the rows.",
+            view.worker,
             shell_word(task)
         );
-        found.push(with_advice(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
+        found.push(Finding {
+            cause: tables.join(", "),
+            advice,
+            ..finding(Severity::Warning, FindingKind::RowsMissed, summary)
+        });
     }
     found
         .into_iter()
@@ -129,6 +139,14 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
                 format!("{subject} is retrying after an error"),
             ),
             error()?,
+        ),
+        SubtaskState::Blocked => with_error(
+            finding(
+                Severity::Warning,
+                FindingKind::TargetLock,
+                format!("{subject} is blocked by a lock on the target"),
+            ),
+            report?.lock_wait.as_ref()?.to_error().into(),
         ),
         SubtaskState::StateUnknown if view.report_age_ms > 0 => Finding {
             member: worker.clone(),

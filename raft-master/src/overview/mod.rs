@@ -8,6 +8,7 @@ mod findings;
 mod locks;
 mod members;
 mod remedy;
+mod source_health;
 mod subtasks;
 
 pub use cluster::build_overview;

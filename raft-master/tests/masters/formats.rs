@@ -64,7 +64,7 @@ async fn a_source_waits_for_a_worker_that_reads_its_checkpoint_under_any_leader(
 
     let refused = transfer(&cluster, "s1", "w2").await;
     for fragment in
-        ["code=51091", "task t1 on source s1", "format 2", "w2 reads up to format 1", "`stop-task t1`"]
+        ["code=51091", "task t1 on source s1", "format 2", "w2 reads up to format 1", "`dmctl stop-task t1`"]
     {
         assert!(!refused.result && refused.msg.contains(fragment), "{fragment}: {refused:?}");
     }

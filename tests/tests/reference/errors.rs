@@ -13,9 +13,9 @@ Errors have the same format in logs, in `dmctl` and in the HTTP API:
 ```
 
 `Message` says what failed, and on which task, source, table or position. `RawCause` is the error of the database server or the operating system. `Workaround`
-says what to do, and may be more specific than this table. Commands such as `resume-task` are `dmctl` commands.
+says what to do, and may be more specific than this table.
 
-If the retry is **automatic**, the task retries by itself. If it is **manual**, the task stays failed until you fix the cause and run `resume-task`.
+If the retry is **automatic**, the task retries by itself. If it is **manual**, the task stays failed until you fix the cause and run `dmctl resume-task`.
 For a rejected request, **manual** means that the same request will be rejected again.
 
 ";

@@ -19,6 +19,8 @@ use crate::{
 
 /// The interval of background polls. They keep the lag metric of a paused task current.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// The interval after a failed poll, whose error marks the source as unhealthy.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the poller checks whether any subtask replicates from the source.
 const SUBTASK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the connection stays open after a request while all tasks are paused. Such requests tend to
@@ -76,18 +78,19 @@ async fn poll_forever(
                 Ok(mut opened) => match timeout(QUERY_TIMEOUT.duration(), opened.read()).await {
                     Ok(result) => {
                         reader = Some(opened);
-                        result.map_err(|failure| failure.to_string())
+                        result.map_err(|failure| failure.message_with_cause())
                     }
-                    Err(_) => {
-                        Err(QUERY_TIMEOUT.expired("cannot read the source's binlog position").to_string())
-                    }
+                    Err(_) => Err(QUERY_TIMEOUT
+                        .expired("cannot read the source's binlog position")
+                        .message_with_cause()),
                 },
-                Err(failure) => Err(failure.to_string()),
+                Err(failure) => Err(failure.message_with_cause()),
             };
             // The master bases its wait on the duration of the last response, so that duration includes the
             // guards.
             let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
             let guard_time = guard_time.min(MAX_GUARD_TIME);
+            let interval = if result.is_ok() { POLL_INTERVAL } else { RETRY_INTERVAL };
             publish_poll_result(requests, &subtasks, result, started.elapsed() + guard_time);
             for subtask in &subtasks {
                 // A paused task has no running unit to update these gauges.
@@ -107,7 +110,7 @@ async fn poll_forever(
             if requested {
                 wait_for_guard_checks(&at_end, requested_at, guard_time).await;
             }
-            next_poll = Instant::now() + POLL_INTERVAL;
+            next_poll = Instant::now() + interval;
         }
         let recently_requested = !subtasks.is_empty() && last_request.elapsed() < IDLE_CONNECTION_TIMEOUT;
         if !recently_requested && !subtasks.iter().any(|s| s.stage() == Stage::Running) {

@@ -129,7 +129,7 @@ impl SourceActors {
     fn spawn_subtask(&mut self, task: &str, desired: Option<DesiredSubtask>) {
         let statuses = &self.process.statuses;
         let (calls, called) = mpsc::channel(MAX_PENDING_DEFINITION_CALLS);
-        let status = Arc::new(SubtaskStatus::new(task, statuses.changes()));
+        let status = Arc::new(SubtaskStatus::new(task, &self.source_id, statuses.changes()));
         statuses.add_subtask(&self.source_id, Arc::clone(&status), calls);
         let (desired, changes) = watch::channel(desired);
         let actor =

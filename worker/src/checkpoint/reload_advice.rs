@@ -40,8 +40,25 @@ pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext)
         }
     };
     failure.edit_workaround(|advice| {
+        // With routes or several sources, a table may have rows that the reload would not restore.
+        let owns_tables = context.other_subtasks.is_empty() && context.subtask.routes.is_empty();
+        let advice = match owns_tables && names.len() <= MAX_LISTED_TABLES {
+            true => with_truncate_statements(advice, &names),
+            false => advice.to_owned(),
+        };
         format!("{advice} The copied tables on the target are {}.", format_table_list(&names))
     })
+}
+
+/// Inserts the statements that empty `tables` into the instructions for a reload.
+fn with_truncate_statements(advice: &str, tables: &[String]) -> String {
+    const STEP: &str = "empty the copied tables on the target";
+    let sql = tables.iter().map(|table| format!("TRUNCATE TABLE {table};")).collect::<Vec<_>>().join(" ");
+    advice.replacen(
+        STEP,
+        &format!("{STEP} with \"SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;\""),
+        1,
+    )
 }
 
 /// Returns the sorted, distinct target names of the source's migrated tables.

@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use dm_proto::config::Endpoint;
+use dm_target::TargetActivity;
 use mysql_async::{Conn, Result};
 use parking_lot::Mutex;
 
@@ -13,12 +14,19 @@ use super::{BatchQuery, StatementRows, open};
 pub struct SharedConnection {
     server: Endpoint,
     idle: Arc<Mutex<Option<Conn>>>,
+    activity: TargetActivity,
 }
 
 impl SharedConnection {
     /// Creates the handle without connecting. The first query opens the connection.
     pub fn new(server: Endpoint) -> Self {
-        Self { server, idle: Arc::default() }
+        Self { server, idle: Arc::default(), activity: TargetActivity::default() }
+    }
+
+    /// Makes the connection record its queries in `activity`, so that a lock that blocks them is reported.
+    #[must_use]
+    pub fn with_activity(self, activity: TargetActivity) -> Self {
+        Self { activity, ..self }
     }
 
     pub fn server(&self) -> &Endpoint {
@@ -38,7 +46,11 @@ impl SharedConnection {
 
     /// Runs the statements on `conn`, and keeps the connection for reuse unless they fail.
     async fn query_and_keep(&self, mut conn: Conn, statements: &[String]) -> Result<Vec<StatementRows>> {
-        let results = conn.query_batch(statements).await?;
+        let activity = self.activity.register(conn.id());
+        activity.begin_request();
+        let results = conn.query_batch(statements).await;
+        activity.end_request(results.as_ref().err());
+        let results = results?;
         self.replace_idle(Some(conn));
         Ok(results)
     }

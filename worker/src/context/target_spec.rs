@@ -1,7 +1,7 @@
 //! Builds the target protocol's configuration for a subtask.
 use dm_binlog::Flavor;
 use dm_proto::config::{DatabaseTls, SubtaskConfig};
-use dm_target::{TargetAddress, TargetSpec, TxnIdMode};
+use dm_target::{TargetActivity, TargetAddress, TargetSpec, TxnIdMode};
 
 use super::SubtaskContext;
 
@@ -20,6 +20,7 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
         password: target.password.expose().to_owned(),
         tls: target.tls.as_ref().map(DatabaseTls::client).cloned(),
         session: subtask.session.iter().map(|(k, v)| (k.clone(), v.clone())).collect(),
+        activity: TargetActivity::default(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! The kinds of hazards, with their item names and messages.
 use dm_proto::{config::SubtaskConfig, error::Code};
+use dm_schema::{SqlMode, lex::tokenize};
 
 use crate::failure::Failure;
 
@@ -32,23 +33,29 @@ impl Hazard {
             Self::Triggers => (
                 Code::TargetAutomation,
                 "triggers on the target fire on migrated rows, which already include the effects of the source's triggers",
-                "Drop these triggers on the target, and create them after the migration.",
+                format!(
+                    "Save the definitions of these triggers for after the migration, then run \"{}\" on the target.",
+                    statements_for(objects, |name| format!("DROP TRIGGER {name};"))
+                ),
             ),
             Self::Events => (
                 Code::TargetAutomation,
                 "enabled events on the target may repeat changes that also arrive from the source",
-                "Disable these events on the target with ALTER EVENT, and enable them after the migration.",
+                format!(
+                    "Run \"{}\" on the target, and enable these events after the migration.",
+                    statements_for(objects, |name| format!("ALTER EVENT {name} DISABLE;"))
+                ),
             ),
             Self::Cascades => (
                 Code::CascadeNotReplicated,
                 "foreign key cascades are not in the source's binlog, and the target would not perform them",
                 "Migrate all rows and changes of the parent table, and give the child table on the target the \
-                 same foreign key as on the source. Alternatively, exclude the child table.",
+                 same foreign key as on the source. Alternatively, exclude the child table.".to_owned(),
             ),
             Self::UnloggedReplica => (
                 Code::ReplicaUpdatesNotLogged,
                 "log_slave_updates is OFF on the source, so replicated changes are missing from its binlog",
-                "Restart the source with log_slave_updates=ON, or use its primary as the source.",
+                "Restart the source with log_slave_updates=ON, or use its primary as the source.".to_owned(),
             ),
         };
         (!objects.is_empty()).then(|| {
@@ -58,6 +65,15 @@ impl Hazard {
             ))
         })
     }
+}
+
+/// Builds a statement for each object that a message names. Each of `objects` begins with a quoted, qualified name.
+fn statements_for(objects: &[String], statement: impl Fn(&str) -> String) -> String {
+    let names = objects
+        .iter()
+        .take(MAX_NAMES)
+        .filter_map(|object| object.get(..tokenize(object, SqlMode::default()).ok()?.get(2)?.end));
+    names.map(statement).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether `ignore-checking-items` covers an item. An ignored item is not enforced at run time either.

@@ -400,7 +400,9 @@ impl<'a> GuardWatch<'a> {
         status.set_findings(hazard.item(), hazard.failure(&tolerated).as_slice());
         let Some(failure) = hazard.failure(&new) else { return Ok(()) };
         if !may_have_harmed {
-            return Err(GuardError::Hazard(failure));
+            return Err(GuardError::Hazard(
+                failure.edit_workaround(|advice| format!("{advice} Then run `resume-task`.")),
+            ));
         }
         Err(GuardError::Hazard(Box::pin(damage::record_damage(self.context, failure)).await))
     }

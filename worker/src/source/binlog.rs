@@ -13,7 +13,7 @@ use dm_replication::{
 };
 
 use super::SourceIdentity;
-use crate::failure::{Failure, RetryPolicy};
+use crate::failure::{Failure, PRIVILEGE_ERRORS, RetryPolicy};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that is silent for this many heartbeat intervals is considered half-open.
@@ -134,6 +134,8 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
             "Set gtid_mode=ON_PERMISSIVE on the source and run `resume-task`. Keep that mode until the \
              task has caught up.",
         )
+    } else if error.code.is_some_and(|code| PRIVILEGE_ERRORS.contains(&code)) {
+        failure.missing_privilege()
     } else if error.kind == ReplicationErrorKind::Auth {
         failure.workaround(
             "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \

@@ -2,11 +2,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::UnitKind;
-use dm_proto::error::{Error, Scope, with_task};
+use dm_proto::error::{Error, Scope, with_subtask};
+use dm_proto::pb::LockWait;
 use dm_proto::worker::{
     LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
     SyncProgress, ValidationReport,
 };
+use dm_target::TargetActivity;
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
@@ -39,6 +41,7 @@ struct State {
     drained: u64,
     load: Option<LoadProgress>,
     stopped_at: Option<StopPoint>,
+    lock_wait: Option<LockWait>,
     needed_binlog: NeededBinlog,
     /// The ids of the binlog operators that the leader still has.
     operators: BTreeSet<u64>,
@@ -53,20 +56,24 @@ struct State {
 /// Shared between the subtask's actor, its unit and the reports. Most changes trigger a report to the leader.
 pub struct SubtaskStatus {
     task: String,
+    source_id: String,
     state: Mutex<State>,
     changes: ChangeSignal,
     /// Progress of the sync unit, read whenever a report is made.
     pub sync: SyncStats,
     pub diff: super::DiffStatus,
+    pub target_activity: TargetActivity,
     pub guards: GuardState,
     pub verification: VerificationState,
 }
 
 impl SubtaskStatus {
-    pub fn new(task: &str, changes: ChangeSignal) -> Self {
+    pub fn new(task: &str, source_id: &str, changes: ChangeSignal) -> Self {
         let state = State { stage: Stage::New, ..State::default() };
         Self {
             task: task.to_owned(),
+            source_id: source_id.to_owned(),
+            target_activity: TargetActivity::default(),
             state: Mutex::new(state),
             diff: super::DiffStatus::new(changes.clone()),
             changes,
@@ -78,6 +85,10 @@ impl SubtaskStatus {
 
     pub fn task(&self) -> &str {
         &self.task
+    }
+
+    pub fn source_id(&self) -> &str {
+        &self.source_id
     }
 
     pub fn stage(&self) -> Stage {
@@ -172,13 +183,23 @@ impl SubtaskStatus {
         }
     }
 
+    /// Sets or clears the lock on the target that blocks the subtask.
+    pub fn set_lock_wait(&self, wait: Option<LockWait>) {
+        if self.lock().lock_wait != wait {
+            self.update_and_notify(|s| s.lock_wait = wait);
+        }
+    }
+
     pub fn has_findings(&self, check: &str) -> bool {
         self.lock().findings.get(check).is_some_and(|findings| !findings.is_empty())
     }
 
-    /// Converts an error for a report, and inserts the task's name into the commands of its workaround.
+    /// Converts an error for a report, and inserts the subtask's names into the commands of its workaround.
     fn to_process_error(&self, error: &Error) -> ProcessError {
-        ProcessError { workaround: with_task(&error.workaround, &self.task), ..error.into() }
+        ProcessError {
+            workaround: with_subtask(&error.workaround, &self.task, &self.source_id),
+            ..error.into()
+        }
     }
 
     /// Sets `stage`, and reports that the subtask has stopped writing to the target and has no retry pending.
@@ -291,7 +312,7 @@ impl SubtaskStatus {
     /// Reports an error after which the validation retries.
     pub fn validation_failed(&self, failure: &Failure) {
         self.update_and_notify(|s| {
-            s.validation.get_or_insert_default().error = Some((&failure.error).into())
+            s.validation.get_or_insert_default().error = Some(self.to_process_error(&failure.error))
         });
     }
 
@@ -308,7 +329,7 @@ impl SubtaskStatus {
             task: self.task.clone(),
             task_revision: s.task_revision,
             drained: s.drained,
-            lock_wait: None,
+            lock_wait: s.lock_wait.clone().filter(|_| !s.released || s.waits_for_server),
             resume_serial: s.resume_serial,
             stage: s.stage.into(),
             unit: s.unit.map(String::from).unwrap_or_default(),
@@ -360,7 +381,7 @@ mod tests {
 
     #[test]
     fn deleted_operators_are_not_reported_again() {
-        let status = SubtaskStatus::new("t", ChangeSignal::default());
+        let status = SubtaskStatus::new("t", "s", ChangeSignal::default());
         let desired = |ids: &[u64]| {
             let operators = ids.iter().map(|&id| ErrorOperator { id, ..ErrorOperator::default() });
             let subtask = Subtask { operators: operators.collect(), ..Subtask::default() };

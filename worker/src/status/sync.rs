@@ -1,6 +1,6 @@
 //! Progress of one sync unit.
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -54,6 +54,7 @@ struct State {
     batch_rows: u64,
     rows_applied: u64,
     rows_missed: u64,
+    rows_missed_by_table: BTreeMap<String, u64>,
     rows_filtered: u64,
     /// Transactions committed in this attachment.
     transactions: u64,
@@ -182,6 +183,11 @@ impl SyncStats {
         s.rows_applied += rows;
         s.transactions = transactions;
         s.rows_missed = rows_missed;
+    }
+
+    /// Replaces the counts of missed rows by target table.
+    pub fn set_rows_missed_by_table(&self, counts: &BTreeMap<String, u64>) {
+        self.lock().rows_missed_by_table.clone_from(counts);
     }
 
     /// Records that everything up to `position` is applied. An empty position is ignored.
@@ -355,7 +361,7 @@ impl SyncStats {
             recent_tps,
             total_rps: Some(rows / uptime),
             recent_rps: Some(recent_rps),
-            rows_missed_by_table: Default::default(),
+            rows_missed_by_table: s.rows_missed_by_table.clone(),
             synced: synced && trusted,
             reached_end: reached_end && trusted,
             seconds_behind: s.seconds_behind(),

@@ -28,6 +28,7 @@ use crate::{
     context::{ApplyGate, Process, RetryHints},
     desired::DesiredSubtask,
     failure::Failure,
+    locks::watch_locks,
     status::{DefinitionCall, SubtaskStatus},
     unit::{
         UnitEnd,
@@ -97,6 +98,8 @@ impl SubtaskActor {
             self.loaded.subscribe(),
         );
         let diffs = AbortOnDropHandle::new(tokio::spawn(diffs.in_current_span()));
+        let locks = watch_locks(Arc::clone(&self.status), self.desired.clone());
+        let locks = AbortOnDropHandle::new(tokio::spawn(locks.in_current_span()));
         loop {
             let desired = self.desired.borrow_and_update().clone();
             let stopping = self.process.stopping();
@@ -127,7 +130,7 @@ impl SubtaskActor {
             self.process.metrics.set_task_state(&self.task, &self.source_id, self.status.stage());
             self.wait_for_event().await;
         }
-        drop(diffs);
+        drop((diffs, locks));
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
         self.become_idle(Stage::Stopped);

@@ -8,8 +8,8 @@ use dm_proto::{
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{
-    Attachment, DdlTracking, LOAD_STREAM, Profile, ResumeState, TargetError, TargetSpec, create_meta,
-    foreign_owner, probe, probe_rows, remove_meta,
+    Attachment, DdlTracking, LOAD_STREAM, Profile, ResumeState, TargetAddress, TargetError, TargetSpec,
+    create_meta, foreign_owner, probe, probe_rows, remove_meta,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +21,7 @@ use super::{
     takeovers::TakeoverHistory,
 };
 use crate::{
+    advice,
     checkpoint::{DmTables, reload_advice::append_tables_to_reload},
     connection::SharedConnection,
     context::{ApplyGate, Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
@@ -77,6 +78,16 @@ impl SelectedUnit {
 impl Attempt {
     /// Runs the units until the work is finished, drained or failed.
     pub async fn run(self) -> Result<UnitEnd, Failure> {
+        match Box::pin(self.run_units()).await {
+            Err(failure) if failure.repair.is_some() => {
+                let (source, _, subtask) = self.parse_configs()?;
+                Err(advice::with_grant_statements(failure, &source, &subtask).await)
+            }
+            end => end,
+        }
+    }
+
+    async fn run_units(&self) -> Result<UnitEnd, Failure> {
         let Some(mut context) = self.until_drained(self.build_context()).await? else {
             return Ok(UnitEnd::Drained);
         };
@@ -158,12 +169,22 @@ impl Attempt {
         }
     }
 
-    /// Builds the context from the configuration, the source's identity and the target's profile.
-    async fn build_context(&self) -> Result<SubtaskContext, Failure> {
-        self.status.set_unit(Some(UnitKind::Check));
+    fn parse_configs(&self) -> Result<(Arc<SourceConfig>, TaskConfig, Arc<SubtaskConfig>), Failure> {
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
         let subtask = Arc::new(self.desired.subtask_config(&task, &self.source_id)?.with_source(&source));
+        Ok((source, task, subtask))
+    }
+
+    /// Returns the target's address for connections whose lock waits block the subtask.
+    fn watched_address(&self, subtask: &SubtaskConfig) -> TargetAddress {
+        TargetAddress { activity: self.status.target_activity.clone(), ..target_address(subtask) }
+    }
+
+    /// Builds the context from the configuration, the source's identity and the target's profile.
+    async fn build_context(&self) -> Result<SubtaskContext, Failure> {
+        self.status.set_unit(Some(UnitKind::Check));
+        let (source, task, subtask) = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
         let identity = self.read_source_identity(&source).await?;
         let profile = self.target_profile(&subtask).await?;
@@ -176,7 +197,8 @@ impl Attempt {
             source_id: self.source_id.clone(),
             task: self.task.clone(),
             source,
-            target_connection: SharedConnection::new(subtask.target.clone()),
+            target_connection: SharedConnection::new(subtask.target.clone())
+                .with_activity(self.status.target_activity.clone()),
             subtask,
             identity,
             profile,
@@ -200,7 +222,7 @@ impl Attempt {
         let checked = self.process.profile_cache.take(subtask);
         let found = match checked.filter(|_| self.desired.meta == MetaStage::MetaNone) {
             Some(profile) => Ok(profile),
-            None => probe(&target_address(subtask), &subtask.meta_schema, &self.task).await,
+            None => probe(&self.watched_address(subtask), &subtask.meta_schema, &self.task).await,
         };
         let profile = found.map_err(|e| self.target_error(&e))?;
         self.status.set_target_profile(profile.to_string());
@@ -238,6 +260,7 @@ impl Attempt {
             return Ok(false);
         }
         let mut spec = target_spec(context);
+        spec.address.activity = self.status.target_activity.clone();
         spec.may_create = true;
         spec.adopt = self.desired.adopt_meta;
         let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
@@ -257,7 +280,7 @@ impl Attempt {
     async fn complete_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
         let mut profile = Arc::clone(&context.profile);
         if profile.load_data.is_none() {
-            let (address, schema) = (target_address(&context.subtask), &context.subtask.meta_schema);
+            let (address, schema) = (self.watched_address(&context.subtask), &context.subtask.meta_schema);
             let probed = probe_rows(&address, schema, &self.task, Arc::make_mut(&mut profile)).await;
             probed.map_err(|e| self.target_error(&e))?;
             self.status.set_target_profile(profile.to_string());
@@ -394,6 +417,7 @@ impl Attempt {
         // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
         let mut allowed = spec.clone();
         allowed.former_clusters.extend(self.reclaimable_cluster());
+        allowed.address.activity = self.status.target_activity.clone();
         let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
         self.takeovers.add(spec, &taken.0);
         if let Some(record) = &taken.1.damage {
@@ -459,7 +483,10 @@ impl Attempt {
             self.set_loaded(context, true);
         }
         match end {
-            Err(failure) => Err(append_tables_to_reload(failure, context).await),
+            Err(failure) => {
+                let failure = advice::with_table_statement(failure, context).await;
+                Err(append_tables_to_reload(failure, context).await)
+            }
             end => end,
         }
     }

@@ -4,7 +4,7 @@ use dm_binlog::TableMap;
 use dm_proto::error::{Code, Scope, shell_word};
 use dm_schema::{MisfitKind, TableModel, TableName, WriteError, is_transactional};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, TableDefect};
 
 /// Converts a row writer's error into a failure with a matching code and workaround.
 pub fn unwritable_table_error(source: &TableName, target: &TableName, error: WriteError) -> Failure {
@@ -18,20 +18,28 @@ pub fn unwritable_table_error(source: &TableName, target: &TableName, error: Wri
             let (column, target_column) = (&misfit.column, &misfit.target_column);
             let remedy = format!(
                 "Change column {target_column} of {target} on the target to the type of column {column} \
-                 of {source}, or to a wider type, then resume the task."
+                 of {source}, or to a wider type, then run `resume-task`."
             );
-            Failure::new(Code::ValueTruncated, message).workaround(remedy)
+            Failure::new(Code::ValueTruncated, message)
+                .workaround(remedy)
+                .table_defect(target.quoted(), TableDefect::Narrow(Some(column.clone())))
         }
         WriteError::Extracted { .. } => Failure::new(Code::ExtractColumn, message),
         WriteError::NoTargetColumn { column, .. } => Failure::new(Code::ColumnCountMismatch, message)
-            .workaround(format!(
-                "Add column {column} to {target} on the target, then run `resume-task`. If the source \
-                 table did not have the column at this position, run `pause-task` and set its definition \
-                 with `binlog-schema update TASK DATABASE TABLE FILE` instead."
-            )),
-        _ => Failure::new(Code::ColumnCountMismatch, message),
+            .workaround(format!("Add column {column} to {target} on the target, then run `resume-task`."))
+            .table_defect(target.quoted(), TableDefect::Missing),
+        _ => Failure::new(Code::ColumnCountMismatch, message).workaround(tracked_definition_advice(source)),
     };
     failure.cause(error).scope(Scope::Downstream)
+}
+
+/// Returns the advice for a source table whose tracked definition may be wrong.
+pub fn tracked_definition_advice(source: &TableName) -> String {
+    let [schema, table] = [source.schema.as_str(), &source.table].map(shell_word);
+    format!(
+        "If the tracked definition is wrong, save the CREATE TABLE statement that applied before this position in a \
+         file, run `binlog-schema update TASK {schema} {table} FILE`, then run `resume-task`."
+    )
 }
 
 /// Fails for a system-versioned table. Its row events include the history, in columns that its definition
@@ -42,7 +50,8 @@ pub fn reject_system_versioned(source: &TableModel) -> Result<(), Failure> {
     }
     let message = format!("table {} is system-versioned, and its history cannot be replicated", source.name);
     Err(Failure::new(Code::EventUnsupported, message)
-        .workaround("Exclude the table with `block-allow-list`."))
+        .workaround("Exclude the table with `block-allow-list`.")
+        .without_skip())
 }
 
 /// Fails if the source table is system-versioned, or if the target table is non-transactional, which rules
@@ -60,9 +69,10 @@ pub fn check_replicable(source: &TableModel, target: &TableModel) -> Result<(), 
         )
         .scope(Scope::Downstream)
         .workaround(format!(
-            "Run `ALTER TABLE {} ENGINE=InnoDB` on the target, then resume the task.",
+            "Run \"ALTER TABLE {} ENGINE=InnoDB;\" on the target, then run `resume-task`.",
             target.name
-        ))),
+        ))
+        .without_skip()),
         _ => Ok(()),
     }
 }
@@ -94,7 +104,7 @@ pub fn unlogged_charset_advice(task: &str, source_id: &str, name: &TableName) ->
         "First check whether the column had this character set when the row was written, because the \
          source does not log it. If the column was altered later, leave the target unchanged: save the \
          earlier CREATE TABLE statement in a file, run `dmctl binlog-schema update {task} {schema} \
-         {table} FILE -s {source_id}`, and resume the task."
+         {table} FILE -s {source_id}`, and run `resume-task`."
     )
 }
 

@@ -21,5 +21,7 @@ mod token_modes;
 mod unverified;
 mod writers;
 
-pub use compatibility::{check_replicable, unwritable_table_error, unwritable_value_error};
+pub use compatibility::{
+    check_replicable, tracked_definition_advice, unwritable_table_error, unwritable_value_error,
+};
 pub use persisted::PersistedDefinitions;

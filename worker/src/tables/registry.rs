@@ -24,7 +24,7 @@ use super::{
 use crate::{
     checkpoint::stored::{PendingDdl, StoredTables},
     context::SubtaskContext,
-    failure::Failure,
+    failure::{Failure, TableDefect},
     guards::cascades::RiskyChanges,
     privileges::Grants,
     rules::{Rules, row_filter::RowFilter},
@@ -175,7 +175,9 @@ impl TableRegistry {
                     "cannot apply the changes of {name} at {}: table {target} does not exist on the target",
                     at.text()
                 ),
-            ));
+            )
+            .table_defect(target.quoted(), TableDefect::Missing)
+            .with_source_definition(&model));
         };
         check_replicable(&model, &target_model)?;
         definitions.complete_charsets(&mut model).await?;
@@ -186,7 +188,9 @@ impl TableRegistry {
         if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
             model = model.with_renamed_columns(&stored.merge.renamed);
         }
-        let mut writer = self.build_row_writer(map, &name, &model, &target_model)?;
+        let mut writer = self
+            .build_row_writer(map, &name, &model, &target_model)
+            .map_err(|f| f.with_source_definition(&model))?;
         self.unverified.report_if_unverifiable(&target, &target_model);
         if writer.has_auto_datetimes() {
             let (wanted, found) = &mut self.time_zone;
@@ -215,7 +219,7 @@ impl TableRegistry {
         }
         let table = Arc::new(ReplicatedTable {
             miss_observer: (!self.tracker.rules.explains_missed_rows(&name))
-                .then(|| verification::miss_observer(&self.status, &target)),
+                .then(|| verification::miss_observer(&self.status, &model, &target_model)),
             source: name,
             hints: model.column_hints(),
             writer,

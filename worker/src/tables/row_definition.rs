@@ -4,7 +4,9 @@ use dm_proto::error::Code;
 use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_table_from_map};
 
 use super::{
-    compatibility::reject_system_versioned, live_catalogs::LiveCatalogs, schema_tracker::SchemaTracker,
+    compatibility::{reject_system_versioned, tracked_definition_advice},
+    live_catalogs::LiveCatalogs,
+    schema_tracker::SchemaTracker,
 };
 use crate::{checkpoint::stored::StoredTable, failure::Failure, transaction::text::charset_of_collation};
 
@@ -95,7 +97,12 @@ impl DefinitionResolver<'_> {
                      nor, as {target}, on the target",
                     at.text()
                 ),
-            ),
+            )
+            .workaround(
+                "If the source has dropped the table since, exclude the table with `block-allow-list`. If the source has \
+                 renamed it, create the table on the target under its previous name, then run `resume-task`.",
+            )
+            .without_skip(),
         })
     }
 
@@ -257,5 +264,8 @@ fn definition_mismatch_error(
         format!("the definition of table {name} does not match its row events at {}", at.text()),
     )
     .cause(error)
-    .workaround("Reload the table, or start the task at a position after the change of its definition.")
+    .workaround(format!(
+        "{} Otherwise reload the table, or start the task at a position after the change of its definition.",
+        tracked_definition_advice(name)
+    ))
 }

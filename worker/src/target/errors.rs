@@ -5,11 +5,18 @@ use dm_target::{DdlJobState, Recovery, TargetError};
 use tracing::warn;
 
 use crate::{
-    connection::NO_SUCH_TABLE,
+    connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE},
     context::Process,
-    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED, login_workaround},
+    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED, TableDefect, login_workaround},
 };
 
+const UNKNOWN_COLUMN: u16 = 1054;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// MySQL's `ER_OPTION_PREVENTS_STATEMENT`, which a write gets under `read_only` or `super_read_only`.
+const READ_ONLY: u16 = 1290;
+const NO_DEFAULT_VALUE: u16 = 1364;
+/// MySQL's errors for NULL, a number out of range, a truncated value, an incorrect value and a long value.
+const VALUE_ERRORS: [u16; 5] = [1048, 1264, 1265, 1366, 1406];
 const DISK_FULL: u16 = 1021;
 const TABLE_FULL: u16 = 1114;
 const PACKET_TOO_LARGE: u16 = 1153;
@@ -17,6 +24,10 @@ const PACKET_TOO_LARGE: u16 = 1153;
 const CHECK_VIOLATED: u16 = 3819;
 /// TiDB's error for a row that exceeds its size limit.
 const ROW_TOO_LARGE: u16 = 8025;
+
+/// The workaround for a change that exceeds the target's `max_allowed_packet`.
+pub const RAISE_PACKET_LIMIT_WORKAROUND: &str =
+    "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, then run `resume-task`.";
 
 /// Converts an error of the target protocol into a failure. If the fence rejected a write, also counts and
 /// logs the rejection.
@@ -39,6 +50,25 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
     }
     match specific_workaround(error) {
         Some(text) => failure.workaround(text),
+        None => mark_repair(failure, error),
+    }
+}
+
+/// Records what has to be repaired on the target, if the server's error number shows it.
+fn mark_repair(failure: Failure, error: &TargetError) -> Failure {
+    let (context, defect) = match error {
+        TargetError::Sql { code, context, .. } => match *code {
+            1044 | 1142 | 1143 => return failure.missing_privilege(),
+            NO_SUCH_TABLE | UNKNOWN_DATABASE | UNKNOWN_COLUMN => (context, TableDefect::Missing),
+            NO_DEFAULT_VALUE => (context, TableDefect::RequiredColumn),
+            code if VALUE_ERRORS.contains(&code) => (context, TableDefect::Narrow(None)),
+            _ => return failure,
+        },
+        TargetError::Warned { context, .. } => (context, TableDefect::Narrow(None)),
+        _ => return failure,
+    };
+    match context.written_table() {
+        Some(table) => failure.table_defect(table.to_owned(), defect),
         None => failure,
     }
 }
@@ -135,9 +165,12 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         TargetError::NoTls { .. } => {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }
-        TargetError::Sql { code: 1044, .. } => {
-            "Grant the target account privileges on the reported database, then run `resume-task`."
+        TargetError::Sql { code: READ_ONLY, .. } => {
+            "If the target has become a replica, set `target-database` to its primary. Otherwise run \
+             \"SET GLOBAL read_only = OFF;\" on the target."
         }
+        TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
+        TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
         TargetError::Sql { code: code @ (1045 | SECURE_TRANSPORT_REQUIRED), .. } => login_workaround(*code)?,
         TargetError::Unanswered { .. } => {
             "Check that the table on the target has a primary key or another index that identifies its rows. \

@@ -139,6 +139,7 @@ impl TargetCatalog {
                         format!("cannot parse the definition of table {name} on the target"),
                     )
                     .workaround(UNPARSEABLE_TARGET_TABLE_WORKAROUND)
+                    .without_skip()
                     .scope(Scope::Downstream)
                     .cause(e)
                 })?;

@@ -71,7 +71,7 @@ impl GtidOrder {
             let meta = format!("meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.pos);
             return Err(Failure::new(Code::GtidOutOfOrder, message).workaround(format!(
                 "Run `stop-task`. Set `enable-gtid: false` in the source's configuration file and run \
-                 `operate-source update`. Then set `task-mode: incremental` and `{meta}` in the task file \
+                 `dmctl operate-source update FILE`. Then set `task-mode: incremental` and `{meta}` in the task file \
                  and run `start-task --remove-meta`."
             )));
         }

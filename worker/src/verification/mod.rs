@@ -2,21 +2,19 @@
 //!
 //! The rules are in [`Ledger`], which lives in the subtask's status. This layer keeps the ledger on the target.
 mod background;
+mod missed_rows;
 mod store;
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::time::{Duration, SystemTime};
 
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_target::MissObserver;
 use tracing::warn;
 
 pub use self::background::start_reporting;
+pub use self::missed_rows::miss_observer;
 use self::store::LedgerStore;
 pub use crate::status::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
 use crate::{
@@ -102,12 +100,6 @@ pub fn finish_events(status: &SubtaskStatus, pending: PendingEvents) {
 pub fn add_risk(status: &SubtaskStatus, table: &TableName, reason: &str) {
     status.verification.update(|ledger| ledger.add_risk(table, reason));
     status.verification.save_requests.notify_one();
-}
-
-/// Returns the observer that puts `table` at risk when a row change matches no row.
-pub fn miss_observer(status: &Arc<SubtaskStatus>, table: &TableName) -> MissObserver {
-    let (status, table) = (Arc::clone(status), table.clone());
-    MissObserver::new(move || add_risk(&status, &table, "a row change matched no row on the target"))
 }
 
 /// Has the source's tables listed again if a statement may have created, dropped or renamed a migrated table.

@@ -49,14 +49,21 @@ pub(crate) struct Check {
 }
 
 /// A function that is called when a committed statement has matched an unexpected number of rows. The call precedes
-/// the acknowledgement of the batch, and must not block.
+/// the acknowledgement of the batch, and must not block. The function receives the statement, and returns its keys if
+/// they are to be logged.
 #[derive(Clone)]
-pub struct MissObserver(Arc<dyn Fn() + Send + Sync>);
+pub struct MissObserver(Arc<ObserveMiss>);
+
+type ObserveMiss = dyn Fn(&[u8]) -> Option<String> + Send + Sync;
 
 impl MissObserver {
     /// Wraps the function.
-    pub fn new(observe: impl Fn() + Send + Sync + 'static) -> Self {
+    pub fn new(observe: impl Fn(&[u8]) -> Option<String> + Send + Sync + 'static) -> Self {
         Self(Arc::new(observe))
+    }
+
+    pub(crate) fn observe(&self, sql: &[u8]) -> Option<String> {
+        (self.0)(sql)
     }
 }
 
@@ -173,10 +180,10 @@ impl Batch {
         self.miss_observers.extend(self.statements.len().checked_sub(1).map(|last| (last, observer.clone())));
     }
 
-    /// Calls the observer of a statement, and returns whether it has one.
-    pub(crate) fn report_miss(&self, statement: usize) -> bool {
+    /// Returns the observer of a statement, if it has one.
+    pub(crate) fn miss_observer(&self, statement: usize) -> Option<&MissObserver> {
         let found = self.miss_observers.binary_search_by_key(&statement, |(index, _)| *index);
-        found.map(|at| (self.miss_observers[at].1.0)()).is_ok()
+        found.ok().map(|at| &self.miss_observers[at].1)
     }
 
     /// Makes any warning from the last added statement abort the request.

@@ -70,6 +70,14 @@ impl ErrorContext {
     pub(crate) fn new(connection: ConnectionRole, operation: Operation) -> Self {
         Self { connection, operation }
     }
+
+    /// Returns the quoted name of the table whose rows were being written, if any.
+    pub fn written_table(&self) -> Option<&str> {
+        match &self.operation {
+            Operation::WriteRows(table) => Some(table),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for ErrorContext {

@@ -15,10 +15,13 @@ use crate::{
     link::Link,
     literal,
     meta_rows::origins_marker_sql,
-    request::{Request, Swap},
+    request::{MissedStatement, Request, Swap},
     resume::CheckpointUpdate,
     shared::Shared,
 };
+
+/// The number of tables whose missed rows are counted separately.
+const MAX_MISSED_TABLES: usize = 20;
 
 /// A batch in a lane's queue. The queue can be unbounded, because each batch holds permits of the byte limit.
 #[derive(Debug)]
@@ -158,23 +161,33 @@ impl Lane {
         self.acknowledge(shared, work, done, missed, warnings)
     }
 
-    /// Calls the observers of the statements that have missed rows, and logs their tables.
+    /// Counts the missed rows by table, calls the observers of their statements, and logs their tables and keys.
     fn report_misses(
         &self,
         shared: &Shared,
         batch: &Batch,
-        statements: impl Iterator<Item = (usize, Option<String>)>,
+        statements: Vec<MissedStatement<'_>>,
         missed: u64,
     ) {
-        let (mut tables, mut is_risk) = (BTreeSet::new(), false);
-        for (statement, table) in statements {
-            is_risk |= batch.report_miss(statement);
-            tables.extend(table);
+        let (mut tables, mut keys, mut is_risk) = (BTreeSet::new(), Vec::new(), false);
+        for MissedStatement { index, sql, table, rows } in statements {
+            if let Some(observer) = batch.miss_observer(index) {
+                is_risk = true;
+                keys.extend(
+                    observer.observe(sql).map(|keys| format!("{rows} of the rows of {table} with {keys}")),
+                );
+            }
+            let counts = &mut shared.state().stats.rows_missed_by_table;
+            if counts.len() < MAX_MISSED_TABLES || counts.contains_key(&table) {
+                *counts.entry(table.clone()).or_default() += rows;
+            }
+            tables.insert(table);
         }
+        let keys = (!keys.is_empty()).then(|| keys.join("; "));
         let tables = Vec::from_iter(tables).join(", ");
         let advice =
             is_risk.then(|| with_task("run `dmctl diff --repair` to make the rows equal", &shared.spec.task));
-        tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, tables, advice, "some row changes did not match the expected rows on the target");
+        tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, tables, keys, advice, "some row changes did not match the expected rows on the target");
     }
 
     /// Returns the lane row's values to commit with `batch`: the low watermark (`low`) and the lane's

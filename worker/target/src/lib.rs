@@ -10,6 +10,7 @@
 //! then [`Attachment::take_over`]. After any error, drop the attachment and take over again. The progress is
 //! always read from the target ([`ResumeState::executed`]), never kept in memory.
 
+mod activity;
 mod applied;
 mod attachment;
 mod batch;
@@ -55,6 +56,7 @@ mod times;
 mod tracker;
 mod txn;
 
+pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
 pub use attachment::Attachment;
 pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark, time_zone_statement};
@@ -71,6 +73,7 @@ pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
 pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
+pub use names::source_ddl_lock_name;
 pub use owner::OwnerSql;
 pub use probe::{probe, probe_rows};
 pub use profile::{DdlTracking, Feature, Guard, Profile};

@@ -1,5 +1,6 @@
 //! One connection to the target.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::time::{Instant, timeout};
 
+use crate::activity::ConnectionActivity;
 use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
 use crate::results::ResultSets;
 use crate::session;
@@ -41,6 +43,7 @@ pub(crate) struct Link {
     tolerates_errors: bool,
     /// The shortest query time so far, which approximates a round trip.
     pub(crate) fastest_query: Duration,
+    activity: Arc<ConnectionActivity>,
 }
 
 /// A real or simulated connection.
@@ -70,7 +73,8 @@ impl Link {
             (wire, results) = dial(spec, &[&settings, queries].concat()).await?;
             Ok(wire)
         };
-        let link = Self::open_with_timeout(Box::pin(opening), role, spec.limits.connect).await?;
+        let link =
+            Self::open_with_timeout(Box::pin(opening), &spec.address, role, spec.limits.connect).await?;
         Ok((link, ResultSets::new(results).skip(settings.len())))
     }
 
@@ -87,7 +91,7 @@ impl Link {
         let opening = async {
             Ok(Transport::Server(connect(address, &[session::PROBE_SETTINGS.to_owned()]).await?.conn))
         };
-        Ok(Self::open_with_timeout(Box::pin(opening), ConnectionRole::Probe, time_limit)
+        Ok(Self::open_with_timeout(Box::pin(opening), address, ConnectionRole::Probe, time_limit)
             .await?
             .tolerating_errors())
     }
@@ -95,12 +99,25 @@ impl Link {
     /// Waits up to `time_limit` for `opening` and wraps the connection.
     async fn open_with_timeout(
         opening: impl Future<Output = mysql_async::Result<Transport>>,
+        address: &TargetAddress,
         role: ConnectionRole,
         time_limit: Duration,
     ) -> Result<Self, TargetError> {
         match timeout(time_limit, opening).await {
             Ok(Ok(conn)) => {
-                Ok(Self { conn: Some(conn), role, tolerates_errors: false, fastest_query: Duration::MAX })
+                let activity = match &conn {
+                    Transport::Server(conn) => address.activity.register(conn.id()),
+                    // A simulated server has no sessions to inspect.
+                    #[cfg(feature = "simulation")]
+                    Transport::Simulated(_) => crate::TargetActivity::default().register(0),
+                };
+                Ok(Self {
+                    conn: Some(conn),
+                    role,
+                    tolerates_errors: false,
+                    fastest_query: Duration::MAX,
+                    activity,
+                })
             }
             Ok(Err(e)) => Err(TargetError::from_driver(&e, role, Operation::Connect)),
             Err(_) => {
@@ -143,7 +160,9 @@ impl Link {
         let mut conn = self.take().map_err(|error| RequestError { statement: 0, error })?;
         let mut results = Vec::new();
         set_infile_data(&mut conn, lines);
+        self.activity.begin_request();
         let outcome = read_results(&mut conn, sql, time_limit, &mut results).await;
+        self.activity.end_request(outcome.as_ref().err().and_then(Option::as_ref));
         let statement = results.len();
         match outcome {
             Ok(()) => {
@@ -188,6 +207,7 @@ impl Link {
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut conn = self.take()?;
         let started = Instant::now();
+        self.activity.begin_request();
         let Ok(replies) = timeout(time_limit, replies_until_error(&mut conn, statements)).await else {
             return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: time_limit });
         };
@@ -196,6 +216,7 @@ impl Link {
             Ok(replies) => replies.into_iter().map(|reply| reply.map_err(mysql_async::Error::from)).collect(),
             Err(error) => vec![Err(error)],
         };
+        self.activity.end_request(replies.last().and_then(|reply| reply.as_ref().err()));
         match replies.last() {
             Some(Err(error)) if !self.survives(error) => {
                 disconnect(conn).await;

@@ -53,17 +53,27 @@ pub(crate) fn stream_of(spec: &TargetSpec, lane: i32) -> u32 {
 /// takeover that opened the connection. The next takeover computes the same name from the lane row, to find
 /// and kill that connection. The name fits the servers' limit of 64 characters.
 pub(crate) fn lock_name(spec: &TargetSpec, stream: u32, lane: i32, attempt: u64) -> String {
-    hashed_lock_name(spec, &format!("{stream}\0{lane}\0{attempt}"))
+    hashed_lock_name([
+        &spec.meta_schema,
+        &spec.task,
+        &spec.source_id,
+        &format!("{stream}\0{lane}\0{attempt}"),
+    ])
 }
 
 /// Returns the name of the user lock for DDL, which is the same for all attempts. Its holder knows that no
 /// earlier DDL is running, even after overlapping takeovers.
 pub(crate) fn ddl_lock_name(spec: &TargetSpec) -> String {
-    hashed_lock_name(spec, "spine")
+    source_ddl_lock_name(&spec.meta_schema, &spec.task, &spec.source_id)
 }
 
-/// Returns a fixed-length lock name that is unique to the task, the source and `key`.
-fn hashed_lock_name(spec: &TargetSpec, key: &str) -> String {
-    let full = format!("{}\0{}\0{}\0{key}", spec.meta_schema, spec.task, spec.source_id);
+/// Returns the name of the user lock that the DDL connection of a task's source holds.
+pub fn source_ddl_lock_name(meta_schema: &str, task: &str, source_id: &str) -> String {
+    hashed_lock_name([meta_schema, task, source_id, "spine"])
+}
+
+/// Returns a fixed-length lock name that is unique to the meta schema, the task, the source and a key.
+fn hashed_lock_name(parts: [&str; 4]) -> String {
+    let full = parts.join("\0");
     format!("raft-dm.{:032x}", xxh3_128(full.as_bytes()))
 }

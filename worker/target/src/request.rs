@@ -41,6 +41,16 @@ pub(crate) struct Swap<'a> {
     pub(crate) done: &'a str,
 }
 
+/// A row statement that has matched an unexpected number of rows.
+pub(crate) struct MissedStatement<'a> {
+    /// The index of the statement in its batch.
+    pub(crate) index: usize,
+    pub(crate) sql: &'a [u8],
+    pub(crate) table: String,
+    /// The deviation from the expected row count.
+    pub(crate) rows: u64,
+}
+
 /// One fenced target transaction, sent as a single multi-statement request.
 #[derive(Debug)]
 pub(crate) struct Request {
@@ -193,21 +203,26 @@ impl Request {
         (missed, warnings)
     }
 
-    /// Returns the index in the batch and the quoted table of each statement with an unexpected row count.
+    /// Returns the statements with an unexpected row count.
     pub(crate) fn missed_statements(
         &self,
         results: &[crate::link::StatementResult],
-    ) -> impl Iterator<Item = (usize, Option<String>)> {
-        let rows =
-            self.roles.iter().zip(results).enumerate().filter_map(|(index, (role, result))| match role {
-                StatementRole::Row { expected, .. } => {
-                    Some((index, expected.is_some_and(|n| n != result.affected)))
-                }
-                _ => None,
-            });
+    ) -> Vec<MissedStatement<'_>> {
+        let rows = self.roles.iter().zip(results).filter_map(|(role, result)| match *role {
+            StatementRole::Row { expected, start, end } => {
+                Some((&self.text[start..end], expected.map_or(0, |n| n.abs_diff(result.affected))))
+            }
+            _ => None,
+        });
         rows.enumerate()
-            .filter(|(_, (_, missed))| *missed)
-            .map(|(statement, (index, _))| (statement, self.table_written_by(index)))
+            .filter(|(_, (_, rows))| *rows > 0)
+            .map(|(index, (sql, rows))| MissedStatement {
+                index,
+                sql,
+                table: first_quoted_name(sql).unwrap_or_default(),
+                rows,
+            })
+            .collect()
     }
 
     /// Interprets an error by the role of the statement that failed, and adds the table of a row statement.
@@ -284,6 +299,7 @@ mod tests {
     #[test]
     fn errors_name_the_table_of_the_failed_statement() {
         let address = TargetAddress {
+            activity: Default::default(),
             host: String::new(),
             port: 0,
             user: String::new(),

@@ -210,12 +210,11 @@ impl Shared {
         self.in_flight.send_replace(count);
     }
 
-    /// Logs that another session's lock blocks the task. Nothing else shows the reason until the retries are
-    /// exhausted.
+    /// Logs that another session's lock blocks the task.
     pub(crate) fn warn_of_lock(&self, link: &Link, waiting: &str, error: &TargetError) {
         tracing::warn!(
             source = %self.spec.source_id, task = %self.spec.task, connection = %link.role, waiting, %error,
-            "waiting for a lock on the target; run SHOW PROCESSLIST there to find the session that holds it"
+            "waiting for a lock on the target"
         );
     }
 

@@ -38,6 +38,8 @@ pub struct TargetAddress {
     pub tls: Option<dm_dial::Tls>,
     /// Session variables of the task's `target-database.session`, set before ours.
     pub session: Vec<(String, String)>,
+    /// Where the connections to this address record their requests.
+    pub activity: crate::TargetActivity,
 }
 
 impl fmt::Debug for TargetAddress {

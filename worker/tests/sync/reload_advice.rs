@@ -48,11 +48,11 @@ async fn both_ways_to_reload_work_after_a_binlog_purge() -> Result<()> {
     let changes = ["DELETE FROM shop.a WHERE id = 1", "UPDATE shop.a SET v = 20 WHERE id = 2"];
     let advice = purge_unread_binlog(&fixture, &leader, &changes, "binlog.000002").await?;
     for part in [
-        "`stop-task t1`",
+        "`dmctl stop-task t1`",
         "empty the copied tables on the target",
         "`shop`.`a`, `shop`.`b`.",
         "existing rows are overwritten",
-        "`start-task --remove-meta t1.yaml`",
+        "`dmctl start-task --remove-meta t1.yaml`",
     ] {
         assert!(advice.contains(part), "{part}: {advice}");
     }

@@ -19,7 +19,7 @@ pub fn select_sources(state: &State, task: &str, requested: &[String]) -> Result
     let not_found = |message: String| {
         Code::TaskNotFound
             .error(message)
-            .with_workaround("Check the task and source names with `query-status`.")
+            .with_workaround("Check the task and source names with `dmctl query-status`.")
     };
     let stored =
         state.tasks.get(task).ok_or_else(|| not_found(format!("task {task} has no source or not exist")))?;

@@ -7,7 +7,9 @@ use dm_target::TargetError;
 
 use super::plan::LoadTable;
 use crate::{
-    checkpoint::reload_advice::reload_instructions, context::SubtaskContext, failure::Failure,
+    checkpoint::reload_advice::reload_instructions,
+    context::SubtaskContext,
+    failure::{Failure, TableDefect},
     target::errors::target_failure,
 };
 
@@ -72,5 +74,12 @@ pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
     if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
         return crate::tables::unwritable_table_error(&table.source, &table.target, error.clone());
     }
-    Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source)).cause(error)
+    let failure = Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source))
+        .cause(error);
+    match error {
+        WriteError::NoTargetColumn { .. } => failure
+            .table_defect(table.target.quoted(), TableDefect::Missing)
+            .with_source_definition(table.model()),
+        _ => failure,
+    }
 }

@@ -315,6 +315,7 @@ fn report_progress(
 ) {
     let stats = attachment.stats();
     let sync = &context.status.sync;
+    sync.set_rows_missed_by_table(&stats.rows_missed_by_table);
     sync.record_acknowledged(&attachment.executed(), stats.transactions, stats.rows_missed);
     let low = attachment.low_watermark();
     if let need @ NeededBinlog::From { .. } = NeededBinlog::after(&low, &context.identity.unique_id()) {

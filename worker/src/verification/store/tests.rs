@@ -18,9 +18,9 @@ fn tables() -> impl Iterator<Item = TableName> {
 async fn take_over(server: &Database, target: &SharedConnection, epoch: u64) -> Result<LedgerStore> {
     server.run(&[&format!("UPDATE m.t_lane SET epoch = {epoch}")]).await?;
     let (host, port, user, password, tls, session) = Default::default();
-    let address = TargetAddress { host, port, user, password, tls, session };
+    let address = TargetAddress { activity: Default::default(), host, port, user, password, tls, session };
     let owner = OwnerSql::new(&TargetSpec::new(address, "m", "t", "s", "c", epoch, 1, TxnIdMode::Position));
-    let status = Arc::new(SubtaskStatus::new("t", ChangeSignal::default()));
+    let status = Arc::new(SubtaskStatus::new("t", "s", ChangeSignal::default()));
     status.verification.update(|ledger| ledger.tables = Some(tables().collect()));
     let store =
         LedgerStore { status, table: "m.t_verification".to_owned(), source: literal("s"), epoch, owner };

@@ -51,6 +51,7 @@ fn applier_process() {
         _ => TxnIdMode::Position,
     };
     let address = TargetAddress {
+        activity: Default::default(),
         host: "127.0.0.1".to_owned(),
         port: var("PORT").parse().unwrap(),
         user: TARGET_USER.to_owned(),

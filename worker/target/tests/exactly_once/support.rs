@@ -25,6 +25,7 @@ pub fn gtid_mode(flavor: Flavor) -> TxnIdMode {
 
 pub fn spec(db: &Database, task: &str, epoch: u64, mode: TxnIdMode) -> TargetSpec {
     let address = TargetAddress {
+        activity: Default::default(),
         host: "127.0.0.1".to_owned(),
         port: db.port(),
         user: TARGET_USER.to_owned(),

@@ -14,7 +14,8 @@ use crate::{
 /// Returns whether skipping the event would be harmful advice. With a full disk, skipping loses the event's
 /// rows. In a replication loop, it skips only one of many transactions, and can let a DDL statement through.
 fn must_not_skip(failure: &Failure) -> bool {
-    [Code::SpoolFull, Code::TargetFull, Code::ReplicationLoop].iter().any(|c| failure.error.is(*c))
+    failure.forbids_skip
+        || [Code::SpoolFull, Code::TargetFull, Code::ReplicationLoop].iter().any(|c| failure.error.is(*c))
 }
 
 /// Adds the transaction's position to a failure that its event has caused. Unless [`must_not_skip`] applies,

@@ -124,7 +124,7 @@ impl<'a> Batcher<'a> {
                 self.max_allowed_packet
             ),
         )
-        .workaround("Set `max_allowed_packet` to 1G on the target, then resume the task."))
+        .workaround(crate::target::errors::RAISE_PACKET_LIMIT_WORKAROUND))
     }
 
     /// Submits `changes` as one part of a large transaction. The transaction's commit event must have been

@@ -11,7 +11,7 @@ use crate::{
     failure::Failure,
     guards::loops::Origin,
     source::corrupt_event_failure,
-    tables::{table::ReplicatedTable, unwritable_value_error},
+    tables::{table::ReplicatedTable, tracked_definition_advice, unwritable_value_error},
     transaction::spool::ExcludedRows,
 };
 
@@ -302,6 +302,7 @@ pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> F
             Code::ColumnCountMismatch,
             format!("a row event does not match the source or target definition of table {}", table.source),
         )
+        .workaround(tracked_definition_advice(&table.source))
         .cause(other),
     }
 }

@@ -80,7 +80,10 @@ fn target_table_objects(facts: &Facts<'_>, name: &TableName) -> Result<Option<Ta
     let Some(create) = facts.target_create_table(name, None)? else { return Ok(None) };
     let unreadable = || {
         let message = format!("cannot parse the definition of table {name} on the target");
-        Failure::new(Code::DdlUnparseable, message).workaround(UNPARSEABLE_TARGET_TABLE_WORKAROUND).into()
+        Failure::new(Code::DdlUnparseable, message)
+            .workaround(UNPARSEABLE_TARGET_TABLE_WORKAROUND)
+            .without_skip()
+            .into()
     };
     TableObjects::from_definition(create).map(Some).ok_or_else(unreadable)
 }

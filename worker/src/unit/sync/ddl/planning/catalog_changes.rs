@@ -294,12 +294,11 @@ impl<'a> CatalogChanges<'a> {
                     abbreviate_sql(&sql)
                 ),
             )
-            .workaround(
-                "If the stored definition is wrong, run `pause-task`, set the definition that the table \
-                 had before this statement with `binlog-schema update TASK DATABASE TABLE FILE`, then run \
-                 `resume-task`. Otherwise apply the change on the target manually, then skip the \
-                 statement with `binlog skip`.",
-            )
+            .workaround(format!(
+                "{} Otherwise apply the change on the target manually, then skip the statement with \
+                 `binlog skip`.",
+                crate::tables::tracked_definition_advice(&before)
+            ))
             .cause(e)
         })?;
         table.altered.push(StoredDdl { sql, mode });

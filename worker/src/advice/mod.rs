@@ -1,0 +1,73 @@
+//! Replaces the general workaround of a failure with the exact statement that removes its cause.
+//!
+//! The code that creates a failure only marks it with a [`Repair`]. The servers are queried here, after the unit has ended.
+mod grants;
+mod table;
+
+use std::{sync::Arc, time::Duration};
+
+use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_schema::TableName;
+use tracing::warn;
+
+use crate::{
+    connection::QueryTimeout,
+    context::SubtaskContext,
+    failure::{Failure, Repair, RetryPolicy},
+    rules::Rules,
+    source::SourceCatalog,
+};
+
+/// Limits how long the report of a failure is delayed.
+const ADVICE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));
+const ADVICE_ERROR: &str = "cannot build the statement that fixes the error";
+
+/// Advises the CREATE TABLE or ALTER TABLE statement if the definition of a target table has caused `failure`.
+pub async fn with_table_statement(failure: Failure, context: &SubtaskContext) -> Failure {
+    let Some(Repair::Table { target, defect, tracked }) = manual_repair(&failure) else { return failure };
+    let advice = Box::pin(table::advise(context, target, defect, tracked.as_deref()));
+    let advice = ADVICE_TIMEOUT.run(ADVICE_ERROR, advice).await;
+    replace_general_advice(failure, advice)
+}
+
+/// Advises the GRANT statements if a missing privilege has caused `failure`.
+pub async fn with_grant_statements(
+    failure: Failure,
+    source: &Arc<SourceConfig>,
+    subtask: &SubtaskConfig,
+) -> Failure {
+    let Some(Repair::Privileges) = manual_repair(&failure) else { return failure };
+    let advice = Box::pin(grants::advise(failure.error.scope(), source, subtask));
+    let advice = ADVICE_TIMEOUT.run(ADVICE_ERROR, advice).await;
+    replace_general_advice(failure, advice)
+}
+
+fn manual_repair(failure: &Failure) -> Option<&Repair> {
+    failure
+        .repair
+        .as_deref()
+        .filter(|_| failure.retry_policy == RetryPolicy::Manual)
+        .map(|(repair, _)| repair)
+}
+
+fn replace_general_advice(mut failure: Failure, exact: Result<Option<String>, Failure>) -> Failure {
+    let exact = exact.inspect_err(|error| warn!(%error, "{ADVICE_ERROR}"));
+    match (failure.repair.take().as_deref(), exact) {
+        (Some((_, general)), Ok(Some(exact))) => {
+            failure.edit_workaround(|text| text.replacen(general, &exact, 1))
+        }
+        _ => failure,
+    }
+}
+
+/// Returns each migrated table of the source with its name on the target.
+async fn routed_tables(
+    source: &mut SourceCatalog,
+    rules: &Rules,
+) -> Result<Vec<(TableName, TableName)>, Failure> {
+    let mut routed = Vec::new();
+    for table in source.list_tables().await? {
+        routed.extend(rules.target_of(&table)?.map(|target| (table, target)));
+    }
+    Ok(routed)
+}

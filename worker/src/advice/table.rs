@@ -1,0 +1,219 @@
+//! The statement after which a target table accepts the source's rows.
+use std::sync::Arc;
+
+use dm_proto::UnitKind;
+use dm_schema::{
+    Column, SqlMode, TableModel, TableName, WriteError, incompatible_columns,
+    lex::{Cursor, TokenKind, tokenize},
+    narrower_columns, quote_identifier,
+};
+
+use super::{ADVICE_ERROR, ADVICE_TIMEOUT, routed_tables};
+use crate::{
+    catalog,
+    checkpoint::stored::StoredTable,
+    connection::none_if_missing,
+    context::SubtaskContext,
+    failure::{Failure, TableDefect},
+    rules::Rules,
+    source::{self, SourceCatalog},
+    target::{self, TargetCatalog},
+    translation::{definition_dialect, preview_target_definition},
+    verification,
+};
+
+/// The table whose rows have failed.
+struct FailedTable<'a> {
+    context: &'a SubtaskContext,
+    rules: Rules,
+    source: TableModel,
+    /// The definition of `source` as SQL.
+    create: String,
+    target: TableName,
+}
+
+/// Returns the advice for the target table with the quoted name `target`, or `None` if its definition does not show the
+/// defect. `tracked` is the source's definition at the failed position.
+pub async fn advise(
+    context: &SubtaskContext,
+    target: &str,
+    defect: &TableDefect,
+    tracked: Option<&TableModel>,
+) -> Result<Option<String>, Failure> {
+    let Some(table) = FailedTable::read(context, target, tracked).await? else { return Ok(None) };
+    let lacks_values = *defect == TableDefect::Missing && context.status.unit() == Some(UnitKind::Sync);
+    if lacks_values {
+        // Without this risk, an earlier diff would vouch for a table that is created empty.
+        verification::add_risk(
+            &context.status,
+            &table.target,
+            "the table or a column was missing on the target",
+        );
+    }
+    let existing = TargetCatalog::new(context).read_model(&table.target).await?;
+    let sql = match &existing {
+        Some(existing) => table.alter_statement(existing, defect)?,
+        None => table.create_statements().await?,
+    };
+    Ok(sql.map(|sql| match lacks_values || existing.is_none() {
+        true => format!(
+            "Run \"{sql}\" on the target, then run `resume-task`. Afterwards, `dmctl diff --repair` copies the \
+             missing values."
+        ),
+        false => format!("Run \"{sql}\" on the target, then run `resume-task`."),
+    }))
+}
+
+impl<'a> FailedTable<'a> {
+    /// Finds the source's definition. Returns `None` if it is unknown.
+    async fn read(
+        context: &'a SubtaskContext,
+        target: &str,
+        tracked: Option<&TableModel>,
+    ) -> Result<Option<Self>, Failure> {
+        let (rules, mut catalog) =
+            (Rules::new(&context.subtask)?, SourceCatalog::new(Arc::clone(&context.source)));
+        let names = match tracked {
+            Some(model) => rules.target_of(&model.name)?.map(|target| (model.name.clone(), target)),
+            None => {
+                routed_tables(&mut catalog, &rules).await?.into_iter().find(|(_, to)| to.quoted() == target)
+            }
+        };
+        let Some((name, target)) = names else { return Ok(None) };
+        let current = match catalog.read_definition(&name).await? {
+            Some(found) => {
+                Some((StoredTable::from_create(&name, found.create.clone()).model()?, found.create))
+            }
+            None => None,
+        };
+        // The server's text is preferred, because a model lacks comments, CHECK constraints and partitions.
+        let current =
+            current.filter(|(model, _)| tracked.is_none_or(|tracked| tracked.has_same_column_layout(model)));
+        let definition = current.or_else(|| tracked.map(|model| (model.clone(), model.to_create())));
+        Ok(definition.map(|(source, create)| Self { context, rules, source, create, target }))
+    }
+
+    /// Converts a definition of the source into one line of the target's dialect.
+    fn translate(&self, create: &str, names: (&TableName, &TableName)) -> Result<String, Failure> {
+        let dialect = definition_dialect(self.context.identity.flavor, &self.context.profile);
+        let sql = preview_target_definition(create, names, &self.rules, &dialect, |_| {})?;
+        // The server prints a line break within a string as an escape sequence.
+        Ok(sql.lines().map(str::trim).collect::<Vec<_>>().join(" "))
+    }
+
+    /// Returns the statements that create the table and, if necessary, its database. Returns `None` if a route adds
+    /// columns, because the user then has to choose the keys.
+    async fn create_statements(&self) -> Result<Option<String>, Failure> {
+        if !self.rules.extracted_columns(&self.source.name)?.is_empty() {
+            return Ok(None);
+        }
+        let mut sql = self.translate(&self.create, (&self.source.name, &self.target))? + ";";
+        if !self.source.foreign_keys.is_empty() {
+            // The parent table may be missing too.
+            sql = format!("SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;");
+        }
+        Ok(Some(match self.create_database_statement().await? {
+            Some(database) => format!("{database}; {sql}"),
+            None => sql,
+        }))
+    }
+
+    async fn create_database_statement(&self) -> Result<Option<String>, Failure> {
+        let [from, to] = [&self.source.name, &self.target].map(|table| TableName::schema_only(&table.schema));
+        if database_definition(target::connect(&self.context.subtask).await?, &to).await?.is_some() {
+            return Ok(None);
+        }
+        match database_definition(source::connect(&self.context.source).await?, &from).await? {
+            Some(create) => self.translate(&create, (&from, &to)).map(Some),
+            None => Ok(Some(format!("CREATE DATABASE {to}"))),
+        }
+    }
+
+    fn alter_statement(
+        &self,
+        existing: &TableModel,
+        defect: &TableDefect,
+    ) -> Result<Option<String>, Failure> {
+        // The server's text omits a character set that a column inherits from its table.
+        let same_defaults =
+            (&self.source.charset, &self.source.collation) == (&existing.charset, &existing.collation);
+        let create = if same_defaults { self.create.clone() } else { self.source.to_create() };
+        let create = self.translate(&create, (&self.source.name, &self.target))?;
+        let clauses = match defect {
+            TableDefect::Missing => add_clauses(&self.source, existing, &create),
+            TableDefect::Narrow(Some(column)) => modify_clauses(std::slice::from_ref(column), &create),
+            TableDefect::Narrow(None) => modify_clauses(&narrow_columns(&self.source, existing), &create),
+            TableDefect::RequiredColumn => nullable_clauses(&self.source, existing),
+        };
+        Ok((!clauses.is_empty()).then(|| format!("ALTER TABLE {} {};", self.target, clauses.join(", "))))
+    }
+}
+
+async fn database_definition(
+    mut conn: mysql_async::Conn,
+    database: &TableName,
+) -> Result<Option<String>, Failure> {
+    let query =
+        async { none_if_missing(catalog::show_create(&mut conn, "DATABASE", &database.quoted()).await) };
+    Ok(ADVICE_TIMEOUT.query(ADVICE_ERROR, query).await?.flatten())
+}
+
+/// Returns the clauses that add the missing columns at their positions. `create` defines the columns.
+fn add_clauses(source: &TableModel, existing: &TableModel, create: &str) -> Vec<String> {
+    let missing =
+        source.columns.iter().enumerate().filter(|(_, column)| existing.column(&column.name).is_none());
+    let clause = |(index, column): (usize, &Column)| {
+        let position = match source.columns[..index].last() {
+            Some(previous) => format!("AFTER {}", quote_identifier(&previous.name)),
+            None => "FIRST".to_owned(),
+        };
+        Some(format!("ADD COLUMN {} {position}", column_definition(create, &column.name)?))
+    };
+    missing.filter_map(clause).collect()
+}
+
+fn modify_clauses(columns: &[String], create: &str) -> Vec<String> {
+    columns
+        .iter()
+        .filter_map(|name| Some(format!("MODIFY COLUMN {}", column_definition(create, name)?)))
+        .collect()
+}
+
+/// Returns the columns that cannot hold every value of the source.
+fn narrow_columns(source: &TableModel, existing: &TableModel) -> Vec<String> {
+    let incompatible = incompatible_columns(source, existing).into_iter().filter_map(|error| match error {
+        WriteError::DoesNotFit(misfit) => Some(*misfit),
+        _ => None,
+    });
+    incompatible.chain(narrower_columns(source, existing)).map(|misfit| misfit.column).collect()
+}
+
+/// Returns the clauses that allow NULL in the columns for which neither the source nor the target has a value.
+fn nullable_clauses(source: &TableModel, existing: &TableModel) -> Vec<String> {
+    let in_key = |c: &Column| {
+        existing.primary_key().is_some_and(|key| {
+            key.parts.iter().filter_map(|part| part.column.as_deref()).any(|name| c.is_named(name))
+        })
+    };
+    let has_value = |c: &Column| c.nullable || c.default.is_some() || c.auto_increment || c.is_generated();
+    let mut relaxed = existing.clone();
+    relaxed.columns.retain(|c| source.column(&c.name).is_none() && !has_value(c) && !in_key(c));
+    relaxed.columns.iter_mut().for_each(|column| column.nullable = true);
+    let names: Vec<String> = relaxed.columns.iter().map(|column| column.name.clone()).collect();
+    modify_clauses(&names, &relaxed.to_create())
+}
+
+/// Returns the definition of a column in a CREATE TABLE statement with quoted names.
+fn column_definition(create: &str, name: &str) -> Option<String> {
+    let tokens = tokenize(create, SqlMode::default()).ok()?;
+    let mut cursor = Cursor::new(&tokens);
+    cursor.seek(tokens.iter().position(|token| token.is_punct('('))?);
+    while cursor.eat_punct('(') || cursor.eat_punct(',') {
+        let first = cursor.peek()?;
+        cursor.skip_item();
+        if first.kind == TokenKind::QuotedIdent && first.identifier()? == name {
+            return Some(create[first.start..cursor.offset()].trim_end().to_owned());
+        }
+    }
+    None
+}

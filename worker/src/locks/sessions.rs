@@ -1,0 +1,130 @@
+//! The target's sessions, as far as the account can see them.
+use std::collections::BTreeMap;
+
+use dm_proto::pb::BlockingSession;
+use mysql_async::{Conn, Error, Result, prelude::FromRow};
+use tracing::debug;
+
+use crate::connection::{BatchQuery, convert_rows};
+
+const SESSIONS_SQL: &str = "SELECT ID, USER, HOST, COMMAND, GREATEST(TIME, 0), IFNULL(STATE, ''), \
+     IFNULL(LEFT(INFO, 400), '') FROM information_schema.PROCESSLIST";
+/// InnoDB prints `trx_started` in the server's system time zone.
+const TRANSACTIONS_SQL: &str = "SELECT trx_mysql_thread_id, \
+     GREATEST(TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')), 0), \
+     trx_lock_structs > 0, trx_state = 'LOCK WAIT' FROM information_schema.INNODB_TRX";
+
+/// The locks that a session's state can name, each with whether it covers the whole server.
+const NAMED_LOCKS: [(&str, bool); 7] = [
+    ("table metadata lock", false),
+    ("table level lock", false),
+    ("table flush", false),
+    ("schema metadata lock", false),
+    ("global read lock", true),
+    ("commit lock", true),
+    ("backup lock", true),
+];
+
+/// An open InnoDB transaction.
+#[derive(Debug, Clone, Copy)]
+pub struct OpenTransaction {
+    pub seconds: u64,
+    pub has_locks: bool,
+    pub is_waiting: bool,
+}
+
+/// A row of the process list.
+#[derive(Debug)]
+pub struct Session {
+    pub id: u64,
+    /// `user@host`, without the client's port.
+    pub account: String,
+    pub command: String,
+    /// The time in the current statement, or since the last one.
+    pub seconds: u64,
+    state: String,
+    /// The beginning of the statement. It may contain values, so it is never reported.
+    statement: String,
+    pub transaction: Option<OpenTransaction>,
+}
+
+impl Session {
+    /// Returns the lock that the session's state names, and whether the lock is global. No state names a row lock.
+    pub fn named_lock(&self) -> Option<(&'static str, bool)> {
+        let awaited = self.state.strip_prefix("Waiting for ")?;
+        NAMED_LOCKS.into_iter().find(|(name, _)| *name == awaited)
+    }
+
+    pub fn is_waiting(&self) -> bool {
+        self.named_lock().is_some() || self.transaction.is_some_and(|transaction| transaction.is_waiting)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.command == "Sleep"
+    }
+
+    /// Returns whether the statement is one of those with which the task writes rows.
+    pub fn writes_rows(&self) -> bool {
+        ["INSERT", "REPLACE", "UPDATE", "DELETE", "LOAD"].iter().any(|verb| self.statement.starts_with(verb))
+    }
+
+    /// Returns the first qualified name in the statement, with its backticks.
+    pub fn table(&self) -> Option<&str> {
+        let mut quoted = false;
+        let mut words = self.statement.split(|c| {
+            quoted ^= c == '`';
+            !quoted && c != '`' && c != '.'
+        });
+        words.find(|word| word.contains("`.`") && word.ends_with('`'))
+    }
+
+    /// Describes the session as one that blocks `waiter`.
+    pub fn to_blocking(&self, waiter: &Self) -> BlockingSession {
+        let activity = match (self.is_idle(), self.transaction) {
+            (true, Some(_)) => "idle in a transaction",
+            (true, None) => "idle",
+            (false, _) => "running a statement",
+        };
+        let note = if self.account == waiter.account { ", with the task's account and host" } else { "" };
+        BlockingSession {
+            id: self.id,
+            account: self.account.clone(),
+            state: format!("{activity}{note}"),
+            seconds: self.transaction.map_or(self.seconds, |transaction| transaction.seconds),
+        }
+    }
+}
+
+/// Reads the process list. Without the PROCESS privilege, it has only the sessions of the same account.
+pub async fn read_sessions(conn: &mut Conn) -> Result<BTreeMap<u64, Session>> {
+    type SessionRow = (u64, String, String, String, u64, String, Vec<u8>);
+    let rows: Vec<SessionRow> = conn.query_rows(SESSIONS_SQL.to_owned()).await?;
+    let session = |(id, user, host, command, seconds, state, statement): SessionRow| {
+        let account = format!("{user}@{}", host.rsplit_once(':').map_or(host.as_str(), |(host, _)| host));
+        let statement = String::from_utf8_lossy(&statement).into_owned();
+        (id, Session { id, account, command, seconds, state, statement, transaction: None })
+    };
+    Ok(rows.into_iter().map(session).collect())
+}
+
+/// Adds the open transactions to `sessions`, if the account can read them.
+pub async fn add_transactions(conn: &mut Conn, sessions: &mut BTreeMap<u64, Session>) -> Result<()> {
+    let rows = query_if_allowed::<(u64, u64, bool, bool)>(conn, TRANSACTIONS_SQL).await?;
+    for (id, seconds, has_locks, is_waiting) in rows.unwrap_or_default() {
+        if let Some(session) = sessions.get_mut(&id) {
+            session.transaction = Some(OpenTransaction { seconds, has_locks, is_waiting });
+        }
+    }
+    Ok(())
+}
+
+/// Runs a query on a table that this server may lack or this account may not read. Returns `None` in both cases.
+pub async fn query_if_allowed<T: FromRow>(conn: &mut Conn, sql: &str) -> Result<Option<Vec<T>>> {
+    match conn.query_batch(&[sql.to_owned()]).await {
+        Err(Error::Server(error)) => {
+            debug!(%error, sql, "the target does not show this information about locks");
+            Ok(None)
+        }
+        results => results?.pop().flatten().map(convert_rows).transpose(),
+    }
+}

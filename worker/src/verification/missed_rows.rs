@@ -1,0 +1,83 @@
+//! Reacts to a row change that has matched no row on the target.
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use dm_schema::{
+    SqlMode, TableModel,
+    lex::{Cursor, Token, TokenKind, tokenize},
+};
+use dm_target::MissObserver;
+use parking_lot::Mutex;
+
+use super::add_risk;
+use crate::status::SubtaskStatus;
+
+/// For each table, the keys of this many statements are logged per [`LOG_INTERVAL`].
+const MAX_LOGGED_STATEMENTS: u32 = 20;
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_LOGGED_CHARACTERS: usize = 2000;
+
+/// Returns the observer that puts the target table at risk, and that extracts the keys of the rows for the log.
+pub fn miss_observer(status: &Arc<SubtaskStatus>, source: &TableModel, target: &TableModel) -> MissObserver {
+    let (status, table) = (Arc::clone(status), target.name.clone());
+    let keys = [source, target].into_iter().filter_map(TableModel::identity_key);
+    let columns: Vec<String> = keys
+        .flat_map(|(key, _)| &key.parts)
+        .filter_map(|part| part.column.as_deref().map(str::to_lowercase))
+        .collect();
+    let budget = Mutex::new((Instant::now(), MAX_LOGGED_STATEMENTS));
+    MissObserver::new(move |sql| {
+        add_risk(&status, &table, "a row change matched no row on the target");
+        let (renewed, remaining) = &mut *budget.lock();
+        if renewed.elapsed() >= LOG_INTERVAL {
+            (*renewed, *remaining) = (Instant::now(), MAX_LOGGED_STATEMENTS);
+        }
+        *remaining = remaining.checked_sub(1)?;
+        key_conditions(&String::from_utf8_lossy(sql), &columns)
+    })
+}
+
+/// Returns the WHERE clause of a row statement, reduced to the conditions on `key_columns`. The clause can compare the
+/// complete row, whose other values must not reach the log. Reading the keys back saves storing them with every statement.
+fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let clause = &tokens[tokens.iter().position(|token| token.is_word("WHERE"))? + 1..];
+    let is_on_key = |condition: &&[Token<'_>]| {
+        let column = condition.iter().find(|token| token.kind == TokenKind::QuotedIdent);
+        column.and_then(Token::identifier).is_some_and(|name| key_columns.contains(&name.to_lowercase()))
+    };
+    let rows = clause.split(|token| token.is_word("OR")).map(|row| {
+        let conditions = row.split(|token| token.is_word("AND")).filter(is_on_key);
+        conditions.map(format_condition).collect::<Vec<_>>().join(" AND ")
+    });
+    let mut text = rows.filter(|row| !row.is_empty()).collect::<Vec<_>>().join(" OR ");
+    if let Some((end, _)) = text.char_indices().nth(MAX_LOGGED_CHARACTERS) {
+        text.replace_range(end.., "...");
+    }
+    (!text.is_empty()).then_some(text)
+}
+
+/// Formats a condition without the parentheses of the enclosing expression.
+fn format_condition(tokens: &[Token<'_>]) -> String {
+    let count = |parenthesis| tokens.iter().filter(|token| token.is_punct(parenthesis)).count();
+    let (opening, closing) = (count('('), count(')'));
+    Cursor::new(tokens).text(opening.saturating_sub(closing), tokens.len() - closing.saturating_sub(opening))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_keys_are_extracted() {
+        let keys = |sql: &str| key_conditions(sql, &["id".to_owned()]).unwrap();
+        assert_eq!(keys("UPDATE t SET `v`=' WHERE ' WHERE `id` IN (1,2)"), "`id` IN (1,2)");
+        assert_eq!(
+            keys("DELETE FROM t WHERE (`id`=1 AND `v`='a') OR (`id`=2 AND `v`='`id`')"),
+            "`id`=1 OR `id`=2"
+        );
+        assert!(keys(&format!("DELETE FROM t WHERE `id`='{}'", "é".repeat(9000))).ends_with("é..."));
+    }
+}
