@@ -147,17 +147,6 @@ impl Grants {
         })
     }
 
-    /// Returns the database pattern under which a GRANT adds to the account's privileges on `schema`. The server uses only
-    /// the most specific grant, so another pattern would be ignored or would hide the existing privileges.
-    pub fn effective_pattern(&self, schema: &str) -> String {
-        let patterns = self.databases.iter().map(|(pattern, _)| pattern);
-        match patterns.filter_map(|pattern| Some((self.names.specificity(pattern, schema)?, pattern))).max() {
-            Some((_, pattern)) => pattern.clone(),
-            None if self.names.literal_names => schema.to_owned(),
-            None => schema.replace('\\', "\\\\").replace('_', "\\_").replace('%', "\\%"),
-        }
-    }
-
     /// Returns whether one of these privileges applies to all columns of a table.
     pub fn has_on_table(&self, table: &TableName, names: &[&str]) -> bool {
         self.has_on_schema(&table.schema, names)

@@ -84,7 +84,7 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
         ));
     }
     for risk in report.iter().flat_map(|report| &report.findings) {
-        let summary = format!("{subject}: a check found a risk to the data (code {})", risk.code);
+        let summary = format!("{subject}: a check found a risk to the data");
         found.push(with_error(
             finding(Severity::Warning, FindingKind::TaskFinding, summary),
             risk.clone().into(),

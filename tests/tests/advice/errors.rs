@@ -1,10 +1,10 @@
 //! Errors that stop a task.
 use anyhow::{Context, Result, ensure};
 use dm_proto::FindingKind;
-use dm_tests::{Pair, SOURCE_USER, pairs, wait_until};
+use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, pairs, wait_until};
 use mysql_async::{Row, prelude::Queryable};
 
-use crate::migration::{ACCOUNT, Migration, TABLE, TIMEOUT, run};
+use crate::migration::{ACCOUNT, DATABASE, Migration, SOURCE, TABLE, TASK, TIMEOUT, run};
 
 impl Migration {
     /// Runs SQL on the target and then on the source, and returns the workaround of the resulting error.
@@ -85,7 +85,7 @@ async fn revoked_privileges(m: &Migration) -> Result<()> {
     for (privilege, change) in [
         ("INSERT ON `sh\\_öp`.*", insert(20)),
         ("ALTER ON `sh\\_öp`.*", "ALTER TABLE $t ADD KEY (n)".to_owned()),
-        ("UPDATE ON `dm_meta`.*", insert(21)),
+        ("UPDATE ON `dm\\_meta`.*", insert(21)),
     ] {
         let advice = m.provoke_paused(&format!("REVOKE {privilege} FROM {ACCOUNT}"), &change).await?;
         m.fix_without_skip(&advice, &format!("GRANT {privilege} TO {ACCOUNT};")).await?;
@@ -132,6 +132,19 @@ async fn advice_fixes_common_errors(pair: Pair) -> Result<()> {
     revoked_privileges(&migration).await?;
     purged_binlog(&migration).await?;
     target_conflicts(&migration).await
+}
+
+#[tokio::test]
+async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Result<()> {
+    let m = Migration::prepare(pairs::MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
+    let mut task = m.task_file(TASK, SOURCE, &[DATABASE]);
+    task.instance.push("syncer: {safe-mode: true}".to_owned());
+    m.cluster.start_task(&task).await?;
+    m.wait_recovered().await?;
+    let advice = m.provoke_paused("ALTER TABLE $t ADD extra INT", &insert(3)).await?;
+    let finding = m.wait_finding(FindingKind::TaskError, "safe-mode").await?;
+    ensure!(finding.code == 51023 && !advice.contains("binlog skip"), "{advice} {finding:?}");
+    Ok(())
 }
 
 #[tokio::test]

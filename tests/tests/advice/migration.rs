@@ -54,7 +54,7 @@ impl Migration {
         run(&fixture.source, table).await?;
         let account = format!(
             "CREATE USER {ACCOUNT} IDENTIFIED BY '{}'; GRANT {TARGET_PRIVILEGES} ON `sh\\_öp`.* TO {ACCOUNT}; \
-             GRANT {TARGET_PRIVILEGES} ON dm_meta.* TO {ACCOUNT}",
+             GRANT {TARGET_PRIVILEGES} ON `dm\\_meta`.* TO {ACCOUNT}",
             fixture.target.password()
         );
         run(&fixture.target, &account).await?;

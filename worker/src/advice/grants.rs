@@ -5,7 +5,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     error::Scope,
 };
-use dm_schema::{TableName, quote_identifier};
+use dm_schema::TableName;
 
 use super::routed_tables;
 use crate::{
@@ -36,7 +36,7 @@ pub async fn advise(
     let mut statements = BTreeSet::new();
     if on_source {
         let missing = REPLICATION_PRIVILEGES.iter().filter(|names| !grants.has_global(names.as_slice()));
-        statements.extend(missing.map(|[name, _]| format!("GRANT {name} ON *.* TO {};", grants.account())));
+        statements.extend(missing.map(|[name, _]| grants.grant_globally(&[name]) + ";"));
         statements.extend(tables.iter().filter_map(|(table, _)| grant_for(&grants, table, &["SELECT"])));
     } else {
         statements
@@ -58,8 +58,5 @@ pub async fn advise(
 fn grant_for(grants: &Grants, table: &TableName, needed: &[&str]) -> Option<String> {
     let missing: Vec<&str> =
         needed.iter().copied().filter(|name| !grants.has_on_table(table, &[name])).collect();
-    (!missing.is_empty()).then(|| {
-        let database = quote_identifier(&grants.effective_pattern(&table.schema));
-        format!("GRANT {} ON {database}.* TO {};", missing.join(", "), grants.account())
-    })
+    (!missing.is_empty()).then(|| grants.grant_on_schema(&missing, &table.schema) + ";")
 }

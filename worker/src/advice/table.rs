@@ -3,7 +3,9 @@ use std::sync::Arc;
 
 use dm_proto::UnitKind;
 use dm_schema::{
-    Column, SqlMode, TableModel, TableName, WriteError, incompatible_columns,
+    Column, SqlMode, TableModel, TableName, WriteError,
+    charset::default_collation,
+    incompatible_columns,
     lex::{Cursor, TokenKind, tokenize},
     narrower_columns, quote_identifier,
 };
@@ -134,11 +136,13 @@ impl<'a> FailedTable<'a> {
         existing: &TableModel,
         defect: &TableDefect,
     ) -> Result<Option<String>, Failure> {
-        // The server's text omits a character set that a column inherits from its table.
-        let same_defaults =
-            (&self.source.charset, &self.source.collation) == (&existing.charset, &existing.collation);
-        let create = if same_defaults { self.create.clone() } else { self.source.to_create() };
-        let create = self.translate(&create, (&self.source.name, &self.target))?;
+        let names = (&self.source.name, &self.target);
+        let mut create = self.translate(&self.create, names)?;
+        let wanted = StoredTable::from_create(&self.target, create.clone()).model()?;
+        if text_defaults(&wanted) != text_defaults(existing) {
+            // The server's text omits a character set that a column inherits from its table.
+            create = self.translate(&self.source.to_create(), names)?;
+        }
         let clauses = match defect {
             TableDefect::Missing => add_clauses(&self.source, existing, &create),
             TableDefect::Narrow(Some(column)) => modify_clauses(std::slice::from_ref(column), &create),
@@ -147,6 +151,11 @@ impl<'a> FailedTable<'a> {
         };
         Ok((!clauses.is_empty()).then(|| format!("ALTER TABLE {} {};", self.target, clauses.join(", "))))
     }
+}
+
+fn text_defaults(table: &TableModel) -> [Option<&str>; 2] {
+    let charset = table.charset.as_deref();
+    [charset, table.collation.as_deref().or_else(|| default_collation(charset?))]
 }
 
 async fn database_definition(

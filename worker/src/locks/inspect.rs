@@ -191,7 +191,7 @@ async fn visibility_advice(conn: &mut Conn, is_row_lock: bool) -> mysql_async::R
     let needs_schema = !(is_mariadb || (is_mysql_57 && is_row_lock));
     let mut statements = Vec::new();
     if !grants.has_global(&["PROCESS"]) {
-        statements.push(format!("GRANT PROCESS ON *.* TO {};", grants.account()));
+        statements.push(grants.grant_globally(&["PROCESS"]) + ";");
     }
     let probe = "SELECT 1 FROM performance_schema.metadata_locks LIMIT 0";
     if needs_schema && has_schema && query_if_allowed::<u8>(conn, probe).await?.is_none() {

@@ -37,6 +37,9 @@ pub(super) async fn verify_fence(
         }
         Err(e) => match e.error {
             TargetError::Sql { code: 1242, .. } if e.statement == 7 => {}
+            // A missing privilege, a lock or a read-only server says nothing about the fence.
+            error @ TargetError::Sql { code: 1142 | 1143, .. } => return Err(error),
+            error if error.is_transient() => return Err(error),
             TargetError::Sql { .. } if e.statement >= 3 => {
                 return Err(not_held(format!(
                     "statement {} of the self-test failed: {}",
