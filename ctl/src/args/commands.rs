@@ -286,6 +286,16 @@ pub struct Binlog {
 /// The subcommands of `binlog`.
 #[derive(Debug, Subcommand)]
 pub enum BinlogCommand {
+    /// Show the transaction at which the task has failed: its tables, its row counts and any conflicting rows
+    Show {
+        /// Name of the task, or its file
+        task: String,
+    },
+    /// Apply a transaction that has failed with a duplicate key; deletes the target rows that conflict with it
+    Overwrite {
+        /// Name of the task, or its file
+        task: String,
+    },
     /// Skip a DDL statement, or the entire transaction of a row event; its changes never reach the target
     Skip {
         /// Name of the task, or its file
@@ -307,14 +317,14 @@ pub enum BinlogCommand {
         #[arg(required = true)]
         sql: Vec<String>,
     },
-    /// Cancel pending binlog operators (skip, replace, inject)
+    /// Cancel pending binlog operators (skip, overwrite, replace, inject)
     Revert {
         /// Name of the task, or its file
         task: String,
         #[arg(hide = true)]
         more: Vec<String>,
     },
-    /// List pending binlog operators (skip, replace, inject)
+    /// List pending binlog operators (skip, overwrite, replace, inject)
     List {
         /// Name of the task, or its file
         task: String,

@@ -1,23 +1,30 @@
-//! `binlog skip, replace, inject, revert, list`, and `handle-error`.
+//! `binlog show, skip, overwrite, replace, inject, revert, list`, and `handle-error`.
 
-use super::sql_statements::split_statements;
+use super::{overview::unsupported_command_error, sql_statements::split_statements};
 use crate::{
     args::{Binlog, BinlogCommand, HandleError},
-    client::CallOptions,
+    client::{CallOptions, none_if_unimplemented},
     context::Context,
     failure::Failure,
     files::resolve_task_name,
     jsonpb,
+    terminal::{Screen, escape_controls_in_json},
+    view,
 };
-use dm_proto::pb::{ErrorOp, HandleErrorRequest};
+use dm_proto::pb::{ErrorOp, GetFailedTransactionsRequest, HandleErrorRequest};
 
-/// Runs a `binlog` subcommand, which sets, cancels or lists binlog operators.
+/// Runs a `binlog` subcommand, which shows the failed transaction, or sets, cancels or lists binlog operators.
 pub(super) async fn run_binlog(
     context: &mut Context,
     args: Binlog,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     let (op, task, sql) = match args.verb {
+        BinlogCommand::Show { .. } if !args.binlog_pos.is_empty() => {
+            return Err(Failure::message("binlog show prints only the transaction at which the task has failed: omit `-b`"));
+        }
+        BinlogCommand::Show { task } => return show_failed_transactions(context, resolve_task_name(task), sources).await,
+        BinlogCommand::Overwrite { task } => (ErrorOp::Overwrite, task, Vec::new()),
         BinlogCommand::Skip { task } => (ErrorOp::Skip, task, Vec::new()),
         BinlogCommand::Replace { task, sql } => (ErrorOp::Replace, task, sql),
         BinlogCommand::Inject { task, sql } => (ErrorOp::Inject, task, sql),
@@ -25,6 +32,22 @@ pub(super) async fn run_binlog(
         BinlogCommand::List { task } => (ErrorOp::List, task, Vec::new()),
     };
     send_binlog_operator(context, op, task, &args.binlog_pos, &sql, sources).await
+}
+
+/// Returns the final output of `binlog show`, which is a view on a terminal and JSON elsewhere.
+async fn show_failed_transactions(context: &mut Context, task: String, sources: Vec<String>) -> Result<String, Failure> {
+    let request = GetFailedTransactionsRequest { task: task.clone(), sources };
+    let call = context.masters.call(request, CallOptions::default(), async |mut c, r| {
+        none_if_unimplemented(c.get_failed_transactions(r).await)
+    });
+    let response = call.await?.ok_or_else(|| unsupported_command_error("binlog show"))?;
+    if !response.result {
+        return Err(Failure::message(response.msg));
+    }
+    Ok(match context.output_or_auto().is_table() {
+        true => view::render_failed_transactions(&task, &response.transactions, &Screen::detect()),
+        false => escape_controls_in_json(&jsonpb::format_message(&response, "GetFailedTransactionsResponse")?),
+    } + "\n")
 }
 
 /// Runs `handle-error`, the older form of `binlog skip`, `replace` and `revert`.

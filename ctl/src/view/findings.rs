@@ -1,6 +1,8 @@
 //! Renders findings: the problem, its age and the commands that fix it.
 
+use super::failed_transaction::summarise_skip;
 use crate::terminal::{Line, Screen, Tone, display_width, format_age, pluralise, wrap};
+use dm_proto::error::shell_word;
 use dm_proto::error_text::strip_locations;
 use dm_proto::pb::{Finding, Severity};
 
@@ -42,7 +44,12 @@ pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Li
     let mut lines = render_summary(finding, now_ms, screen);
     lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_CAUSE_LINES, screen));
     lines.extend(render_detail("at", &finding.place, usize::MAX, screen));
+    lines.extend(render_skip(finding, usize::MAX, screen));
     lines.extend(render_detail("fix", &finding.advice, usize::MAX, screen));
+    if finding.transaction.as_ref().is_some_and(|failed| !failed.tables.is_empty()) {
+        let show = format!("dmctl binlog show {} -s {}", shell_word(&finding.task), shell_word(&finding.source));
+        lines.extend(render_detail("rows", &format!("`{show}` has the details."), usize::MAX, screen));
+    }
     lines.extend(finding.remedies.iter().map(|remedy| render_command(&remedy.command, screen)));
     lines
 }
@@ -51,6 +58,7 @@ pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Li
 pub fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Line> {
     let mut lines = render_summary(finding, now_ms, screen);
     lines.extend(render_detail("cause", strip_locations(&finding.cause), MAX_BRIEF_LINES, screen));
+    lines.extend(render_skip(finding, MAX_BRIEF_LINES, screen));
     if finding.cause.is_empty() || finding.remedies.is_empty() {
         lines.extend(render_detail("fix", &finding.advice, MAX_BRIEF_LINES, screen));
     }
@@ -58,6 +66,14 @@ pub fn render_brief_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> 
         finding.remedies.iter().take(1).flat_map(|remedy| render_wrapped_command(&remedy.command, screen)),
     );
     lines
+}
+
+/// Renders what a skip would discard, if the finding offers one.
+fn render_skip(finding: &Finding, max_lines: usize, screen: &Screen) -> Vec<Line> {
+    if !finding.remedies.iter().any(|remedy| remedy.action == "skip") {
+        return Vec::new();
+    }
+    render_detail("skip", &summarise_skip(&finding.transaction.clone().unwrap_or_default()), max_lines, screen)
 }
 
 /// Returns the number of cells by which the details of a finding are indented.

@@ -153,7 +153,12 @@ impl SchemaTracker {
     /// Returns the tables that are known to exist, or to have existed, in a source database. Names may
     /// repeat.
     pub fn tables_of(&self, schema: &str) -> impl Iterator<Item = &TableName> {
-        self.names().chain(&self.existing).filter(move |name| name.schema == schema)
+        self.known_names().filter(move |name| name.schema == schema)
+    }
+
+    /// Like [`Self::tables_of`], for all source databases.
+    pub fn known_names(&self) -> impl Iterator<Item = &TableName> {
+        self.names().chain(&self.existing)
     }
 
     /// Returns whether shard DDL is coordinated and several tables, of any source, may merge into `target`.

@@ -71,6 +71,8 @@ pub struct Assembler {
     /// The checksum algorithm of the current binlog file.
     checksum: Option<ChecksumAlgorithm>,
     annotation: Annotation,
+    /// Whether the row events of a transaction with a deferred failure are buffered, so that they can be counted.
+    pub(super) keeps_skipped_rows: bool,
 }
 
 impl Assembler {
@@ -284,7 +286,7 @@ impl Assembler {
         {
             open.statement_start = Some(before.clone());
         }
-        if self.skips_contents() {
+        if self.skips_contents() && !(self.keeps_skipped_rows && matches!(event, Event::Rows(_))) {
             return self.skip_event(header, event);
         }
         match event {

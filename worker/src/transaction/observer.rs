@@ -52,6 +52,16 @@ impl TransactionObserver {
         Self { decoder: Decoder::new(identity.flavor), assembler }
     }
 
+    /// Makes a transaction with a deferred failure keep the row events that could be read.
+    pub fn keep_rows_of_unreadable_transactions(&mut self) {
+        self.assembler.keeps_skipped_rows = true;
+    }
+
+    /// Returns the incomplete transaction, if any. Its spool is not sealed.
+    pub fn into_open_transaction(self) -> Option<Transaction> {
+        self.assembler.open
+    }
+
     /// Returns the position after the last event.
     pub fn position(&self) -> &BinlogPosition {
         self.assembler.position()

@@ -1,4 +1,4 @@
-//! Matches binlog operators (skip, replace, inject) with transactions and errors.
+//! Matches binlog operators (skip, replace, inject, overwrite) with transactions and errors.
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{
     error::Code,

@@ -2,7 +2,7 @@
 use mysql_async::Row;
 
 use crate::{
-    ExecutedSet, MAIN_STREAM, TargetError, TargetSpec, TxnId,
+    ExecutedSet, MAIN_STREAM, PartMark, TargetError, TargetSpec, TxnId,
     literal::text_literal,
     meta_rows,
     names::{CONTROL_LANE, MetaNames},
@@ -17,7 +17,7 @@ pub struct AppliedState {
     /// The identity of the source server to which positions in `executed` refer.
     pub source_identity: String,
     /// The large transactions of which a part is applied.
-    partial: Vec<TxnId>,
+    partial: Vec<PartMark>,
     /// The number and the `seq` of each lane.
     pub(crate) lanes: Vec<(i32, u64)>,
 }
@@ -47,7 +47,7 @@ impl AppliedState {
             let done = row.parse_done(mode)?;
             state.executed.merge(&row.parse_low(mode)?)?;
             state.executed.merge(&done.set)?;
-            state.partial.extend(done.part.map(|part| part.txn));
+            state.partial.extend(done.part);
             state.lanes.push((row.lane, row.seq));
         }
         Ok(Some(state))
@@ -55,7 +55,12 @@ impl AppliedState {
 
     /// Returns whether any part of a transaction is applied.
     pub fn has_started(&self, txn: &TxnId) -> bool {
-        self.executed.contains(txn) || self.partial.contains(txn)
+        self.executed.contains(txn) || self.partial.iter().any(|part| part.txn == *txn)
+    }
+
+    /// Returns the number of row changes, before filtering, in the applied parts of an unfinished transaction.
+    pub fn applied_rows(&self, txn: &TxnId) -> u64 {
+        self.partial.iter().filter(|part| part.txn == *txn).map(|part| part.ordinal).max().unwrap_or(0)
     }
 
     /// Returns the number of requests that the row lanes have committed. It grows whenever rows are applied.

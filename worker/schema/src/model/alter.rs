@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The first keywords of clauses that do not affect the model.
-const IGNORED_CLAUSES: [&str; 54] = [
+pub(super) const IGNORED_CLAUSES: [&str; 54] = [
     "ALGORITHM",
     "LOCK",
     "FORCE",

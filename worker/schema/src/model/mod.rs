@@ -19,6 +19,7 @@ mod parse_helpers;
 mod print;
 mod show_create;
 mod string_size;
+mod syntax_check;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,7 @@ pub use key::{ForeignKey, Key, KeyPart};
 pub use print::format_on_one_line;
 pub(crate) use print::{format_data_type, format_foreign_key, format_key};
 pub use show_create::repair_show_create;
+pub use syntax_check::check_ddl_syntax;
 pub use table::{TableDefaults, TableModel};
 pub use timestamps::implicit_timestamp_attributes;
 pub use type_names::with_portable_types;

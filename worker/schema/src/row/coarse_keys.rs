@@ -31,7 +31,7 @@ struct CoarseKeyPart {
 /// A comparison that is no coarser than the source's collation. It ignores letter case and trailing spaces if the
 /// collation does, so that a replayed change still finds a row whose key has changed only in these.
 #[derive(Debug, Clone, Copy)]
-struct SourceComparison {
+pub(super) struct SourceComparison {
     ignores_case: bool,
     pads: bool,
 }
@@ -39,7 +39,7 @@ struct SourceComparison {
 impl SourceComparison {
     /// Returns how the source compares a text column, if the target's collation may treat more values as
     /// equal.
-    fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
+    pub fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
         }
@@ -51,6 +51,14 @@ impl SourceComparison {
         let is_named = source.collation.is_some();
         (!is_same && !is_finer)
             .then(|| Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
+    }
+
+    /// Appends ` AND ` and the comparison of `column` with `value`.
+    pub fn push_condition(self, out: &mut Vec<u8>, column: &[u8], value: &[u8]) {
+        out.extend_from_slice(b" AND ");
+        self.push_operand(out, column);
+        out.push(b'=');
+        self.push_operand(out, value);
     }
 
     /// Appends `operand` as a binary string without the letter case and trailing spaces that this comparison
@@ -72,11 +80,9 @@ fn effective_collation(column: &Column) -> Option<&str> {
 impl CoarseKeyPart {
     /// Appends ` AND ` and the source's comparison with `value`, if the target's is not enough.
     fn push_source_condition(&self, out: &mut Vec<u8>, value: &[u8]) {
-        let Some(comparison) = self.source else { return };
-        out.extend_from_slice(b" AND ");
-        comparison.push_operand(out, &self.plan.quoted);
-        out.push(b'=');
-        comparison.push_operand(out, value);
+        if let Some(comparison) = self.source {
+            comparison.push_condition(out, &self.plan.quoted, value);
+        }
     }
 }
 

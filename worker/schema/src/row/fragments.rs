@@ -41,6 +41,8 @@ pub struct EncodedChange {
     pub(super) changed_count: usize,
     /// The first of the statements that must run before the change, and their number.
     pub(super) preparations: (usize, usize),
+    /// The first of the statements that delete the rows which the change overwrites, and their number.
+    pub(super) removals: (usize, usize),
     /// The key of the written row, followed by the fragment that compares its stored generated columns.
     pub(super) check: Option<usize>,
     /// Whether the change needs a statement of its own.
@@ -135,6 +137,7 @@ impl EncodedChange {
         self.changed += by;
         self.values += by;
         self.preparations.0 += by;
+        self.removals.0 += by;
         self.check = self.check.map(|fragment| fragment + by);
         self
     }

@@ -9,6 +9,7 @@ mod coarse_keys;
 mod comparer;
 pub mod diff;
 mod digits;
+mod display;
 mod error;
 mod extracted;
 mod finder;
@@ -32,6 +33,7 @@ mod strict_mode;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod unique_keys;
 mod value_check;
 mod value_comparison;
 mod writer;
@@ -55,4 +57,5 @@ pub use strict_mode::{ExecutionMode, StrictModeNeeds};
 #[cfg(feature = "broken")]
 pub use tokens::BrokenTokens;
 pub use tokens::{TableTokenReason, TokenMode};
+pub use unique_keys::KeyConflict;
 pub use writer::{ExpectedResult, RowWriter, RowWriterOptions};

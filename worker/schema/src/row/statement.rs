@@ -92,7 +92,7 @@ impl RowWriter {
     }
 
     /// Returns the statements that must run before a change, with foreign key checks off: updates of child
-    /// rows, or deletions of the rows that a replayed INSERT replaces. They may match any number of rows. The
+    /// rows, or deletions of the rows that the change overwrites. They may match any number of rows. The
     /// child updates are omitted unless `cascades` is set, which means that the source has performed foreign
     /// key actions.
     pub fn preparations<'p>(
@@ -103,7 +103,8 @@ impl RowWriter {
     ) -> impl Iterator<Item = &'p [u8]> + use<'p> {
         let (first, count) = change.preparations;
         let count = if cascades || change.kind == RowKind::Insert { count } else { 0 };
-        (first..first + count).map(move |fragment| fragments.get(fragment))
+        let removals = change.removals.0..change.removals.0 + change.removals.1;
+        removals.chain(first..first + count).map(move |fragment| fragments.get(fragment))
     }
 
     /// Appends a multi-row INSERT, or a REPLACE in safe mode.

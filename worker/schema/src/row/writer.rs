@@ -17,6 +17,7 @@ use super::{
     safe_keys::SafeModeKeys,
     strict_mode::{ExecutionMode, StrictModePolicy},
     tokens::{ConflictTokens, TableTokenReason, TokenMode},
+    unique_keys::UniqueKey,
     zone_search::ZoneSearch,
 };
 use crate::{
@@ -64,6 +65,7 @@ pub struct RowWriter {
     pub(super) index: Option<Vec<u8>>,
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
+    pub(super) unique_keys: Vec<UniqueKey>,
     pub(super) matches_full_row: bool,
     pub(super) strict_mode: StrictModePolicy,
     pub(super) tokens: ConflictTokens,
@@ -118,6 +120,7 @@ impl RowWriter {
         Ok(RowWriter {
             strict_mode: StrictModePolicy::for_table(source, target, &columns),
             coarse_keys: CoarseKeys::detect(source, target, &columns),
+            unique_keys: UniqueKey::for_table(source, target),
             cascades: None,
             zone_search: ZoneSearch::for_table(source, target, target, &columns).map(Arc::new),
             generated_check: GeneratedCheck::for_table(source, target),

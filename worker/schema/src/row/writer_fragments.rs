@@ -183,6 +183,7 @@ impl RowWriter {
             changed,
             changed_count,
             preparations,
+            removals: (0, 0),
             check,
             standalone: self.needs_own_statement(kind, before, after)
                 || needs_plain_update
@@ -249,7 +250,7 @@ impl RowWriter {
     }
 
     /// Appends the condition on the identity key, from the before image or, for an INSERT, the after image.
-    fn push_identity_condition(
+    pub(super) fn push_identity_condition(
         &self,
         out: &mut Vec<u8>,
         before: Option<RowImage<'_, '_>>,
@@ -274,7 +275,7 @@ impl RowWriter {
     /// Appends exact conditions on the columns that the key does not determine, if the writer matches full
     /// rows. Generated and unreliable columns are skipped. For a table without a key, the text may end with
     /// ORDER BY.
-    fn push_full_row_condition(&self, out: &mut Vec<u8>, before: RowImage<'_, '_>) -> Result<(), WriteError> {
+    pub(super) fn push_full_row_condition(&self, out: &mut Vec<u8>, before: RowImage<'_, '_>) -> Result<(), WriteError> {
         if !self.matches_full_row {
             return Ok(());
         }

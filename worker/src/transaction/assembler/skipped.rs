@@ -63,8 +63,9 @@ impl Assembler {
         let author = self.author.clone();
         let Some(open) = &mut self.open else { return Ok(None) };
         open.skipped_unknown_tables |= !open.events.is_empty() || matches!(event, Event::Payload(_));
+        if !self.keeps_skipped_rows {
         // Drop the events that were buffered before the binlog operator matched.
-        open.events.clear();
+        open.events.clear(); }
         let ends = match event {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
             Event::TableMap(map) => {

@@ -58,6 +58,10 @@ impl<'a> ApplyState<'a> {
         &mut self.tables
     }
 
+    pub fn into_tables(self) -> TableRegistry {
+        self.tables
+    }
+
     pub fn batcher_mut(&mut self) -> &mut Batcher<'a> {
         &mut self.batcher
     }

@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use dm_binlog::{BinlogPosition, Decoder, Event};
-use dm_proto::error::Code;
+use dm_proto::{error::Code, worker::OperatorKind};
 use dm_replication::StartAt;
 use dm_target::{ExecutedSet, ResumeState, TxnId};
 use tracing::warn;
@@ -34,6 +34,7 @@ use crate::{
     rules::Rules,
     source::{corrupt_event_failure, hash_event},
     stream::{BinlogReader, LastEvent},
+    tables::registry::TableRegistry,
     transaction::{
         assembler::{Assembler, Transaction},
         excluded::ExcludedTables,
@@ -176,6 +177,11 @@ impl<'a> Pipeline<'a> {
             self.context.drain.run_until_cancelled(self.target.wait_for_ddl()).await;
         }
         result
+    }
+
+    /// Releases everything but the table definitions.
+    pub fn into_tables(self) -> TableRegistry {
+        self.state.into_tables()
     }
 
     /// Handles events until the subtask is stopped. Flushes the open batch whenever no event is ready and a
@@ -424,7 +430,7 @@ impl<'a> Pipeline<'a> {
             Some(XaStep::Prepare(xid)) if !replaced => {
                 return match operator {
                     None => self.hold_prepared_xa(xid, txn, transaction).map_err(stop),
-                    Some(_) => Err(stop(inject_before_xa_prepare_error())),
+                    Some(operator) => Err(stop(xa_prepare_operator_error(operator.kind()))),
                 };
             }
             Some(XaStep::Prepare(_)) | None => None,
@@ -487,7 +493,11 @@ impl<'a> Pipeline<'a> {
     }
 }
 
-fn inject_before_xa_prepare_error() -> Failure {
+fn xa_prepare_operator_error(kind: OperatorKind) -> Failure {
+    if kind == OperatorKind::OperatorOverwrite {
+        return Failure::new(Code::InvalidOperation, "cannot overwrite rows at the XA PREPARE of a transaction")
+            .workaround("Run `binlog revert` and `resume-task`. A duplicate key stops the task at the XA COMMIT.");
+    }
     Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
         .workaround("Run binlog inject at the position of the transaction's XA COMMIT.")
 }

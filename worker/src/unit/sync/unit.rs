@@ -9,12 +9,11 @@ use std::{
 
 use dm_replication::StartAt;
 use dm_target::{Attachment, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
-use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use super::{
     checkpoint::writer::CheckpointWriter,
-    operators::stop::with_stop_point,
+    operators::{failed::describe_failed_transaction, stop::with_stop_point},
     pipeline::Pipeline,
     rows::batcher::base_row_limit,
     start::{StreamStart, resume::prepare_stream_start},
@@ -32,7 +31,7 @@ use crate::{
     transaction::recent::RecentTransactions,
     unit::{
         Unit, UnitEnd,
-        validate::{SyncOrigin, ValidationTask, explain_duplicate_key},
+        validate::{SyncOrigin, ValidationTask},
     },
     verification,
 };
@@ -41,14 +40,18 @@ use crate::{
 /// close.
 const CLOSE_AFTER_ERROR_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// MySQL's error number `ER_DUP_ENTRY`.
-const DUPLICATE_KEY: u16 = 1062;
-
 /// How long a stopping unit waits for its submitted batches. Closing the attachment has its own timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The unit that replicates the binlog.
 pub struct SyncUnit;
+
+/// What outlives [`replicate`], which is cancelled when the attachment fails.
+#[derive(Default)]
+struct PipelineSlot<'a> {
+    pipeline: Option<Box<Pipeline<'a>>>,
+    failure: Option<Failure>,
+}
 
 #[tonic::async_trait]
 impl Unit for SyncUnit {
@@ -68,7 +71,7 @@ impl Unit for SyncUnit {
         let checkpoint = CheckpointWriter::new(SyncTarget::new(&attachment, context));
         let counted = AtomicU64::new(0);
         let recent = RecentTransactions::default();
-        let pipeline_failure = Mutex::new(None);
+        let mut slot = PipelineSlot::default();
         let validation = ValidationTask::start(context, Arc::clone(&checkpoint.validation));
         let report_on_request = async {
             loop {
@@ -83,12 +86,13 @@ impl Unit for SyncUnit {
             error = checkpoint.run(&metrics.flush_interval, || report_progress(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
-                    Box::pin(replicate(context, &attachment, &resume, &checkpoint, &metrics, &recent, &pipeline_failure)).await;
-                *pipeline_failure.lock() = end.as_ref().err().cloned();
+                    Box::pin(replicate(context, &attachment, &resume, &checkpoint, &metrics, &recent, &mut slot)).await;
+                slot.failure = end.as_ref().err().cloned();
                 drop(checkpoint.pause().await);
                 end
             }) => end,
         };
+        let tables = slot.pipeline.take().map(|pipeline| pipeline.into_tables());
         validation.stop().await;
         match end {
             Ok(()) => {
@@ -116,16 +120,13 @@ impl Unit for SyncUnit {
                 {
                     return Err(failure.retry_policy(RetryPolicy::Retry));
                 }
-                let pipeline_failure = pipeline_failure.into_inner();
-                let mut failure = locate_rejected_transaction(
-                    pipeline_failure.unwrap_or(failure),
+let failure = locate_rejected_transaction(
+                    slot.failure.take().unwrap_or(failure),
                     context,
                     &attachment,
                     &recent,
                 );
-                if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
-                    failure = Box::pin(explain_duplicate_key(context, failure)).await;
-                }
+let failure = Box::pin(describe_failed_transaction(context, &attachment, tables, failure)).await;
                 if failure.retry_policy == RetryPolicy::Manual {
                     context.status.yield_shard_ddl_turn(&failure.error.message);
                 }
@@ -232,15 +233,15 @@ async fn start_verified_reader(
 }
 
 /// Opens the binlog, initialises the checkpoint writer and runs the pipeline. This is the first contact with
-/// the source after the takeover. The pipeline's error is also stored in `pipeline_failure`.
-async fn replicate(
-    context: &SubtaskContext,
-    attachment: &Attachment,
+/// the source after the takeover. The pipeline and its error are also stored in `slot`.
+async fn replicate<'a>(
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
     resume: &ResumeState,
-    checkpoint: &CheckpointWriter<'_>,
-    metrics: &SubtaskSyncMetrics,
-    recent: &RecentTransactions,
-    pipeline_failure: &Mutex<Option<Failure>>,
+    checkpoint: &'a CheckpointWriter<'a>,
+    metrics: &'a SubtaskSyncMetrics,
+    recent: &'a RecentTransactions,
+    slot: &mut PipelineSlot<'a>,
 ) -> Result<(), Failure> {
     let beginning = async {
         let mut start = prepare_stream_start(context, attachment, resume).await?;
@@ -284,12 +285,12 @@ async fn replicate(
     }
     let target = SyncTarget::new(attachment, context);
     let result = match Pipeline::new(context, metrics, target, checkpoint, recent, start, resume) {
-        Ok(mut pipeline) => pipeline.run(&mut reader).await,
+        Ok(pipeline) => slot.pipeline.insert(Box::new(pipeline)).run(&mut reader).await,
         Err(failure) => Err(failure),
     };
     // The caller may notice a failed attachment and cancel this future while the reader stops. Save the error
     // first, because only this one names the operation that failed.
-    *pipeline_failure.lock() = result.as_ref().err().cloned();
+    slot.failure = result.as_ref().err().cloned();
     reader.stop().await;
     result
 }

@@ -36,6 +36,15 @@ pub enum QueryError {
     Unreachable(Failure),
 }
 
+impl From<QueryError> for Failure {
+    fn from(error: QueryError) -> Self {
+        match error {
+            QueryError::Rejected(reason) => Self::new(Code::DatabaseQuery, reason),
+            QueryError::Unreachable(failure) => failure,
+        }
+    }
+}
+
 /// The idle connections to both servers. The pool grows to the number of concurrent queries.
 pub struct ConnectionPool {
     context: SubtaskContext,

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use dm_binlog::BinlogPosition;
-use dm_proto::error::Code;
+use dm_proto::error::{Code, shell_word};
 use dm_replication::StartAt;
 
 use super::{
-    connections::{ConnectionPool, QueryError, Server},
+    connections::{ConnectionPool, Server},
     pending::{ChangeKind, RowChanged},
     stream::collect_row_changes,
     tables::{RowEventHandling, TableReadiness, ValidatedTables},
@@ -26,8 +26,6 @@ use crate::{
 
 /// Limits how long the comparison delays the error report.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(10);
-const SKIP_AND_REPAIR: &str = "If the target's row was written by mistake, you can instead run `binlog skip` and \
-     then `dmctl diff --repair`.";
 /// Larger transactions are not explained.
 const MAX_EXPLAINED_ROWS: usize = 1000;
 
@@ -62,7 +60,7 @@ impl InsertComparison {
     /// Appends the result of the comparison to the failure's message, and adapts its workaround.
     fn explain(&self, mut failure: Failure, context: &SubtaskContext, start: &BinlogPosition) -> Failure {
         let Self { same, missing, differing, has_other_changes } = self;
-        let (task, source) = (&context.task, &context.source_id);
+        let (task, source) = (shell_word(&context.task), shell_word(&context.source_id));
         let rows = |n: usize| if n == 1 { "1 row".to_owned() } else { format!("{n} rows") };
         let given = failure.error.workaround.to_string();
         let (finding, advice) = if let Some(first) = differing.first() {
@@ -73,12 +71,12 @@ impl InsertComparison {
             };
             (
                 format!("the target has a different row with this key: {first}{and}"),
-                format!("{given} {SKIP_AND_REPAIR}"),
+                given,
             )
         } else if *same == 0 {
             (
                 "another row of the target has the same value in a unique key".to_owned(),
-                format!("{given} {SKIP_AND_REPAIR}"),
+                given,
             )
         } else if *missing == 0 && !has_other_changes {
             let skip =
@@ -95,9 +93,7 @@ impl InsertComparison {
                  which skipping it would lose",
                 rows(*same)
             );
-            let advice = "Run `stop-task`, set `safe-mode: true` in the `syncers` block of the task file, and start \
-             the task again. Safe mode overwrites such rows.";
-            (finding, format!("{advice} {given}"))
+            (finding, given)
         };
         failure.error.message = format!("{}; {finding}", failure.error.message);
         failure.edit_workaround(|_| advice)
@@ -129,11 +125,7 @@ async fn compare_inserted_rows(
             ends.query_rows(Server::Source, on_source, 1),
             ends.query_rows(Server::Target, on_target, 1)
         );
-        let (mut on_source, mut on_target) = match results {
-            Ok(results) => results,
-            Err(QueryError::Unreachable(failure)) => return Err(failure),
-            Err(QueryError::Rejected(reason)) => return Err(Failure::new(Code::DatabaseQuery, reason)),
-        };
+        let (mut on_source, mut on_target) = results?;
         match (on_source.pop().flatten(), on_target.pop().flatten()) {
             (_, None) => comparison.missing += 1,
             // The source has deleted the row since, so there is nothing to compare with.

@@ -22,6 +22,7 @@ mod task;
 mod validator;
 mod watermark;
 
+pub use connections::{ConnectionPool, Server};
 pub use duplicate_key::explain_duplicate_key;
 pub use sync_link::{SyncLink, SyncOrigin};
 pub use task::ValidationTask;

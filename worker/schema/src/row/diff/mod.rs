@@ -17,6 +17,7 @@ mod repair;
 pub use change_keys::{ChangeKeys, TouchedRow};
 pub use comparison::{RowHash, ShardDefinition, Side, TableComparison};
 pub use definitions::{DefinitionPair, DefinitionReport, compare_definitions};
+pub(super) use printable::hex_literal;
 pub use repair::{RepairStatement, RowRepair};
 
 /// A row that was read with [`TableComparison::select_list`]. Further items may follow the compared columns.

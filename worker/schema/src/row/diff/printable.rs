@@ -7,7 +7,7 @@ pub(super) fn hex_digits(bytes: &[u8]) -> String {
     nibbles.map(|nibble| char::from(b"0123456789abcdef"[usize::from(nibble)])).collect()
 }
 
-pub(super) fn hex_literal(bytes: &[u8]) -> String {
+pub(crate) fn hex_literal(bytes: &[u8]) -> String {
     format!("X'{}'", hex_digits(bytes))
 }
 

@@ -1,6 +1,8 @@
-//! Manual interventions: the binlog operators (`dmctl binlog skip`, `replace`, `inject`) and `dmctl binlog-schema`.
+//! Manual interventions: the binlog operators (`dmctl binlog skip`, `replace`, `inject`, `overwrite`) and
+//! `dmctl binlog-schema`.
 pub(super) mod binlog_schema;
 pub(super) mod executor;
+pub(super) mod failed;
 pub mod pending;
 mod risks;
 pub(super) mod stop;

@@ -1,7 +1,8 @@
 //! Adds the `dmctl binlog` commands to an error about one transaction.
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{
-    error::{Code, Verdict},
+    error::{Code, Verdict, shell_word},
+    pb::FailedTransaction,
     worker::StopPoint,
 };
 
@@ -38,4 +39,35 @@ pub fn with_stop_point(
         return failure.at(stop);
     }
     failure.edit_workaround(|advice| stop.append_commands(advice, &context.task, &context.source_id)).at(stop)
+}
+
+/// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.
+pub fn with_failed_transaction(mut failure: Failure, context: &SubtaskContext, failed: FailedTransaction) -> Failure {
+    let Some(mut stop) = failure.stop_point.take() else { return failure };
+    if !stop.commands.is_empty() {
+        let commands = format!("{} {}", stop.commands, skip_warning(&context.task, &failed));
+        failure = failure.edit_workaround(|advice| advice.replace(&stop.commands, &commands));
+        stop.commands = commands;
+    }
+    failure.at(StopPoint { transaction: Some(failed), ..*stop })
+}
+
+fn skip_warning(task: &str, failed: &FailedTransaction) -> String {
+    let subtask = format!("{} -s {}", shell_word(task), shell_word(&failed.source));
+    let bound = if failed.counts_complete { "" } else { "at least " };
+    let size = match failed.tables.iter().map(|table| table.inserted + table.updated + table.deleted).sum::<u64>() {
+        0 => String::new(),
+        1 => format!(" ({bound}1 row change)"),
+        rows => format!(" ({bound}{rows} row changes)"),
+    };
+    let mut text =
+        format!("A skip or replace discards the whole transaction{size}, which `dmctl binlog show {subtask}` shows.");
+    if failed.can_overwrite {
+        text += &format!(
+            " To apply the transaction and overwrite the conflicting target rows instead: `dmctl binlog overwrite \
+             {subtask} -b {}`.",
+            shell_word(&failed.position)
+        );
+    }
+    text
 }

@@ -6,6 +6,7 @@ use tracing::info;
 use super::{
     batcher::check_applied_part,
     changes::{TransactionChanges, row_write_failure},
+    overwrite::OverwritableTables,
     safe_mode::SafeMode,
 };
 use crate::{
@@ -29,11 +30,13 @@ pub struct RowApplier<'a> {
     metrics: &'a SubtaskSyncMetrics,
     safe_mode: SafeMode,
     loops: LoopGuard<'a>,
+    /// Set while [`Self::overwrite_rows`] runs.
+    overwritable: Option<OverwritableTables>,
 }
 
 impl<'a> RowApplier<'a> {
     pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
-        Self { context, metrics, safe_mode, loops: LoopGuard::new(context) }
+        Self { context, metrics, safe_mode, loops: LoopGuard::new(context), overwritable: None }
     }
 
     pub fn safe_mode(&self) -> &SafeMode {
@@ -85,6 +88,18 @@ impl<'a> RowApplier<'a> {
             state.publish_shards(self.context.status.shard_ddl())?;
         }
         Ok(())
+    }
+
+    /// Applies a transaction like [`Self::apply_rows`], deletes the target rows that conflict with its rows, and
+    /// waits for the commit.
+    pub async fn overwrite_rows(&mut self, state: &mut ApplyState<'_>, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
+        // The conflict tokens do not cover the deleted rows, so no other transaction may run concurrently.
+        state.drain().await?;
+        self.overwritable = Some(OverwritableTables::default());
+        let result = self.apply_rows(state, txn, transaction).await;
+        self.overwritable = None;
+        result?;
+        state.drain().await
     }
 
     /// Appends the rows of one event to `changes`, and returns their number. Rows that are filtered out or
@@ -141,6 +156,7 @@ impl<'a> RowApplier<'a> {
                         Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
                     changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
                 }
+                changes.overwrites = self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
                 let (count, skipped) =
                     changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
                 if skipped > 0 {

@@ -48,6 +48,8 @@ pub struct TransactionChanges {
     pub(super) replay: ReplayMode,
     /// The next event resets the columns that its after images omit to their defaults.
     pub(super) resets_omitted: bool,
+    /// The next changes delete the target rows that they conflict with.
+    pub(super) overwrites: bool,
     /// The number of row changes so far, before filtering. With `checksum`, it identifies the end of a part.
     pub ordinal: u64,
     pub checksum: u64,
@@ -179,10 +181,14 @@ impl TransactionChanges {
         if self.replay.is_idempotent_for(table) {
             return self.encode_idempotent(change, table, cascades);
         }
-        let encoded = match self.resets_omitted {
+        let mut encoded = match self.resets_omitted {
             true => table.writer.encode_resetting_omitted(&mut self.fragments, change)?,
             false => table.writer.encode(&mut self.fragments, change)?,
         };
+        if self.overwrites {
+            let conflicts = table.writer.key_conflicts(change, self.resets_omitted)?;
+            table.writer.overwrite_conflicts(&mut self.fragments, &mut encoded, &conflicts);
+        }
         self.push(table, encoded, cascades);
         Ok(())
     }
@@ -249,7 +255,7 @@ impl TransactionChanges {
 }
 
 /// Returns an insert, update or delete, depending on which row images are present.
-fn change_from_images<'r, 'v>(
+pub fn change_from_images<'r, 'v>(
     before: Option<RowImage<'r, 'v>>,
     after: Option<RowImage<'r, 'v>>,
 ) -> Option<RowChange<'r, 'v>> {
@@ -262,7 +268,7 @@ fn change_from_images<'r, 'v>(
 }
 
 /// Converts an error in encoding a row of `table` to a failure of the subtask.
-pub(super) fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure {
+pub fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure {
     match error {
         WriteError::Decode(error) => row_decode_failure(table, error),
         error @ WriteError::DoesNotFit(_) => unwritable_value_error(

@@ -10,6 +10,7 @@ mod merge_tests;
 mod merge_text_keys;
 #[cfg(test)]
 mod merge_text_tests;
+pub(super) mod overwrite;
 pub(super) mod replay;
 pub(super) mod safe_mode;
 pub(super) mod side_effects;

@@ -1,0 +1,76 @@
+//! Splits and checks the statements of `binlog replace` and `binlog inject` before they are stored.
+use dm_proto::{
+    error::{Code, Error},
+    pb::FailedTransaction,
+};
+use dm_schema::{
+    ModelError, SqlMode, check_ddl_syntax,
+    ddl::{DdlKind, parse},
+    lex::{editable_statement, mask_passwords, split_statements},
+};
+
+const MAX_QUOTED_CHARS: usize = 200;
+/// Stands for the default database of an event that the master does not know.
+const UNKNOWN_SCHEMA: &str = "unknown";
+const ANSI_QUOTES: SqlMode = SqlMode::from_bits(SqlMode::ANSI_QUOTES);
+
+/// Returns the single statements in `texts`. `failed` is the transaction that they apply to, if it is known.
+pub fn checked_statements(texts: &[String], failed: Option<&FailedTransaction>) -> Result<Vec<String>, Error> {
+    let mut statements = Vec::new();
+    for text in texts {
+        let parts = split_statements(text).map_err(|error| rejection(format!("the SQL text is invalid {error}")))?;
+        statements.extend(parts.into_iter().map(str::to_owned));
+    }
+    if statements.is_empty() {
+        return Err(rejection("the SQL text has no statement".to_owned()));
+    }
+    for (index, sql) in statements.iter().enumerate() {
+        check_for_event(sql, failed).map_err(|reason| {
+            let quoted: String = mask_passwords(sql).unwrap_or_default().chars().take(MAX_QUOTED_CHARS).collect();
+            rejection(format!("statement {} [{quoted}] is invalid: {reason}", index + 1))
+        })?;
+    }
+    Ok(statements)
+}
+
+fn rejection(message: String) -> Error {
+    Code::InvalidOperation.error(message).with_workaround(
+        "Nothing was changed. Repeat the command with DDL statements for tables, indexes or databases, separated \
+         by semicolons.",
+    )
+}
+
+fn check_for_event(sql: &str, failed: Option<&FailedTransaction>) -> Result<(), String> {
+    let is_known = |failed: &&FailedTransaction| failed.counts_complete || !failed.statement.is_empty();
+    let Some(FailedTransaction { statement, statement_schema, .. }) = failed.filter(is_known) else {
+        // The text may be a copy of the event's statement, which the worker parses in the event's `sql_mode`.
+        return check_statement(sql, ANSI_QUOTES, UNKNOWN_SCHEMA)
+            .or_else(|_| check_statement(sql, SqlMode::default(), UNKNOWN_SCHEMA));
+    };
+    let is_copy = |mode| editable_statement(sql, mode).is_ok_and(|text| text == *statement);
+    if [SqlMode::default(), ANSI_QUOTES].into_iter().any(is_copy) {
+        // The source has accepted this statement, so it has no typing error.
+        return parse(statement, SqlMode::default(), statement_schema).map(drop).map_err(|error| error.to_string());
+    }
+    check_statement(sql, SqlMode::default(), statement_schema)
+}
+
+fn check_statement(sql: &str, mode: SqlMode, schema: &str) -> Result<(), String> {
+    let parts = parse(sql, mode, schema).map_err(|error| error.to_string())?;
+    if let Some(other) = parts.iter().find(|part| !part.kind.is_ddl()) {
+        return Err(match other.kind {
+            DdlKind::Unsupported(feature) => feature.to_string(),
+            DdlKind::Unknown => "it is not a known DDL statement".to_owned(),
+            _ => "a task does not execute this kind of statement, so run it on the target yourself".to_owned(),
+        });
+    }
+    if parts.iter().flat_map(|part| &part.tables).any(|table| table.schema.is_empty()) {
+        return Err("the event has no default database, so every table name needs its database".to_owned());
+    }
+    let Some(last) = parts.last() else { return Ok(()) };
+    check_ddl_syntax(sql, last.kind, mode).map_err(|error| match error {
+        ModelError::Syntax { near, reason, .. } if near.is_empty() => format!("{reason} at its end"),
+        ModelError::Syntax { near, reason, .. } => format!("{reason} near {near:?}"),
+        other => other.to_string(),
+    })
+}

@@ -1,0 +1,131 @@
+//! Finds typing errors in a statement without knowing the definition of its table.
+
+use super::{
+    alter::{IGNORED_CLAUSES, skip_alter_header, starts_trailing_clause},
+    column_parser::parse_column,
+    error::ModelError,
+    key_parser::{parse_key_parts, parse_table_element},
+    parse_helpers::{expect_punct, parse_identifier, syntax_error},
+};
+use crate::{
+    ddl::DdlKind,
+    lex::{Cursor, TokenKind, tokenize, without_set_statement},
+    sql_mode::SqlMode,
+};
+
+/// The first keywords of further ALTER TABLE clauses, including TiDB's, whose operands are not checked.
+const UNCHECKED_CLAUSES: &str = "RENAME CONVERT DEFAULT CHARACTER CHAR CHARSET COLLATE ENGINE DISCARD IMPORT \
+    UPGRADE SEQUENCE TABLE_CHECKSUM SET CACHE NOCACHE COMPACT ATTRIBUTES PLACEMENT SHARD_ROW_ID_BITS \
+    AUTO_ID_CACHE AUTO_RANDOM_BASE TTL TTL_ENABLE TTL_JOB_INTERVAL";
+/// The keywords of valid column definitions at which the column parser fails.
+const UNMODELLED_KEYWORDS: &str = "VALUE AUTO_RANDOM CLUSTERED NONCLUSTERED GLOBAL LOCAL BINARY ENABLE WHEN \
+    CLOB RAW SQL_TSI_YEAR";
+
+/// Checks the clauses, column definitions and index definitions of a statement of the given kind. Expressions, table
+/// options and partitions are not checked.
+pub fn check_ddl_syntax(sql: &str, kind: DdlKind, mode: SqlMode) -> Result<(), ModelError> {
+    let tokens = tokenize(sql, mode)?;
+    let c = &mut Cursor::new(without_set_statement(&tokens));
+    if kind == DdlKind::AlterTable && skip_alter_header(c).is_ok() {
+        return check_clauses(sql, c, mode);
+    }
+    while !c.at_end() && !c.is_punct('(') && !c.is_word("SEQUENCE") {
+        c.take();
+    }
+    match kind {
+        DdlKind::CreateTable if c.is_punct('(') => check_definition_list(sql, c, mode),
+        DdlKind::CreateIndex if c.is_punct('(') => parse_key_parts(c).map(drop),
+        _ => Ok(()),
+    }
+}
+
+fn check_clauses(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
+    while !c.at_end() && !starts_trailing_clause(c) {
+        check_clause(sql, &mut c.clone(), mode)?;
+        c.skip_item();
+        if !c.eat_punct(',') {
+            break;
+        }
+        if c.at_end() {
+            return Err(syntax_error(c, "expected a clause after the comma"));
+        }
+    }
+    Ok(())
+}
+
+fn check_clause(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
+    let verb = ["ADD", "MODIFY", "CHANGE", "DROP", "ALTER"].into_iter().find(|verb| c.eat_word(verb));
+    let Some(verb) = verb else {
+        let is_known = c.is_any_word(&IGNORED_CLAUSES)
+            || is_listed(c, UNCHECKED_CLAUSES)
+            || c.peek_at(1).is_some_and(|token| token.is_punct('='));
+        return if is_known { Ok(()) } else { Err(syntax_error(c, "unknown ALTER TABLE clause")) };
+    };
+    if c.is_words(&["SYSTEM", "VERSIONING"]) || c.is_word("PERIOD") {
+        return Ok(());
+    }
+    c.eat_word("COLUMN");
+    c.eat_words(&["IF", "NOT", "EXISTS"]);
+    c.eat_words(&["IF", "EXISTS"]);
+    match verb {
+        "ADD" if c.is_punct('(') => check_definition_list(sql, c, mode),
+        "DROP" => check_drop(c),
+        "ALTER" if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) => Ok(()),
+        "ALTER" => {
+            skip_name(c)?;
+            if c.is_any_word(&["SET", "DROP"]) { Ok(()) } else { Err(syntax_error(c, "expected SET or DROP")) }
+        }
+        "CHANGE" => skip_name(c).and_then(|()| check_definition(sql, c, mode)),
+        _ => check_definition(sql, c, mode),
+    }
+}
+
+fn check_drop(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    if !c.eat_words(&["PRIMARY", "KEY"]) {
+        c.eat_word("FOREIGN");
+        c.eat_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]);
+        c.eat_words(&["IF", "EXISTS"]);
+        skip_name(c)?;
+        c.eat_any_word(&["RESTRICT", "CASCADE"]);
+    }
+    match c.at_end() || c.is_punct(',') || c.is_any_word(&["PARTITION", "REMOVE"]) {
+        true => Ok(()),
+        false => Err(syntax_error(c, "expected the end of the DROP clause")),
+    }
+}
+
+fn check_definition_list(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
+    expect_punct(c, '(')?;
+    loop {
+        check_definition(sql, &mut c.clone(), mode)?;
+        c.skip_item();
+        if !c.eat_punct(',') {
+            return expect_punct(c, ')');
+        }
+    }
+}
+
+/// Checks the definition of a column, an index or a constraint.
+fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
+    if parse_table_element(c)?.is_some() {
+        return Ok(());
+    }
+    let Err(error) = parse_column(sql, c, mode) else { return Ok(()) };
+    // The parser also fails at some valid literals and operators, as in `DEFAULT DATE '2000-01-01'`.
+    let is_certain = c.peek().is_none_or(|token| matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent | TokenKind::Punct(',' | ')')));
+    if is_certain && !is_listed(c, UNMODELLED_KEYWORDS) { Err(error) } else { Ok(()) }
+}
+
+/// Skips a name, which may be qualified.
+fn skip_name(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    loop {
+        parse_identifier(c)?;
+        if !c.eat_punct('.') {
+            return Ok(());
+        }
+    }
+}
+
+fn is_listed(c: &Cursor<'_, '_>, keywords: &str) -> bool {
+    keywords.split(' ').any(|keyword| c.is_word(keyword))
+}
