@@ -1,0 +1,7 @@
+//! `dmctl binlog show`, `skip`, `overwrite`, `replace` and `inject` between real servers, with restricted accounts.
+
+mod audit;
+mod incident;
+mod overwrite;
+mod skip;
+mod statements;
