@@ -6,13 +6,16 @@ use dm_proto::{
     cutover::DEFAULT_TIMEOUT,
     error::shell_word,
     pb::{CutoverOptions, DiffMode, StopWrites},
-    raft::{AuditedAction, command::Body},
-    worker::{OperatorKind, RowVerdictKind, Stage},
+    raft::{AuditedAction, StartTask, UnlockShards, command::Body},
+    worker::{OperatorKind, RowVerdictKind, ShardVerdict, Stage},
 };
+use dm_schema::lex::mask_passwords;
 use dm_state::State;
 
 /// Commands are truncated to this length, because one command can name a thousand sources.
 const MAX_CHARS: usize = 500;
+/// The SQL of a command has a limit of its own.
+const MAX_SQL_CHARS: usize = 4000;
 /// Ends the text of a truncated command.
 const ELLIPSIS: char = '…';
 const TRANSFER: &str = "transfer-source ";
@@ -63,11 +66,12 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::RemoveSource(c) => format!("operate-source stop {}", c.source_id),
         Body::RemoveWorker(c) => format!("offline-member --worker --name {}", c.name),
         Body::Bind(c) => format!("{TRANSFER}{} {}", c.source_id, c.worker),
-        Body::StartTask(c) if c.stopped && c.replaces => format!("update-task {}{}", c.task, on(&c.sources)),
-        Body::StartTask(c) if c.stopped => format!("keep task {}{}", c.task, on(&c.sources)),
-        Body::StartTask(c) => format!("start-task {}{}", c.task, on(&c.sources)),
+        Body::StartTask(c) => start_command(c) + &on(&c.sources),
         Body::SetStage(c) if c.stage() == Stage::Paused => format!("{PAUSE}{}{}", c.task, on(&c.sources)),
         Body::SetStage(c) => format!("resume-task {}{}", c.task, on(&c.sources)),
+        Body::RemoveSubtasks(c) if c.forget => {
+            format!("stop-task {} and remove its checkpoints{}", c.task, on(&c.sources))
+        }
         Body::RemoveSubtasks(c) => format!("stop-task {}{}", c.task, on(&c.sources)),
         Body::SetRelay(c) => {
             let word = match c.stage() {
@@ -81,7 +85,10 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::SetValidation(c) if c.stage() == Stage::Stopped => {
             format!("validation stop {}{}", c.task, on(&c.sources))
         }
-        Body::SetValidation(c) => format!("validation start {}{}", c.task, on(&c.sources)),
+        Body::SetValidation(c) => {
+            let options = option("--mode", &c.mode) + &option("--start-time", &c.start_time);
+            format!("validation start {}{options}{}", c.task, on(&c.sources))
+        }
         Body::SetCutover(c) => format!("validation update {}{}", c.task, on(&c.sources)),
         Body::StartDiff(c) => {
             let mode = match c.mode() {
@@ -114,13 +121,11 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::SetOperator(c) => {
             let operator = c.operator.clone().unwrap_or_default();
             let (task, source, file, pos) = (&c.task, &c.source_id, &operator.file, operator.pos);
-            format!("binlog {} {task} on {source} at {file}:{pos}", binlog_subcommand(operator.kind()))
+            let what =
+                format!("binlog {} {task} on {source} at {file}:{pos}", binlog_subcommand(operator.kind()));
+            return Some(entry_with_sql(who, &what, &operator.sqls));
         }
-        Body::UnlockShards(c) => {
-            let id = format!("{}-`{}`.`{}`", c.task, c.target_schema, c.target_table);
-            let sources: Vec<String> = c.words.iter().map(|word| word.source_id.clone()).collect();
-            format!("shard-ddl-lock unlock {id}{}", on(&sources))
-        }
+        Body::UnlockShards(c) => unlock_command(c),
         Body::RemoveOperator(c) => {
             format!("binlog revert {} on {} at {}:{}", c.task, c.source_id, c.file, c.pos)
         }
@@ -139,6 +144,36 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::RaiseVersion(_) => return None,
     };
     Some(entry_with_text(who, &what))
+}
+
+/// Formats a command that stores a task. The caller appends the sources, so that truncation cannot hide an option.
+fn start_command(start: &StartTask) -> String {
+    let verb = match (start.stopped, start.replaces) {
+        (true, true) => "update-task",
+        (true, false) => "keep task",
+        (false, _) => "start-task",
+    };
+    let remove = if start.remove_meta { " --remove-meta" } else { "" };
+    let adopt = if start.adopt_meta { " --adopt-meta" } else { "" };
+    format!("{verb} {}{remove}{adopt}{}", start.task, option("--start-time", &start.start_time))
+}
+
+/// Formats an unlock with the action of each source. The sources that execute the statement come first.
+fn unlock_command(unlock: &UnlockShards) -> String {
+    let mut words: Vec<_> = unlock.words.iter().collect();
+    words.sort_by_key(|word| word.verdict() != ShardVerdict::ShardExec);
+    let sources = words.iter().map(|word| match word.verdict() {
+        ShardVerdict::ShardExec if !unlock.release => format!("{} (exec)", word.source_id),
+        ShardVerdict::ShardSkip if !unlock.release => format!("{} (skip)", word.source_id),
+        _ => word.source_id.clone(),
+    });
+    let id = format!("{}-`{}`.`{}`", unlock.task, unlock.target_schema, unlock.target_table);
+    let force = if unlock.release { " --force-remove" } else { "" };
+    format!("shard-ddl-lock unlock {id}{force} on {}", sources.collect::<Vec<_>>().join(", "))
+}
+
+fn option(flag: &str, value: &str) -> String {
+    if value.is_empty() { String::new() } else { format!(" {flag} {}", shell_word(value)) }
 }
 
 /// Formats a switch as the arguments of dmctl, with every option that differs from its default.
@@ -189,11 +224,28 @@ pub fn caller_display_name(who: &str) -> String {
 
 /// Builds an audit entry with the text `what`, truncated if necessary.
 pub fn entry_with_text(who: &str, what: &str) -> AuditedAction {
-    let what = match what.char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}{ELLIPSIS}", &what[..end]),
-        None => what.to_owned(),
-    };
-    AuditedAction { who: who.to_owned(), what }
+    AuditedAction { who: who.to_owned(), what: truncate(what, MAX_CHARS) }
+}
+
+fn entry_with_sql(who: &str, what: &str, statements: &[String]) -> AuditedAction {
+    AuditedAction { who: who.to_owned(), what: truncate(what, MAX_CHARS) + &sql_suffix(statements) }
+}
+
+/// Formats the statements of a command, without their passwords, for the end of its entry.
+pub fn sql_suffix(statements: &[String]) -> String {
+    let masked =
+        statements.iter().map(|sql| mask_passwords(sql).unwrap_or_else(|_| "(invalid SQL)".to_owned()));
+    match masked.collect::<Vec<_>>().join("; ") {
+        sql if sql.is_empty() => sql,
+        sql => format!(": {}", truncate(&sql, MAX_SQL_CHARS)),
+    }
+}
+
+fn truncate(text: &str, max_chars: usize) -> String {
+    match text.char_indices().nth(max_chars) {
+        Some((end, _)) => format!("{}{ELLIPSIS}", &text[..end]),
+        None => text.to_owned(),
+    }
 }
 
 fn validation_subcommand(kind: RowVerdictKind) -> &'static str {

@@ -21,9 +21,13 @@ pub(super) async fn run_binlog(
 ) -> Result<String, Failure> {
     let (op, task, sql) = match args.verb {
         BinlogCommand::Show { .. } if !args.binlog_pos.is_empty() => {
-            return Err(Failure::message("binlog show prints only the transaction at which the task has failed: omit `-b`"));
+            return Err(Failure::message(
+                "binlog show prints only the transaction at which the task has failed: omit `-b`",
+            ));
         }
-        BinlogCommand::Show { task } => return show_failed_transactions(context, resolve_task_name(task), sources).await,
+        BinlogCommand::Show { task } => {
+            return show_failed_transactions(context, resolve_task_name(task), sources).await;
+        }
         BinlogCommand::Overwrite { task } => (ErrorOp::Overwrite, task, Vec::new()),
         BinlogCommand::Skip { task } => (ErrorOp::Skip, task, Vec::new()),
         BinlogCommand::Replace { task, sql } => (ErrorOp::Replace, task, sql),
@@ -35,7 +39,11 @@ pub(super) async fn run_binlog(
 }
 
 /// Returns the final output of `binlog show`, which is a view on a terminal and JSON elsewhere.
-async fn show_failed_transactions(context: &mut Context, task: String, sources: Vec<String>) -> Result<String, Failure> {
+async fn show_failed_transactions(
+    context: &mut Context,
+    task: String,
+    sources: Vec<String>,
+) -> Result<String, Failure> {
     let request = GetFailedTransactionsRequest { task: task.clone(), sources };
     let call = context.masters.call(request, CallOptions::default(), async |mut c, r| {
         none_if_unimplemented(c.get_failed_transactions(r).await)
@@ -46,7 +54,9 @@ async fn show_failed_transactions(context: &mut Context, task: String, sources: 
     }
     Ok(match context.output_or_auto().is_table() {
         true => view::render_failed_transactions(&task, &response.transactions, &Screen::detect()),
-        false => escape_controls_in_json(&jsonpb::format_message(&response, "GetFailedTransactionsResponse")?),
+        false => {
+            escape_controls_in_json(&jsonpb::format_message(&response, "GetFailedTransactionsResponse")?)
+        }
     } + "\n")
 }
 

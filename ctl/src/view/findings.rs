@@ -47,7 +47,8 @@ pub fn render_finding(finding: &Finding, now_ms: u64, screen: &Screen) -> Vec<Li
     lines.extend(render_skip(finding, usize::MAX, screen));
     lines.extend(render_detail("fix", &finding.advice, usize::MAX, screen));
     if finding.transaction.as_ref().is_some_and(|failed| !failed.tables.is_empty()) {
-        let show = format!("dmctl binlog show {} -s {}", shell_word(&finding.task), shell_word(&finding.source));
+        let show =
+            format!("dmctl binlog show {} -s {}", shell_word(&finding.task), shell_word(&finding.source));
         lines.extend(render_detail("rows", &format!("`{show}` has the details."), usize::MAX, screen));
     }
     lines.extend(finding.remedies.iter().map(|remedy| render_command(&remedy.command, screen)));
@@ -73,7 +74,12 @@ fn render_skip(finding: &Finding, max_lines: usize, screen: &Screen) -> Vec<Line
     if !finding.remedies.iter().any(|remedy| remedy.action == "skip") {
         return Vec::new();
     }
-    render_detail("skip", &summarise_skip(&finding.transaction.clone().unwrap_or_default()), max_lines, screen)
+    render_detail(
+        "skip",
+        &summarise_skip(&finding.transaction.clone().unwrap_or_default()),
+        max_lines,
+        screen,
+    )
 }
 
 /// Returns the number of cells by which the details of a finding are indented.

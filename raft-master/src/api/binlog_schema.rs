@@ -111,7 +111,15 @@ async fn operate_on_source(
             if response.error.is_none() && op != DefinitionOp::DefinitionShow {
                 let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
                 let (task, schema, table) = (&request.task, &request.database, &request.table);
-                ctx.record_audit(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
+                let origin = match (request.from_source, request.from_target) {
+                    (true, _) => " --from-source".to_owned(),
+                    (_, true) => " --from-target".to_owned(),
+                    _ => crate::audit::sql_suffix(std::slice::from_ref(&request.schema)),
+                };
+                ctx.record_audit(&format!(
+                    "binlog-schema {word} {task} {schema} {table} on {source}{origin}"
+                ))
+                .await;
             }
             match response.error {
                 Some(error) => source_failure(Error::from(error).to_string(), source, worker),

@@ -1,16 +1,19 @@
-//! `binlog skip, replace, inject, revert, list` (alias `handle-error`).
+//! `binlog skip, overwrite, replace, inject, revert, list` (alias `handle-error`).
 use dm_proto::{
     error::{Code, Error, shell_word},
-    pb::{CommonWorkerResponse, ErrorOp, HandleErrorRequest, HandleErrorResponse},
+    pb::{CommonWorkerResponse, ErrorOp, FailedTransaction, HandleErrorRequest, HandleErrorResponse},
     raft::{RemoveOperator, SetOperator, command::Body},
     worker::{ErrorOperator, OperatorKind, StopPoint},
 };
+use dm_state::CUTOVERS_SINCE;
 use futures::future::join_all;
 use serde_json::json;
 use tokio::time::Instant;
 use tracing::info;
 
 use super::{
+    cutover::check_versions,
+    operator_statements::checked_statements,
     source_results::{source_failure, source_result},
     wait::{ExpectedReport, wait_for_reports},
 };
@@ -35,7 +38,7 @@ async fn operate(
         true => None,
         false => Some(parse_position(&request.binlog_pos)?),
     };
-    let sources = selected_sources(ctx, request)?;
+    let sources = selected_sources(ctx, &request.task, &request.sources)?;
     if op == ErrorOp::List {
         return Ok(sources
             .iter()
@@ -46,8 +49,9 @@ async fn operate(
         ErrorOp::Skip => Some(OperatorKind::OperatorSkip),
         ErrorOp::Replace => Some(OperatorKind::OperatorReplace),
         ErrorOp::Inject => Some(OperatorKind::OperatorInject),
+        ErrorOp::Overwrite => Some(OperatorKind::OperatorOverwrite),
         ErrorOp::Revert => None,
-        ErrorOp::List | ErrorOp::Overwrite | ErrorOp::InvalidErrorOp => {
+        ErrorOp::List | ErrorOp::InvalidErrorOp => {
             let message = format!("op {} not supported", op.as_str_name());
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
@@ -58,24 +62,52 @@ async fn operate(
             ..Default::default()
         }))?;
     }
-    let all = sources.iter().map(|source| operate_on_source(ctx, request, kind, source, position.as_ref()));
+    if op == ErrorOp::Overwrite {
+        ctx.require_cluster_version(CUTOVERS_SINCE)?;
+        check_versions(ctx, Code::InvalidOperation, "binlog overwrite")?;
+    }
+    let events =
+        join_all(sources.iter().map(|source| selected_event(ctx, &request.task, source, position.as_ref())))
+            .await;
+    // The statements are checked for all sources before any source gets them.
+    let mut sqls = request.sqls.clone();
+    for event in events.iter().flatten().filter(|_| matches!(op, ErrorOp::Replace | ErrorOp::Inject)) {
+        sqls = checked_statements(&request.sqls, event.transaction.as_ref())?;
+    }
+    let request = &HandleErrorRequest { sqls, ..request.clone() };
+    let all = sources
+        .iter()
+        .zip(events)
+        .map(|(source, event)| operate_on_source(ctx, request, kind, source, event));
     join_all(all).await.into_iter().collect()
 }
 
-/// Sets a binlog operator on one source and waits for the worker to receive it. The result is a success once
-/// the operator is stored, even if the wait times out. If `kind` is `None`, reverts the operator without
-/// waiting. `position` defaults to the event at which the subtask has stopped.
+/// Returns the event at `position`, which defaults to the event at which the subtask has stopped. Only that event
+/// has a GTID, which identifies it even after the source has switched to another server.
+async fn selected_event(
+    ctx: &LeaderContext,
+    task: &str,
+    source: &str,
+    position: Option<&(String, u64)>,
+) -> Option<StopPoint> {
+    let stopped = stop_point(ctx, task, source).await;
+    let Some((file, pos)) = position.cloned() else { return stopped };
+    let stopped = stopped.filter(|stop| stop.file == file && stop.pos == pos);
+    stopped.or_else(|| Some(StopPoint::new(file, pos, String::new())))
+}
+
+/// Sets a binlog operator on one source and waits for the worker to receive it. If `kind` is `None`, reverts the
+/// operator without waiting.
 async fn operate_on_source(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
     kind: Option<OperatorKind>,
     source: &str,
-    position: Option<&(String, u64)>,
+    event: Option<StopPoint>,
 ) -> Result<CommonWorkerResponse, HandlerError> {
     let task = &request.task;
     let worker = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
-    let stopped = stop_point(ctx, task, source).await;
-    let Some((file, pos)) = position.cloned().or_else(|| stopped.clone().map(|s| (s.file, s.pos))) else {
+    let Some(StopPoint { file, pos, gtid, transaction, .. }) = event else {
         return Ok(source_failure(format!("source '{source}' has no error"), source, &worker));
     };
     let Some(kind) = kind else {
@@ -108,8 +140,11 @@ async fn operate_on_source(
         info!(%task, %source, %file, pos, "reverted a binlog operator");
         return Ok(source_result(true, String::new(), source, &worker));
     };
-    // The GTID identifies the event even after the source has switched to another server.
-    let gtid = stopped.filter(|s| s.file == file && s.pos == pos).map(|s| s.gtid).unwrap_or_default();
+    if kind == OperatorKind::OperatorOverwrite
+        && let Some(failed) = transaction.as_ref().filter(|failed| !failed.can_overwrite)
+    {
+        return Ok(source_failure(cannot_overwrite_error(task, failed).to_string(), source, &worker));
+    }
     let operator = ErrorOperator {
         id: 0,
         kind: kind.into(),
@@ -125,6 +160,52 @@ async fn operate_on_source(
         Err(problem) => return Err(problem),
     }
     info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
+    let mut response = wait_until_received(ctx, task, source, &worker).await?;
+    if kind == OperatorKind::OperatorSkip && response.result {
+        let separator = if response.msg.is_empty() { "" } else { "; " };
+        let contents = transaction.as_ref().map(list_changes).unwrap_or_default();
+        response.msg +=
+            &format!("{separator}the skip discards the whole transaction at {file}:{pos}{contents}");
+    }
+    Ok(response)
+}
+
+/// Lists the changes of a transaction after a colon, if there are any.
+fn list_changes(failed: &FailedTransaction) -> String {
+    let statement = (!failed.statement.is_empty()).then(|| "a DDL statement".to_owned());
+    let tables = failed.tables.iter().map(|t| {
+        format!("{} ({} inserted, {} updated, {} deleted)", t.table, t.inserted, t.updated, t.deleted)
+    });
+    let rest = (!failed.counts_complete).then(|| "possibly changes that could not be counted".to_owned());
+    let changes: Vec<String> = statement.into_iter().chain(tables).chain(rest).collect();
+    if changes.is_empty() { String::new() } else { format!(": {}", changes.join(", ")) }
+}
+
+fn cannot_overwrite_error(task: &str, failed: &FailedTransaction) -> Error {
+    let subtask = format!("{} -s {}", shell_word(task), shell_word(&failed.source));
+    let (reason, advice) = match failed.duplicates.is_empty() {
+        true => (
+            "the worker has found no conflicting row",
+            format!("Fix the error that `dmctl query-status {subtask}` shows"),
+        ),
+        false => (
+            "a conflicting row may be another row of a source, because the table merges shards or its index is \
+             stricter than the source's",
+            format!("On the target, change the row or the index that `dmctl binlog show {subtask}` shows"),
+        ),
+    };
+    Code::InvalidOperation
+        .error(format!("cannot overwrite rows for the transaction at {}: {reason}", failed.position))
+        .with_workaround(format!("{advice}, then run `dmctl resume-task {subtask}`."))
+}
+
+/// Waits for the worker to receive a stored binlog operator. The result is a success even if the wait times out.
+async fn wait_until_received(
+    ctx: &LeaderContext,
+    task: &str,
+    source: &str,
+    worker: &str,
+) -> Result<CommonWorkerResponse, HandlerError> {
     let Some(received) = ctx.state(|state| {
         let subtask = state.subtask(task, source)?;
         Some(ExpectedReport::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
@@ -132,7 +213,7 @@ async fn operate_on_source(
         return Ok(source_failure(
             format!("task {task} was stopped while the command was running"),
             source,
-            &worker,
+            worker,
         ));
     };
     let rows = wait_for_reports(
@@ -149,11 +230,11 @@ async fn operate_on_source(
                 true,
                 format!("the command is stored, but no worker has received it yet: {}", response.msg),
                 source,
-                &worker,
+                worker,
             )
         }
         Some(response) => response,
-        None => source_result(true, String::new(), source, &worker),
+        None => source_result(true, String::new(), source, worker),
     })
 }
 
@@ -237,13 +318,16 @@ fn parse_position(text: &str) -> Result<(String, u64), Error> {
     })
 }
 
-/// Returns the sources in the request, or all sources of the task. Fails if the task or a source is unknown.
-fn selected_sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result<Vec<String>, HandlerError> {
-    let task = &request.task;
+/// Returns the `requested` sources, or all sources of the task. Fails if the task or a source is unknown.
+pub fn selected_sources(
+    ctx: &LeaderContext,
+    task: &str,
+    requested: &[String],
+) -> Result<Vec<String>, HandlerError> {
     let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
     });
-    let unknown = request.sources.iter().find(|id| !all.contains(id));
+    let unknown = requested.iter().find(|id| !all.contains(id));
     if all.is_empty() || unknown.is_some() {
         let detail = unknown.map(|id| format!(" (requested source: {id})")).unwrap_or_default();
         let message =
@@ -252,7 +336,7 @@ fn selected_sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result
             .with_workaround("Check the task and source names with `query-status`.")
             .into());
     }
-    Ok(if request.sources.is_empty() { all } else { request.sources.clone() })
+    Ok(if requested.is_empty() { all } else { requested.to_vec() })
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ mod operate_document;
 mod operate_leader;
 mod operate_source;
 mod operate_task;
+mod operator_statements;
 mod overview;
 mod query_status;
 mod quorum_loss;

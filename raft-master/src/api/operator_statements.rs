@@ -15,10 +15,14 @@ const UNKNOWN_SCHEMA: &str = "unknown";
 const ANSI_QUOTES: SqlMode = SqlMode::from_bits(SqlMode::ANSI_QUOTES);
 
 /// Returns the single statements in `texts`. `failed` is the transaction that they apply to, if it is known.
-pub fn checked_statements(texts: &[String], failed: Option<&FailedTransaction>) -> Result<Vec<String>, Error> {
+pub fn checked_statements(
+    texts: &[String],
+    failed: Option<&FailedTransaction>,
+) -> Result<Vec<String>, Error> {
     let mut statements = Vec::new();
     for text in texts {
-        let parts = split_statements(text).map_err(|error| rejection(format!("the SQL text is invalid {error}")))?;
+        let parts =
+            split_statements(text).map_err(|error| rejection(format!("the SQL text is invalid {error}")))?;
         statements.extend(parts.into_iter().map(str::to_owned));
     }
     if statements.is_empty() {
@@ -26,7 +30,8 @@ pub fn checked_statements(texts: &[String], failed: Option<&FailedTransaction>) 
     }
     for (index, sql) in statements.iter().enumerate() {
         check_for_event(sql, failed).map_err(|reason| {
-            let quoted: String = mask_passwords(sql).unwrap_or_default().chars().take(MAX_QUOTED_CHARS).collect();
+            let quoted: String =
+                mask_passwords(sql).unwrap_or_default().chars().take(MAX_QUOTED_CHARS).collect();
             rejection(format!("statement {} [{quoted}] is invalid: {reason}", index + 1))
         })?;
     }
@@ -50,7 +55,9 @@ fn check_for_event(sql: &str, failed: Option<&FailedTransaction>) -> Result<(), 
     let is_copy = |mode| editable_statement(sql, mode).is_ok_and(|text| text == *statement);
     if [SqlMode::default(), ANSI_QUOTES].into_iter().any(is_copy) {
         // The source has accepted this statement, so it has no typing error.
-        return parse(statement, SqlMode::default(), statement_schema).map(drop).map_err(|error| error.to_string());
+        return parse(statement, SqlMode::default(), statement_schema)
+            .map(drop)
+            .map_err(|error| error.to_string());
     }
     check_statement(sql, SqlMode::default(), statement_schema)
 }
@@ -61,7 +68,9 @@ fn check_statement(sql: &str, mode: SqlMode, schema: &str) -> Result<(), String>
         return Err(match other.kind {
             DdlKind::Unsupported(feature) => feature.to_string(),
             DdlKind::Unknown => "it is not a known DDL statement".to_owned(),
-            _ => "a task does not execute this kind of statement, so run it on the target yourself".to_owned(),
+            _ => {
+                "a task does not execute this kind of statement, so run it on the target yourself".to_owned()
+            }
         });
     }
     if parts.iter().flat_map(|part| &part.tables).any(|table| table.schema.is_empty()) {

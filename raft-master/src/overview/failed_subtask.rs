@@ -9,18 +9,10 @@ use super::remedy::remedy;
 
 /// Adds the position, the transaction and its remedies to the finding of a failed subtask.
 pub fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint) {
-    let SubtaskView { task, source, .. } = view;
     let position = format!("{}:{}", at.file, at.pos);
-    if at.transaction.as_ref().is_some_and(|transaction| transaction.can_overwrite) {
-        finding
-            .remedies
-            .push(remedy("overwrite", &["binlog", "overwrite", task, "-s", source, "-b", &position]));
-    }
-    finding.remedies.push(remedy("skip", &["binlog", "skip", task, "-s", source, "-b", &position]));
-    // Only a statement can be replaced.
-    if has_origin_sql(&finding.cause) {
-        let words = ["binlog", "replace", task, "-s", source, "-b", &position, "STATEMENT"];
-        finding.remedies.push(remedy("replace", &words));
+    // A worker omits the commands if a skip would do harm. Earlier versions report neither field.
+    if at.transaction.is_none() || !at.commands.is_empty() {
+        add_remedies(finding, view, &position, at.transaction.as_ref());
     }
     // Viewers can read findings, and must not see rows.
     finding.transaction =
@@ -28,4 +20,24 @@ pub fn add_stop_point(finding: &mut Finding, view: &SubtaskView, at: &StopPoint)
     // The remedies already contain the skip and replace commands.
     finding.advice = at.strip_commands(&finding.advice);
     finding.place = position;
+}
+
+fn add_remedies(
+    finding: &mut Finding,
+    view: &SubtaskView,
+    position: &str,
+    failed: Option<&FailedTransaction>,
+) {
+    let command = |verb: &str, statement: &[&str]| {
+        remedy(verb, &[&["binlog", verb, &view.task, "-s", &view.source, "-b", position], statement].concat())
+    };
+    if failed.is_some_and(|failed| failed.can_overwrite) {
+        finding.remedies.push(command("overwrite", &[]));
+    }
+    finding.remedies.push(command("skip", &[]));
+    // Only a statement can be replaced. The master rejects the placeholder if the user does not edit it.
+    let original = failed.map(|failed| failed.statement.as_str()).filter(|text| !text.is_empty());
+    if let Some(statement) = original.or(has_origin_sql(&finding.cause).then_some("STATEMENT")) {
+        finding.remedies.push(command("replace", &[statement]));
+    }
 }

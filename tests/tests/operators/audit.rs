@@ -17,12 +17,27 @@ async fn destructive_options_are_audited() -> Result<()> {
     .await?;
     commit(&f.source, &["ALTER TABLE t_1 ADD c INT", "ALTER TABLE t_2 ADD c DATE"]).await?;
     wait_until(TIMEOUT, "the unlock of the conflicting shard", async || {
-        let unlock = ["shard-ddl-lock", "unlock", "shop-`shop`.`t`", "-s", SOURCE, "-d", "shop", "-t", "t_2", "--action", "skip"];
+        let unlock = [
+            "shard-ddl-lock",
+            "unlock",
+            "shop-`shop`.`t`",
+            "-s",
+            SOURCE,
+            "-d",
+            "shop",
+            "-t",
+            "t_2",
+            "--action",
+            "skip",
+        ];
         f.cluster.dmctl(&unlock).await?.success().map(|_| true)
     })
     .await?;
     f.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
-    f.cluster.dmctl(&["binlog-schema", "update", TASK, "shop", "t_1", "--from-source", "-s", SOURCE]).await?.success()?;
+    f.cluster
+        .dmctl(&["binlog-schema", "update", TASK, "shop", "t_1", "--from-source", "-s", SOURCE])
+        .await?
+        .success()?;
     call_api(&f.cluster.master_addrs(), "DELETE", "/tasks/shop?force=true", &Json::Null).await?;
     let file = f.cluster.write("again.yaml", &f.task_file(TASK, SOURCE, &["shop"]).yaml())?;
     f.cluster.dmctl(&["start-task", "--remove-meta", &file.display().to_string()]).await?.success()?;

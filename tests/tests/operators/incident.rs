@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Server, TaskFile, wait_until, wait_until_value,
+    ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Server, TaskFile, wait_until,
+    wait_until_value,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
@@ -20,7 +21,8 @@ pub async fn start(
     configure: impl FnOnce(&mut TaskFile),
 ) -> Result<Fixture> {
     let gtid = source != Server::MySql57;
-    let mut options = FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() });
+    let mut options =
+        FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() });
     options.source = (source, DatabaseOptions { gtid, ..DatabaseOptions::default() });
     options.target.0 = target;
     let f = Fixture::start_with(options).await?;
@@ -60,7 +62,11 @@ pub async fn provoke(f: &Fixture, on_target: &[&str], on_source: &[&str]) -> Res
 /// Returns the row counts as `TABLE INSERTED/UPDATED/DELETED`.
 pub fn counts(failed: &Json) -> Vec<String> {
     let tables = failed["tables"].as_array().into_iter().flatten();
-    tables.map(|t| format!("{} {}/{}/{}", t["table"], t["inserted"], t["updated"], t["deleted"]).replace('"', "")).collect()
+    tables
+        .map(|t| {
+            format!("{} {}/{}/{}", t["table"], t["inserted"], t["updated"], t["deleted"]).replace('"', "")
+        })
+        .collect()
 }
 
 /// Returns what a command prints for a person.

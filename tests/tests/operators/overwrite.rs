@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 use dm_tests::{
-    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Server, bin_dir, compare_databases, earlier_programs,
-    wait_until,
+    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Server, bin_dir, compare_databases,
+    earlier_programs, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value as Json, json};
@@ -31,7 +31,8 @@ const TABLES: [&str; 10] = [
 /// Provokes conflicts in `indexes`, overwrites them, and requires equal databases.
 async fn overwrite(f: &Fixture, on_target: &[&str], on_source: &[&str], indexes: &[&str]) -> Result<Json> {
     let failed = provoke(f, on_target, on_source).await?;
-    let found: Vec<Json> = failed["duplicates"].as_array().into_iter().flatten().map(|d| d["index"].clone()).collect();
+    let found: Vec<Json> =
+        failed["duplicates"].as_array().into_iter().flatten().map(|d| d["index"].clone()).collect();
     assert_eq!(found, indexes, "{failed}\n{}", f.cluster.log_tails());
     run_remedy(f, "overwrite").await?;
     let diff = compare_databases(&f.source, &f.target, &["shop"]).await?;
@@ -110,18 +111,24 @@ async fn a_spooled_transaction_is_counted_and_overwritten_once_across_a_failover
         "INSERT INTO log VALUES (1)",
         "INSERT INTO big SELECT seq, REPEAT('x', 20000) FROM seq_501_to_1000",
     ];
-    let on_target = ["INSERT INTO big SELECT seq, '' FROM seq_301_to_311", "INSERT INTO big VALUES (1000, '')"];
+    let on_target =
+        ["INSERT INTO big SELECT seq, '' FROM seq_301_to_311", "INSERT INTO big VALUES (1000, '')"];
     let failed = provoke(&f, &on_target, &on_source).await?;
     assert_eq!(counts(&failed), ["`shop`.`big` 1000/0/0", "`shop`.`log` 1/0/0"]);
     // The rows of the parts that are already applied are no conflicts.
     assert_eq!(query(&f.target, "SELECT MIN(id) FROM shop.big").await?, "1");
-    assert!(failed["duplicates"][0]["targetRow"][0] == "301" && failed["omittedDuplicates"] == "2", "{failed}");
+    assert!(
+        failed["duplicates"][0]["targetRow"][0] == "301" && failed["omittedDuplicates"] == "2",
+        "{failed}"
+    );
 
     let mut blocker = f.target.conn().await?;
     blocker.query_drop("BEGIN; SELECT * FROM shop.big WHERE id = 1000 FOR UPDATE").await?;
     f.cluster.dmctl(&["binlog", "overwrite", TASK]).await?.success()?;
-    wait_until(TIMEOUT, "half of the rows", async || Ok(query(&f.target, "SELECT COUNT(*) FROM shop.log").await? == "1"))
-        .await?;
+    wait_until(TIMEOUT, "half of the rows", async || {
+        Ok(query(&f.target, "SELECT COUNT(*) FROM shop.log").await? == "1")
+    })
+    .await?;
     assert_eq!(f.cluster.bound_worker(SOURCE).await?.as_deref(), Some("w1"));
     f.cluster.kill9("w1")?;
     f.target.run(&[&format!("KILL {}", blocker.id())]).await?;
@@ -142,20 +149,28 @@ async fn another_row_of_the_source_is_never_overwritten() -> Result<()> {
     ];
     let f = start([Server::MariaDb; 2], &setup, |task| {
         task.instance.push("route-rules: [r]".to_owned());
-        let route = "{schema-pattern: shop, table-pattern: 'shard_*', target-schema: shop, target-table: merged}";
+        let route =
+            "{schema-pattern: shop, table-pattern: 'shard_*', target-schema: shop, target-table: merged}";
         task.extra.push(format!("routes: {{r: {route}}}"));
     })
     .await?;
-    let changes = ["ALTER TABLE stricter ADD UNIQUE (v)", "ALTER TABLE coarser MODIFY id CHAR(1) COLLATE utf8mb4_general_ci"];
+    let changes = [
+        "ALTER TABLE stricter ADD UNIQUE (v)",
+        "ALTER TABLE coarser MODIFY id CHAR(1) COLLATE utf8mb4_general_ci",
+    ];
     commit(&f.target, &changes).await?;
     for rows in ["shard_2 VALUES (1, 2)", "stricter VALUES (2, 1)", "coarser VALUES ('A', 2)"] {
         // The master cannot check an operator that is set before the failure, so the worker must keep the row.
-        let end: Option<(String, u64, String, String)> = f.source.conn().await?.query_first("SHOW MASTER STATUS").await?;
+        let end: Option<(String, u64, String, String)> =
+            f.source.conn().await?.query_first("SHOW MASTER STATUS").await?;
         let position = end.map(|(file, pos, ..)| format!("{file}:{pos}")).unwrap_or_default();
         f.cluster.dmctl(&["binlog", "overwrite", TASK, "-b", &position]).await?.success()?;
         let failed = provoke(&f, &[], &[&format!("INSERT INTO {rows}")]).await?;
         assert!(failed["position"] == position && failed["canOverwrite"] == false, "{failed}");
-        assert_contains(&f.cluster.dmctl(&["binlog", "overwrite", TASK]).await?.stdout, &["another row of a source"]);
+        assert_contains(
+            &f.cluster.dmctl(&["binlog", "overwrite", TASK]).await?.stdout,
+            &["another row of a source"],
+        );
         run_remedy(&f, "skip").await?;
     }
     Ok(())
@@ -175,7 +190,8 @@ async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()>
     installed.install("dmctl", &bin_dir()?)?;
     let masters = f.cluster.names(true);
     masters.iter().try_for_each(|master| f.cluster.kill9(master))?;
-    for (upgraded, advice) in [(&masters[..2], "Upgrade all masters"), (&masters[2..], "Upgrade all workers")] {
+    for (upgraded, advice) in [(&masters[..2], "Upgrade all masters"), (&masters[2..], "Upgrade all workers")]
+    {
         upgraded.iter().try_for_each(|master| f.cluster.restart(master))?;
         f.wait_replicating(TIMEOUT, TASK, SOURCE).await?;
         wait_until(TIMEOUT, advice, async || {

@@ -26,17 +26,27 @@ async fn a_skip_reports_all_that_it_discards() -> Result<()> {
     assert_eq!(failed["countsComplete"], true);
     let shown = view(&f, &["binlog", "show", TASK]).await?;
     println!("{shown}\n{}", view(&f, &["query-status"]).await?);
-    assert_contains(&shown, &["index PRIMARY of `shop`.`customers`", r"name *  'private source'  'private \u{1b}[2J'"]);
+    assert_contains(
+        &shown,
+        &["index PRIMARY of `shop`.`customers`", r"name *  'private source'  'private \u{1b}[2J'"],
+    );
     for command in ["query-status", "doctor"] {
-        let summary = "discards the whole transaction: `shop`.`customers` (1 inserted), `shop`.`orders` (2 inserted)\n";
+        let summary =
+            "discards the whole transaction: `shop`.`customers` (1 inserted), `shop`.`orders` (2 inserted)\n";
         assert_contains(&view(&f, &[command]).await?, &[summary]);
     }
     let status = f.cluster.dmctl(&["query-status", TASK]).await?.stdout;
-    assert_contains(&status, &["discards the whole transaction (3 row changes)", "dmctl binlog overwrite shop"]);
+    assert_contains(
+        &status,
+        &["discards the whole transaction (3 row changes)", "dmctl binlog overwrite shop"],
+    );
     for text in [status, f.cluster.dmctl(&["doctor"]).await?.stdout, f.cluster.member("w1")?.log_text()?] {
         assert!(!text.contains("private source"), "{text}");
     }
-    assert_contains(&run_remedy(&f, "skip").await?, &["discards the whole transaction", "`shop`.`orders` (2 inserted"]);
+    assert_contains(
+        &run_remedy(&f, "skip").await?,
+        &["discards the whole transaction", "`shop`.`orders` (2 inserted"],
+    );
     assert_eq!(query(&f.target, "SELECT COUNT(*) FROM shop.orders").await?, "0");
 
     // The binlog lacks the orders that the foreign key deletes.

@@ -49,8 +49,9 @@ pub use merge::{
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
-    TableDefaults, TableModel, TableOption, TypeKind, Verbatim, check_ddl_syntax, create_table_from_map, format_on_one_line,
-    implicit_timestamp_attributes, repair_show_create, utf8_alias_offsets, with_portable_types,
+    TableDefaults, TableModel, TableOption, TypeKind, Verbatim, check_ddl_syntax, create_table_from_map,
+    format_on_one_line, implicit_timestamp_attributes, repair_show_create, utf8_alias_offsets,
+    with_portable_types,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
@@ -58,9 +59,9 @@ pub use quote::{quote_identifier, quote_string};
 pub use row::BrokenTokens;
 pub use row::diff;
 pub use row::{
-    CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable, KeyConflict,
-    LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, ROW_EXISTENCE_BIT, RowChange, RowComparer,
-    RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, SqlFragments, StrictModeNeeds,
+    CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
+    KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, ROW_EXISTENCE_BIT, RowChange,
+    RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, SqlFragments, StrictModeNeeds,
     TableTokenReason, TokenMode, WriteError, extracted_column_errors, has_unchecked_generated_columns,
     incompatible_columns, narrower_columns,
 };

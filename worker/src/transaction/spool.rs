@@ -123,6 +123,11 @@ impl Spool {
         self.count == 0
     }
 
+    /// Returns the table maps of all events, including those that were rolled back to a savepoint.
+    pub fn table_maps(&self) -> &[Arc<TableMap>] {
+        &self.tables.all
+    }
+
     pub fn clear(&mut self) {
         *self = Self::default();
     }

@@ -130,7 +130,12 @@ async fn replicate_beyond_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
         // known. The GTID identifies the transaction.
         let pos = if gtid { at.pos % FOUR_GIB } else { at.pos };
         let again = wait_for_stop_point(&leader, 10006).await?;
-        let expected = StopPoint { pos, commands: again.commands.clone(), transaction: again.transaction.clone(), ..at.clone() };
+        let expected = StopPoint {
+            pos,
+            commands: again.commands.clone(),
+            transaction: again.transaction.clone(),
+            ..at.clone()
+        };
         assert_eq!(again, expected, "read again from the beginning of the file");
         if epoch == 3 {
             set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &again, &[])).await?;

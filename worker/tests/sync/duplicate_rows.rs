@@ -84,7 +84,8 @@ async fn assert_duplicates_explained(flavor: Flavor, gtid: bool) -> Result<()> {
     run_on_target_then_source(&fixture, &["INSERT INTO shop.t VALUES (7, 7, 'y', NULL)"], &[both]).await?;
     let reported = wait_for_error(&leader).await?;
     assert!(
-        reported.message.contains("lacks the rest") && reported.workaround.contains("`dmctl binlog overwrite t1 "),
+        reported.message.contains("lacks the rest")
+            && reported.workaround.contains("`dmctl binlog overwrite t1 "),
         "{reported:?}"
     );
     fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s: {safe-mode: true}\n");

@@ -43,7 +43,7 @@ pub fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Erro
 }
 
 /// Checks all online workers, because a failover can move a source to any of them.
-fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
+pub fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
     let workers = &ctx.leader.workers;
     let is_too_old =
         |name: &String| workers.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false));

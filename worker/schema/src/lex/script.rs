@@ -27,14 +27,15 @@ pub fn split_statements(sql: &str) -> Result<Vec<&str>, LexError> {
 /// default `sql_mode`. The result is unchanged by a terminal, a shell or a text field.
 pub fn editable_statement(sql: &str, mode: SqlMode) -> Result<String, LexError> {
     let sql = resolve_executable_comments(sql, mode, mode.is_mariadb())?;
-    let text = join_tokens(&tokenize(&sql, mode)?, |_, token| match (token.string_value(), token.identifier()) {
-        (Some(value), _) if mode.no_backslash_escapes() || token.text.contains(char::is_control) => {
-            let national = if token.text.starts_with(['n', 'N']) { "N" } else { "" };
-            format!("{national}{}", quote_string(&value).replace('\t', "\\t"))
-        }
-        (_, Some(name)) if token.kind == TokenKind::QuotedIdent => quote_identifier(&name),
-        _ => token.text.to_owned(),
-    });
+    let text =
+        join_tokens(&tokenize(&sql, mode)?, |_, token| match (token.string_value(), token.identifier()) {
+            (Some(value), _) if mode.no_backslash_escapes() || token.text.contains(char::is_control) => {
+                let national = if token.text.starts_with(['n', 'N']) { "N" } else { "" };
+                format!("{national}{}", quote_string(&value).replace('\t', "\\t"))
+            }
+            (_, Some(name)) if token.kind == TokenKind::QuotedIdent => quote_identifier(&name),
+            _ => token.text.to_owned(),
+        });
     Ok(text.trim_end_matches([';', ' ']).to_owned())
 }
 

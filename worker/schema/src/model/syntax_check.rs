@@ -73,7 +73,11 @@ fn check_clause(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), 
         "ALTER" if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) => Ok(()),
         "ALTER" => {
             skip_name(c)?;
-            if c.is_any_word(&["SET", "DROP"]) { Ok(()) } else { Err(syntax_error(c, "expected SET or DROP")) }
+            if c.is_any_word(&["SET", "DROP"]) {
+                Ok(())
+            } else {
+                Err(syntax_error(c, "expected SET or DROP"))
+            }
         }
         "CHANGE" => skip_name(c).and_then(|()| check_definition(sql, c, mode)),
         _ => check_definition(sql, c, mode),
@@ -112,7 +116,9 @@ fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<
     }
     let Err(error) = parse_column(sql, c, mode) else { return Ok(()) };
     // The parser also fails at some valid literals and operators, as in `DEFAULT DATE '2000-01-01'`.
-    let is_certain = c.peek().is_none_or(|token| matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent | TokenKind::Punct(',' | ')')));
+    let is_certain = c.peek().is_none_or(|token| {
+        matches!(token.kind, TokenKind::Word | TokenKind::QuotedIdent | TokenKind::Punct(',' | ')'))
+    });
     if is_certain && !is_listed(c, UNMODELLED_KEYWORDS) { Err(error) } else { Ok(()) }
 }
 

@@ -26,11 +26,17 @@ impl RowWriter {
     }
 
     /// Formats a row image as SQL literals. `target` provides the members of ENUM and SET columns.
-    pub fn display_source_row(&self, image: RowImage<'_, '_>, target: &TableModel) -> Result<Vec<String>, WriteError> {
+    pub fn display_source_row(
+        &self,
+        image: RowImage<'_, '_>,
+        target: &TableModel,
+    ) -> Result<Vec<String>, WriteError> {
         let display = |(plan, value): (&ColumnPlan, &Option<Value<'_>>)| match value {
             None => Ok("(not logged)".to_owned()),
             Some(Value::Null) => Ok("NULL".to_owned()),
-            Some(value @ (Value::Enum(_) | Value::Set(_))) => Ok(display_text(&member_text(plan, value, target))),
+            Some(value @ (Value::Enum(_) | Value::Set(_))) => {
+                Ok(display_text(&member_text(plan, value, target)))
+            }
             Some(value) => display_logged_value(plan, value),
         };
         self.columns.iter().zip(image).map(display).collect()
@@ -71,7 +77,9 @@ fn display_logged_value(plan: &ColumnPlan, value: &Value<'_>) -> Result<String, 
     }
     value.write_text(&mut text)?;
     let transcoder = match &plan.encoding {
-        StringEncoding::Same => plan.target_charset.as_deref().map_or(Transcoder::Utf8, Transcoder::for_charset),
+        StringEncoding::Same => {
+            plan.target_charset.as_deref().map_or(Transcoder::Utf8, Transcoder::for_charset)
+        }
         StringEncoding::Introduced(introducer) => Transcoder::for_charset(introducer.trim_start_matches('_')),
         StringEncoding::Transcoded(transcoder, _) => *transcoder,
         _ => Transcoder::Utf8,
@@ -79,7 +87,9 @@ fn display_logged_value(plan: &ColumnPlan, value: &Value<'_>) -> Result<String, 
     if let StringEncoding::Padded(length) = plan.encoding {
         text.resize(length.max(text.len()), 0);
     }
-    Ok(transcoder.to_utf8(&text).map_or_else(|| display_bytes(&text), |text| display_value(plan.target_kind, &text)))
+    Ok(transcoder
+        .to_utf8(&text)
+        .map_or_else(|| display_bytes(&text), |text| display_value(plan.target_kind, &text)))
 }
 
 /// Returns the labels of an ENUM or SET value.

@@ -93,7 +93,8 @@ impl RowWriter {
         };
         before.into_iter().chain([after]).try_for_each(|image| self.check_column_count(image))?;
         let uses_defaults = before.is_none() || resets_omitted;
-        let conflicts = self.unique_keys.iter().map(|key| self.key_conflict(key, before, after, uses_defaults));
+        let conflicts =
+            self.unique_keys.iter().map(|key| self.key_conflict(key, before, after, uses_defaults));
         conflicts.filter_map(Result::transpose).collect()
     }
 
@@ -108,7 +109,12 @@ impl RowWriter {
     ///
     /// A row that the source may have too is kept, so that the change still fails. An UPDATE that finds no row
     /// deletes nothing, because nothing would take the place of the deleted row.
-    pub fn overwrite_conflicts(&self, out: &mut SqlFragments, change: &mut EncodedChange, conflicts: &[KeyConflict]) {
+    pub fn overwrite_conflicts(
+        &self,
+        out: &mut SqlFragments,
+        change: &mut EncodedChange,
+        conflicts: &[KeyConflict],
+    ) {
         let start = out.len();
         change.removals = (out.next_index(), conflicts.len());
         for KeyConflict { key_condition, removable, is_other_row, .. } in conflicts {
@@ -140,9 +146,11 @@ impl RowWriter {
         uses_defaults: bool,
     ) -> Result<Option<KeyConflict>, WriteError> {
         let columns = || key.parts.iter().map(|part| part.column);
-        let changes_key =
-            uses_defaults || before.is_none_or(|before| columns().any(|i| !is_unchanged(before[i], after[i])));
-        if !changes_key && self.identity.as_ref().is_some_and(|identity| identity.iter().copied().eq(columns())) {
+        let changes_key = uses_defaults
+            || before.is_none_or(|before| columns().any(|i| !is_unchanged(before[i], after[i])));
+        if !changes_key
+            && self.identity.as_ref().is_some_and(|identity| identity.iter().copied().eq(columns()))
+        {
             return Ok(None);
         }
         let (mut written, mut kept) = (Vec::new(), Vec::new());
@@ -152,7 +160,9 @@ impl RowWriter {
             let (conditions, value) = match (&after[part.column], &plan.omitted_value, before) {
                 (Some(Value::Null), ..) => return Ok(None),
                 (Some(value), ..) => (&mut written, self.key_part_literal(part, value)?),
-                (None, OmittedValue::Default(text), _) if uses_defaults && part.prefix.is_none() => (&mut written, text.to_vec()),
+                (None, OmittedValue::Default(text), _) if uses_defaults && part.prefix.is_none() => {
+                    (&mut written, text.to_vec())
+                }
                 (None, _, Some(before)) if !uses_defaults && !plan.generated => {
                     (&mut kept, self.select_from_updated_row(&plan.quoted, before)?)
                 }
@@ -194,11 +204,16 @@ impl RowWriter {
 
     /// Returns a subquery for `expression` in the row that an UPDATE matches. MySQL lets a DELETE read its own table
     /// only through a materialised derived table.
-    fn select_from_updated_row(&self, expression: &[u8], before: RowImage<'_, '_>) -> Result<Vec<u8>, WriteError> {
+    fn select_from_updated_row(
+        &self,
+        expression: &[u8],
+        before: RowImage<'_, '_>,
+    ) -> Result<Vec<u8>, WriteError> {
         let (mut key, mut rest) = (Vec::new(), Vec::new());
         self.push_identity_condition(&mut key, Some(before), None)?;
         self.push_full_row_condition(&mut rest, before)?;
-        let select = [b"SELECT ", expression, b" AS v FROM ", &self.table, b" WHERE ", &all_of(&[key, rest])].concat();
+        let select =
+            [b"SELECT ", expression, b" AS v FROM ", &self.table, b" WHERE ", &all_of(&[key, rest])].concat();
         Ok([b"(SELECT updated.v FROM (".as_slice(), &select, b" LIMIT 1) updated)"].concat())
     }
 }

@@ -275,7 +275,11 @@ impl RowWriter {
     /// Appends exact conditions on the columns that the key does not determine, if the writer matches full
     /// rows. Generated and unreliable columns are skipped. For a table without a key, the text may end with
     /// ORDER BY.
-    pub(super) fn push_full_row_condition(&self, out: &mut Vec<u8>, before: RowImage<'_, '_>) -> Result<(), WriteError> {
+    pub(super) fn push_full_row_condition(
+        &self,
+        out: &mut Vec<u8>,
+        before: RowImage<'_, '_>,
+    ) -> Result<(), WriteError> {
         if !self.matches_full_row {
             return Ok(());
         }

@@ -64,8 +64,9 @@ impl Assembler {
         let Some(open) = &mut self.open else { return Ok(None) };
         open.skipped_unknown_tables |= !open.events.is_empty() || matches!(event, Event::Payload(_));
         if !self.keeps_skipped_rows {
-        // Drop the events that were buffered before the binlog operator matched.
-        open.events.clear(); }
+            // Drop the events that were buffered before the binlog operator matched.
+            open.events.clear();
+        }
         let ends = match event {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
             Event::TableMap(map) => {

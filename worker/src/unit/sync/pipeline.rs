@@ -495,8 +495,13 @@ impl<'a> Pipeline<'a> {
 
 fn xa_prepare_operator_error(kind: OperatorKind) -> Failure {
     if kind == OperatorKind::OperatorOverwrite {
-        return Failure::new(Code::InvalidOperation, "cannot overwrite rows at the XA PREPARE of a transaction")
-            .workaround("Run `binlog revert` and `resume-task`. A duplicate key stops the task at the XA COMMIT.");
+        return Failure::new(
+            Code::InvalidOperation,
+            "cannot overwrite rows at the XA PREPARE of a transaction",
+        )
+        .workaround(
+            "Run `binlog revert` and `resume-task`. A duplicate key stops the task at the XA COMMIT.",
+        );
     }
     Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
         .workaround("Run binlog inject at the position of the transaction's XA COMMIT.")

@@ -120,13 +120,14 @@ impl Unit for SyncUnit {
                 {
                     return Err(failure.retry_policy(RetryPolicy::Retry));
                 }
-let failure = locate_rejected_transaction(
+                let failure = locate_rejected_transaction(
                     slot.failure.take().unwrap_or(failure),
                     context,
                     &attachment,
                     &recent,
                 );
-let failure = Box::pin(describe_failed_transaction(context, &attachment, tables, failure)).await;
+                let failure =
+                    Box::pin(describe_failed_transaction(context, &attachment, tables, failure)).await;
                 if failure.retry_policy == RetryPolicy::Manual {
                     context.status.yield_shard_ddl_turn(&failure.error.message);
                 }

@@ -69,15 +69,9 @@ impl InsertComparison {
             } else {
                 String::new()
             };
-            (
-                format!("the target has a different row with this key: {first}{and}"),
-                given,
-            )
+            (format!("the target has a different row with this key: {first}{and}"), given)
         } else if *same == 0 {
-            (
-                "another row of the target has the same value in a unique key".to_owned(),
-                given,
-            )
+            ("another row of the target has the same value in a unique key".to_owned(), given)
         } else if *missing == 0 && !has_other_changes {
             let skip =
                 format!("dmctl binlog skip {task} --binlog-pos {}:{} -s {source}", start.file, start.pos);

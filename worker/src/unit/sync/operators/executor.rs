@@ -1,4 +1,4 @@
-//! Executes the binlog operators skip, replace and inject.
+//! Executes the binlog operators skip, replace, inject and overwrite.
 use dm_proto::error::with_task;
 use dm_proto::{
     error::Code,
@@ -7,6 +7,7 @@ use dm_proto::{
 use dm_schema::{
     SqlMode,
     ddl::{DdlStatement, parse},
+    lex::editable_statement,
 };
 use dm_target::{DdlStep, TxnId};
 use tracing::warn;
@@ -54,7 +55,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         Self { context, state, rows, ddl, operators }
     }
 
-    /// Skips the transaction, replaces it, or injects statements before it. The binlog operator is consumed
+    /// Applies the transaction as its binlog operator requests. The binlog operator is consumed
     /// when the transaction enters the executed set, because the transaction is never applied again after
     /// that.
     pub async fn apply_operator(
@@ -67,6 +68,13 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         let steps = match operator.kind() {
             OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
                 self.plan_statements(operator, txn, transaction).await?
+            }
+            OperatorKind::OperatorOverwrite if transaction.ddl.is_some() => {
+                return Err(Failure::new(
+                    Code::InvalidOperation,
+                    "cannot overwrite rows for a DDL statement",
+                )
+                .workaround("Run `binlog revert`, then `resume-task`."));
             }
             OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
                 Vec::new()
@@ -123,10 +131,14 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                     }
                 }
             }
-            OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
+            OperatorKind::OperatorOverwrite => {
+                self.log_intervention("binlog operator: overwriting conflicting rows", txn, transaction);
+                self.rows.overwrite_rows(self.state, txn, transaction).await?;
+            }
+            OperatorKind::OperatorInvalid => {
                 return Err(Failure::new(
                     Code::InvalidOperation,
-                    "the dmctl binlog command for this event is not skip, replace or inject",
+                    "the dmctl binlog command for this event is not skip, replace, inject or overwrite",
                 )
                 .workaround(
                     "Use the same version of dmctl, dm-master and dm-worker, then retry the command.",
@@ -205,7 +217,11 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     fn parse_user_statement(&self, sql: &str, transaction: &Transaction) -> Result<Statement, String> {
         let bare = |sql: &str| sql.trim().trim_end_matches(';').trim_end().to_owned();
         let event = transaction.ddl.as_ref();
-        if let Some(own) = event.filter(|event| bare(&event.sql) == bare(sql)) {
+        let is_copy = |event: &&Statement| {
+            bare(&event.sql) == bare(sql)
+                || editable_statement(&event.sql, event.sql_mode).is_ok_and(|text| text == bare(sql))
+        };
+        if let Some(own) = event.filter(is_copy) {
             return Ok(own.clone());
         }
         let mode = SqlMode::from_bits(STRICT_TRANS_TABLES);

@@ -25,13 +25,22 @@ pub async fn operator_risks(
     let reason = match kind {
         OperatorKind::OperatorInject => format!("statements were injected before transaction {txn}"),
         OperatorKind::OperatorReplace => format!("transaction {txn} was replaced"),
-        OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
+        OperatorKind::OperatorOverwrite => format!("transaction {txn} overwrote conflicting rows"),
+        OperatorKind::OperatorSkip | OperatorKind::OperatorInvalid => {
             format!("transaction {txn} was skipped")
         }
     };
     let Some(mut targets) = target_tables(&tables.tracker.rules, transaction) else {
         return Ok(vec![TableEvent::Risk(ALL_TABLES.clone(), reason)]);
     };
+    if kind == OperatorKind::OperatorOverwrite {
+        // A conflict shows that something else has written to the target, possibly to other rows too.
+        for map in transaction.events.table_maps() {
+            targets.extend(
+                tables.tracker.rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?,
+            );
+        }
+    }
     if !transaction.skipped_tables.is_empty() {
         // The binlog lacks the rows that foreign key actions have changed.
         let keys = tables.servers.target.foreign_keys().await?;

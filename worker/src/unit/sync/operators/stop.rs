@@ -42,7 +42,11 @@ pub fn with_stop_point(
 }
 
 /// Stores the transaction in the failure's stop point, and adds to the workaround what a skip would discard.
-pub fn with_failed_transaction(mut failure: Failure, context: &SubtaskContext, failed: FailedTransaction) -> Failure {
+pub fn with_failed_transaction(
+    mut failure: Failure,
+    context: &SubtaskContext,
+    failed: FailedTransaction,
+) -> Failure {
     let Some(mut stop) = failure.stop_point.take() else { return failure };
     if !stop.commands.is_empty() {
         let commands = format!("{} {}", stop.commands, skip_warning(&context.task, &failed));
@@ -55,13 +59,15 @@ pub fn with_failed_transaction(mut failure: Failure, context: &SubtaskContext, f
 fn skip_warning(task: &str, failed: &FailedTransaction) -> String {
     let subtask = format!("{} -s {}", shell_word(task), shell_word(&failed.source));
     let bound = if failed.counts_complete { "" } else { "at least " };
-    let size = match failed.tables.iter().map(|table| table.inserted + table.updated + table.deleted).sum::<u64>() {
-        0 => String::new(),
-        1 => format!(" ({bound}1 row change)"),
-        rows => format!(" ({bound}{rows} row changes)"),
-    };
-    let mut text =
-        format!("A skip or replace discards the whole transaction{size}, which `dmctl binlog show {subtask}` shows.");
+    let size =
+        match failed.tables.iter().map(|table| table.inserted + table.updated + table.deleted).sum::<u64>() {
+            0 => String::new(),
+            1 => format!(" ({bound}1 row change)"),
+            rows => format!(" ({bound}{rows} row changes)"),
+        };
+    let mut text = format!(
+        "A skip or replace discards the whole transaction{size}, which `dmctl binlog show {subtask}` shows."
+    );
     if failed.can_overwrite {
         text += &format!(
             " To apply the transaction and overwrite the conflicting target rows instead: `dmctl binlog overwrite \

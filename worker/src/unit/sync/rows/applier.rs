@@ -92,7 +92,12 @@ impl<'a> RowApplier<'a> {
 
     /// Applies a transaction like [`Self::apply_rows`], deletes the target rows that conflict with its rows, and
     /// waits for the commit.
-    pub async fn overwrite_rows(&mut self, state: &mut ApplyState<'_>, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
+    pub async fn overwrite_rows(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
         // The conflict tokens do not cover the deleted rows, so no other transaction may run concurrently.
         state.drain().await?;
         self.overwritable = Some(OverwritableTables::default());
@@ -156,7 +161,8 @@ impl<'a> RowApplier<'a> {
                         Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
                     changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
                 }
-                changes.overwrites = self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
+                changes.overwrites =
+                    self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
                 let (count, skipped) =
                     changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
                 if skipped > 0 {

@@ -22,7 +22,10 @@ use crate::{
     tables::{live_catalogs::LiveCatalogs, registry::TableRegistry, table::ReplicatedTable},
     transaction::{Transaction, spool::SpooledEvent},
     unit::{
-        sync::rows::{changes::{change_from_images, row_write_failure}, overwrite::OverwritableTables},
+        sync::rows::{
+            changes::{change_from_images, row_write_failure},
+            overwrite::OverwritableTables,
+        },
         validate::{ConnectionPool, Server},
     },
 };
@@ -53,7 +56,9 @@ pub async fn add_duplicates(
         failed,
     };
     let run = async { search.run(transaction, applied_rows(context, transaction).await?).await };
-    QueryTimeout::target(SEARCH_TIMEOUT).run("cannot find all conflicting rows on the target", Box::pin(run)).await?;
+    QueryTimeout::target(SEARCH_TIMEOUT)
+        .run("cannot find all conflicting rows on the target", Box::pin(run))
+        .await?;
     failed.can_overwrite &= !failed.duplicates.is_empty() || transaction.has_deferred_failure();
     Ok(())
 }
@@ -92,7 +97,8 @@ impl DuplicateSearch<'_> {
                     continue;
                 }
             };
-            let rows = event.decode().map_err(|error| corrupt_event_failure(transaction.start.text(), error))?;
+            let rows =
+                event.decode().map_err(|error| corrupt_event_failure(transaction.start.text(), error))?;
             if applied > 0 {
                 applied = applied.saturating_sub(rows.count());
                 continue;
@@ -100,7 +106,9 @@ impl DuplicateSearch<'_> {
             let Some(table) = self.tables.resolve(&rows.table, &transaction.start).await? else { continue };
             let model = match models.entry(table.number) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) => new.insert(self.tables.servers.target.read_model(table.writer.target()).await?),
+                Entry::Vacant(new) => {
+                    new.insert(self.tables.servers.target.read_model(table.writer.target()).await?)
+                }
             };
             if let Some(model) = model
                 && !table.filter.skips_event(&rows, &table.source)?
@@ -124,7 +132,9 @@ impl DuplicateSearch<'_> {
         for row in rows {
             let mut found = HashSet::new();
             for (index, result) in row.indexes.iter().zip(&mut results) {
-                let Some((removable, values)) = result.as_deref().and_then(<[_]>::split_first) else { continue };
+                let Some((removable, values)) = result.as_deref().and_then(<[_]>::split_first) else {
+                    continue;
+                };
                 // One target row can conflict in several indexes.
                 if found.insert(values.to_vec()) {
                     self.failed.can_overwrite &= removable.as_deref() == Some(b"1".as_slice())
@@ -143,7 +153,8 @@ impl DuplicateSearch<'_> {
         }
         let writer = &row.table.writer;
         let (columns, target_row) = (writer.column_names(), writer.display_target_row(target_values));
-        self.displayed_bytes += columns.iter().chain(&row.values).chain(&target_row).map(String::len).sum::<usize>();
+        self.displayed_bytes +=
+            columns.iter().chain(&row.values).chain(&target_row).map(String::len).sum::<usize>();
         self.failed.duplicates.push(DuplicateKey {
             table: writer.target().quoted(),
             index: index.to_owned(),
@@ -181,7 +192,9 @@ impl Probes {
     ) -> Result<(), Failure> {
         let mut cursor = rows.cursor(&table.hints);
         while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
-            let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else { continue };
+            let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else {
+                continue;
+            };
             if !table.filter.skips_row(change, &table.source)? {
                 let before = row.before.as_deref().map(|image| table.writer.extend_image(image));
                 let after = row.after.as_deref().map(|image| table.writer.extend_image(image));
@@ -214,7 +227,8 @@ impl Probes {
         }
         if let Some(after) = after.filter(|_| !indexes.is_empty()) {
             // The after image of an UPDATE may omit the columns that it does not change.
-            let image: Vec<_> = after.iter().enumerate().map(|(i, value)| value.or_else(|| before?[i])).collect();
+            let image: Vec<_> =
+                after.iter().enumerate().map(|(i, value)| value.or_else(|| before?[i])).collect();
             let values = table.writer.display_source_row(&image, target)?;
             self.rows.push(ProbedRow { table: Arc::clone(table), values, indexes });
         }

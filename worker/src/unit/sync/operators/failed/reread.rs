@@ -74,7 +74,8 @@ impl Search<'_> {
         observer.keep_rows_of_unreadable_transactions();
         let result = timeout_at(self.deadline, Box::pin(self.scan(&mut observer, at, prepared))).await;
         result.unwrap_or_else(|_| Err(self.unreadable("reading it has timed out"))).or_else(|failure| {
-            let Some(mut partial) = observer.into_open_transaction().filter(|open| self.is_wanted(open)) else {
+            let Some(mut partial) = observer.into_open_transaction().filter(|open| self.is_wanted(open))
+            else {
                 return Err(failure);
             };
             partial.events.seal()?;
@@ -95,7 +96,9 @@ impl Search<'_> {
         let mut prepared_rows = None;
         let mut wanted = loop {
             tokio::task::consume_budget().await;
-            let Observed::Transaction(transaction) = observer.push_event(&feed.next().await?)? else { continue };
+            let Observed::Transaction(transaction) = observer.push_event(&feed.next().await?)? else {
+                continue;
+            };
             if self.is_wanted(&transaction) {
                 break transaction;
             } else if by_position && transaction.end > self.position {
@@ -112,6 +115,9 @@ impl Search<'_> {
     }
 
     fn unreadable(&self, reason: &str) -> Failure {
-        Failure::new(Code::BinlogRead, format!("cannot read the transaction at {}: {reason}", self.position.text()))
+        Failure::new(
+            Code::BinlogRead,
+            format!("cannot read the transaction at {}: {reason}", self.position.text()),
+        )
     }
 }
