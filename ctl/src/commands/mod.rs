@@ -29,7 +29,7 @@ pub(crate) use overview::fetch_overview;
 
 pub(crate) use source::SOURCE_OPERATIONS;
 
-use crate::args::{Command, LockCommand, OutputFormat};
+use crate::args::{BinlogCommand, Command, LockCommand, OutputFormat};
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
 use crate::terminal::{Progress, escape_controls_in_json};
@@ -88,6 +88,9 @@ async fn dispatch_command(
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,
         Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await,
+        Command::Binlog(args) if matches!(args.verb, BinlogCommand::Show { .. }) => {
+            return binlog::run_binlog(context, args, sources).await;
+        }
         Command::Doctor => return doctor::run_doctor(context, &sources).await,
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
             return status::show_status(context, args, sources).await;

@@ -8,7 +8,8 @@ const MAX_SUMMARISED_TABLES: usize = 5;
 
 /// Returns what a skip discards, for the line `skip` of a finding.
 pub(super) fn summarise_skip(failed: &FailedTransaction) -> String {
-    let mut parts: Vec<String> = failed.tables.iter().take(MAX_SUMMARISED_TABLES).map(summarise_table).collect();
+    let mut parts: Vec<String> =
+        failed.tables.iter().take(MAX_SUMMARISED_TABLES).map(summarise_table).collect();
     match (failed.tables.len() - parts.len()) as u64 + failed.omitted_tables {
         0 => {}
         1 => parts.push("1 more table".to_owned()),
@@ -37,7 +38,11 @@ fn summarise_table(table: &ChangedTable) -> String {
 pub fn render_failed_transactions(task: &str, all: &[FailedTransaction], screen: &Screen) -> String {
     let mut blocks = Vec::new();
     if all.is_empty() {
-        blocks.push(paragraph(Tone::Plain, &format!("No worker reports a failed transaction of task {task}."), screen));
+        blocks.push(paragraph(
+            Tone::Plain,
+            &format!("No worker reports a failed transaction of task {task}."),
+            screen,
+        ));
     }
     for failed in all {
         let FailedTransaction { source, position, gtid, omitted_duplicates, .. } = failed;
@@ -62,7 +67,11 @@ fn paragraph(tone: Tone, text: &str, screen: &Screen) -> Vec<Line> {
 fn render_contents(failed: &FailedTransaction, screen: &Screen) -> Vec<Line> {
     let mut lines = paragraph(Tone::Plain, &failed.statement, screen);
     if !failed.statement_schema.is_empty() {
-        lines.extend(paragraph(Tone::Faint, &format!("Default database: {}", failed.statement_schema), screen));
+        lines.extend(paragraph(
+            Tone::Faint,
+            &format!("Default database: {}", failed.statement_schema),
+            screen,
+        ));
     }
     let number = |title| Column::number(title, 0);
     let columns = [Column::text("TABLE", 0), number("INSERTED"), number("UPDATED"), number("DELETED")];
@@ -72,7 +81,11 @@ fn render_contents(failed: &FailedTransaction, screen: &Screen) -> Vec<Line> {
     });
     lines.extend(Grid::new(columns, rows).render(screen));
     if failed.omitted_tables > 0 {
-        lines.extend(paragraph(Tone::Warning, &format!("Further tables: {}.", failed.omitted_tables), screen));
+        lines.extend(paragraph(
+            Tone::Warning,
+            &format!("Further tables: {}.", failed.omitted_tables),
+            screen,
+        ));
     }
     if !failed.counts_complete {
         let text = "The transaction may have changes that are not shown, such as those of foreign key actions or of \
@@ -92,8 +105,11 @@ fn render_duplicate(duplicate: &DuplicateKey, screen: &Screen) -> Vec<Line> {
         let (tone, mark) = if source == target { (Tone::Plain, "") } else { (Tone::Warning, " *") };
         (tone, format!("{column}{mark}"), source, target)
     });
-    let cells = rows.clone().map(|(tone, name, source, target)| [&name, source, target].map(|text| Line::styled(tone, text)));
-    let grid = Grid::new(["COLUMN", "SOURCE", "TARGET"].map(|title| Column::text(title, 0)), cells).render(&Screen::PIPE);
+    let cells = rows
+        .clone()
+        .map(|(tone, name, source, target)| [&name, source, target].map(|text| Line::styled(tone, text)));
+    let grid = Grid::new(["COLUMN", "SOURCE", "TARGET"].map(|title| Column::text(title, 0)), cells)
+        .render(&Screen::PIPE);
     if grid.iter().all(|line| line.width() <= screen.columns) {
         return [lines, grid].concat();
     }
@@ -101,7 +117,8 @@ fn render_duplicate(duplicate: &DuplicateKey, screen: &Screen) -> Vec<Line> {
         lines.extend(paragraph(tone, &name, screen));
         for (label, value) in [("  source  ", source), ("  target  ", target)] {
             let parts = wrap(value, screen.columns.saturating_sub(display_width(label)));
-            let labels = std::iter::once(Line::styled(Tone::Faint, label)).chain(std::iter::repeat(Line::spaces(label.len())));
+            let labels = std::iter::once(Line::styled(Tone::Faint, label))
+                .chain(std::iter::repeat(Line::spaces(label.len())));
             lines.extend(labels.zip(parts).map(|(label, part)| screen.fit(label.with_span(tone, part))));
         }
     }
@@ -112,11 +129,19 @@ fn render_choices(task: &str, failed: &FailedTransaction, screen: &Screen) -> Ve
     let [task, source, position] = [task, &failed.source, &failed.position].map(shell_word);
     let choice = |text: &str, verb: &str, rest: &str| {
         let command = format!("dmctl binlog {verb} {task} -s {source} -b {position}{rest}");
-        [paragraph(Tone::Plain, text, screen), vec![Line::styled(Tone::Faint, "$ ").with_span(Tone::Accent, command)]].concat()
+        [
+            paragraph(Tone::Plain, text, screen),
+            vec![Line::styled(Tone::Faint, "$ ").with_span(Tone::Accent, command)],
+        ]
+        .concat()
     };
     let mut lines = Vec::new();
     if failed.can_overwrite {
-        lines.extend(choice("To apply the transaction and overwrite every conflicting target row:", "overwrite", ""));
+        lines.extend(choice(
+            "To apply the transaction and overwrite every conflicting target row:",
+            "overwrite",
+            "",
+        ));
     } else if !failed.duplicates.is_empty() {
         let text = "An overwrite is not possible, because a conflicting row may be another row of a source. Change \
                     that row or the index on the target, then resume the task.";

@@ -3,6 +3,7 @@
 pub mod cutover;
 mod diff;
 mod events;
+mod failed_transaction;
 mod findings;
 mod live;
 mod loads;
@@ -13,6 +14,7 @@ mod subtasks;
 mod verification;
 
 pub use diff::{render_diff, render_repair_plan};
+pub use failed_transaction::render_failed_transactions;
 pub use findings::render_finding;
 pub use live::LiveView;
 pub use pages::{render_doctor_report, render_plain_findings, render_status};
