@@ -38,7 +38,9 @@ async fn destructive_options_are_audited() -> Result<()> {
         .dmctl(&["binlog-schema", "update", TASK, "shop", "t_1", "--from-source", "-s", SOURCE])
         .await?
         .success()?;
-    call_api(&f.cluster.master_addrs(), "DELETE", "/tasks/shop?force=true", &Json::Null).await?;
+    let (status, body) =
+        call_api(&f.cluster.master_addrs(), "DELETE", "/tasks/shop?force=true", &Json::Null).await?;
+    assert_eq!(status, 204, "{body}");
     let file = f.cluster.write("again.yaml", &f.task_file(TASK, SOURCE, &["shop"]).yaml())?;
     f.cluster.dmctl(&["start-task", "--remove-meta", &file.display().to_string()]).await?.success()?;
     let entries = [

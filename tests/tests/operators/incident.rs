@@ -24,6 +24,7 @@ pub async fn start(
     let mut options =
         FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() });
     options.source = (source, DatabaseOptions { gtid, ..DatabaseOptions::default() });
+    options.cluster.master_args.push("--openapi".to_owned());
     options.target.0 = target;
     let f = Fixture::start_with(options).await?;
     f.source.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;

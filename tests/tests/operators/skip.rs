@@ -25,7 +25,6 @@ async fn a_skip_reports_all_that_it_discards() -> Result<()> {
     assert_eq!(counts(&failed), ["`shop`.`customers` 1/0/0", "`shop`.`orders` 2/0/0"]);
     assert_eq!(failed["countsComplete"], true);
     let shown = view(&f, &["binlog", "show", TASK]).await?;
-    println!("{shown}\n{}", view(&f, &["query-status"]).await?);
     assert_contains(
         &shown,
         &["index PRIMARY of `shop`.`customers`", r"name *  'private source'  'private \u{1b}[2J'"],

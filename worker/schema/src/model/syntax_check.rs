@@ -111,7 +111,7 @@ fn check_definition_list(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Re
 
 /// Checks the definition of a column, an index or a constraint.
 fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
-    if parse_table_element(c)?.is_some() {
+    if has_legacy_name(c) || parse_table_element(c)?.is_some() {
         return Ok(());
     }
     let Err(error) = parse_column(sql, c, mode) else { return Ok(()) };
@@ -122,8 +122,18 @@ fn check_definition(sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<
     if is_certain && !is_listed(c, UNMODELLED_KEYWORDS) { Err(error) } else { Ok(()) }
 }
 
+/// Returns whether a definition qualifies its column, or has a parent in the form `.table`, as MySQL 5.7 allows.
+fn has_legacy_name(c: &Cursor<'_, '_>) -> bool {
+    let mut end = c.clone();
+    end.skip_item();
+    let is_dot = |ahead| c.peek_at(ahead).is_some_and(|token| token.is_punct('.'));
+    let is_parent = |ahead| c.peek_at(ahead).is_some_and(|token| token.is_word("REFERENCES"));
+    is_dot(0) || is_dot(1) || (0..end.index() - c.index()).any(|ahead| is_parent(ahead) && is_dot(ahead + 1))
+}
+
 /// Skips a name, which may be qualified.
 fn skip_name(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    c.eat_punct('.');
     loop {
         parse_identifier(c)?;
         if !c.eat_punct('.') {
