@@ -508,9 +508,6 @@ export const zh = {
   Unreachable: "不可达",
   "not since this master started": "此 master 启动以来从未联系",
   "{time} ago": "{time}前",
-  "Restart the unreachable masters or repair the network. If they are permanently lost, follow `docs/recovery.md`.":
-    "请重启不可达的 master 或修复网络。若它们已永久丢失，请按 `docs/recovery.md` 操作。",
-  "Enough masters are reachable, so an election should complete soon.": "可达的 master 数量已足够，选举应很快完成。",
   "Master {master} reaches {n} of {all} masters, and a leader needs {quorum}":
     "Master {master} 可联系到 {all} 个 master 中的 {n} 个，选出 leader 需要 {quorum} 个",
   "Other masters": "其他 master",
@@ -584,4 +581,5 @@ export const zh = {
   "A target may lose commits in a crash": "崩溃时下游可能丢失已提交的事务",
   "On the target:": "在下游：",
   "On the source:": "在上游：",
+  "Some tables have no key": "部分表没有键",
 };

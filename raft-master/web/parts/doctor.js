@@ -33,6 +33,7 @@ const TITLES = {
   "sync-binlog": () => t("A source may lose the end of its binlog in a power failure"),
   "source-durability": () => t("A source may lose commits in a crash"),
   "target-durability": () => t("A target may lose commits in a crash"),
+  "table-keys": () => t("Some tables have no key"),
   "source-connection": (f) => t("Source {source} cannot be queried", f),
   "target-connection": () => t("A target is unreachable"),
 };
@@ -60,8 +61,15 @@ export function runDoctorIfDue() {
   if (!run || nowMs() - run.startedMs > interval) startDoctor();
 }
 
+/** A single master on a loopback address, such as that of `dmctl migrate`, is not meant to be highly available. */
+function adjustSeverity(finding) {
+  const { masters } = store.overview;
+  const isLocal = masters.length === 1 && masters[0].address.startsWith("127.");
+  return isLocal && ["no-spare-master", "no-spare-worker"].includes(finding.kind) ? { ...finding, severity: "Notice" } : finding;
+}
+
 /** Returns the findings of the last run, except for those of which the overview has a current version. */
-export const doctorFindings = () => (run?.value?.findings ?? []).filter((finding) => !isLiveFinding(finding));
+export const doctorFindings = () => (run?.value?.findings ?? []).filter((finding) => !isLiveFinding(finding)).map(adjustSeverity);
 
 function doctorFinding({ kind, summary, severity, cause, advice, remedies, source }) {
   const title = language() !== "en" && TITLES[kind]?.({ source });

@@ -2,7 +2,7 @@
 import { h } from "../dom.js";
 import { formatDuration } from "../format.js";
 import { t } from "../i18n.js";
-import { badge, renderInlineCode, table } from "./basics.js";
+import { badge, renderAdvice, table } from "./basics.js";
 
 function describeTasks({ graceMs, leaderSeenAgoMs }) {
   if (!graceMs) return t("Running tasks continue without a leader, but they cannot fail over.");
@@ -26,13 +26,10 @@ const peerRow = ({ name, address, reachable, heardAgoMs }) => [
   heardAgoMs === undefined ? t("not since this master started") : t("{time} ago", { time: formatDuration(heardAgoMs / 1000) }),
 ];
 
-export function quorumPanel(loss) {
+export function quorumPanel(loss, message) {
   const { master, quorum, peers } = loss;
   const counts = { master, quorum, all: peers.length + 1, n: peers.filter(({ reachable }) => reachable).length + 1 };
-  const advice =
-    counts.n < quorum
-      ? t("Restart the unreachable masters or repair the network. If they are permanently lost, follow `docs/recovery.md`.")
-      : t("Enough masters are reachable, so an election should complete soon.");
+  const [, advice = ""] = message.split(", Workaround: ");
   return h(
     "section.quorum",
     h(
@@ -40,7 +37,7 @@ export function quorumPanel(loss) {
       h("h2", t("Master {master} reaches {n} of {all} masters, and a leader needs {quorum}", counts)),
       h("strong", describeTasks(loss)),
       table([t("Other masters"), t("Address"), t("State"), t("Last heard")], peers.map(peerRow)),
-      h("p", renderInlineCode(advice)),
+      h("p", renderAdvice(advice)),
     ),
   );
 }

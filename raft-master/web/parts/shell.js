@@ -21,7 +21,7 @@ export function pageShell(view) {
     h("header", h("div.inner", brand(), navigation(view), h("div.tools", dataAge(), languageToggle(), themeToggle()))),
     h("div", { role: "alert" }, (error || (overview && isStale())) && staleBanner()),
     session?.lacksToken && loginBanner(),
-    quorumLoss() && quorumPanel(quorumLoss()),
+    quorumLoss() && quorumPanel(quorumLoss(), error.message),
     h("main", { tabindex: -1, class: overview && isStale() && "stale" }, content),
     h("footer", session && footer(session)),
     h("div.notice", { role: "status" }, store.notice && h("p", store.notice)),
