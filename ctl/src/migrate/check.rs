@@ -180,7 +180,8 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
             (false, "--objects selects them. Triggers and events are created only by a cutover.")
         }
         "other_objects" if is_object_problem => {
-            let advice = line.instruction.replace("the task's `objects`", "--objects");
+            let advice =
+                line.instruction.replace("add `accounts` to the task's `objects`", "use --objects all");
             let instruction = advice.replace("the task's `ignore-checking-items`", "--ignore-checks");
             return CheckLine { instruction, ..line };
         }

@@ -35,6 +35,9 @@ impl Migration {
                 "Dry run",
                 "Nothing blocks the copy. To start it, omit --dry-run.",
             );
+            if self.plan.args.switch.cutover {
+                self.console.detail("The checklist of the switch can run only after the copy.");
+            }
             return Ok(());
         }
         self.print_access();

@@ -12,13 +12,19 @@ impl Migration {
     pub async fn verify(&mut self) -> Result<DiffReport, Failure> {
         let scope = DiffScope { task: self.plan.task.clone(), ..Default::default() };
         let mut client = DiffClient::new(&self.context);
-        // A complete diff that was interrupted is resumed. Any other diff has to end first.
+        // A task has one diff at a time, so a repair or a diff of selected tables has to end first.
         let running = client.fetch(&scope, false).await?;
         let is_complete = running.selected_tables.is_empty() && running.mode() == DiffMode::DiffCompare;
         if running.stage() == DiffStage::DiffRunning && !is_complete {
             self.wait_for_diff(running.id).await?;
         }
-        let id = client.start(&scope, DiffMode::DiffCompare).await?.id;
+        let mut started = client.start(&scope, DiffMode::DiffCompare).await?;
+        // An exit code or a switch must not rest on rows that an interrupted run has compared days ago.
+        if started.attached && self.plan.ends_by_itself() {
+            client.stop(&scope).await?;
+            started = client.start(&scope, DiffMode::DiffCompare).await?;
+        }
+        let id = started.id;
         self.wait_for_diff(id).await?;
         let report = client.wait(&scope, id).await?;
         self.record_output("diff", &format_report(&report, report.error().is_none(), "")?)?;

@@ -115,7 +115,7 @@ async fn a_target_that_differs_is_neither_done_nor_ready() -> Result<()> {
 async fn a_failed_task_ends_an_unattended_run_and_resumes_after_the_repair() -> Result<()> {
     let user = User::new().await?;
     user.target.run(&["RENAME USER owner TO absent"]).await?;
-    user.migrate(&["--once"])?.expect(2, &["definers", "to --objects", "all equal", "not usable"]).await?;
+    user.migrate(&["--once"])?.expect(2, &["definers", "--objects all", "all equal", "not usable"]).await?;
     user.target.run(&["RENAME USER absent TO owner"]).await?;
     user.migrate(&["--once"])?.expect(0, &[]).await?;
     user.target.run(&["INSERT INTO shop.orders VALUES (4, 'target')"]).await?;

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use dm_tests::{Cluster, send_http, wait_until};
+use mysql_async::prelude::Queryable;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 
@@ -132,4 +133,19 @@ async fn a_private_run_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
         Ok(value::<u32>(&user.target, "SELECT COUNT(*) FROM copy.orders").await? == 5)
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_exit_code_does_not_rest_on_an_interrupted_verification() -> Result<()> {
+    let user = User::new().await?;
+    user.source.run(&["CREATE TABLE shop.slow (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
+    user.migrate(&["--once"])?.expect(0, &[]).await?;
+    let mut locker = user.source.conn().await?;
+    locker.query_drop("LOCK TABLES shop.slow WRITE").await?;
+    let mut run = user.migrate(&["--once"])?;
+    run.wait_for(&["Verifying", "1/2 tables"]).await?;
+    run.interrupt(2).await?;
+    locker.disconnect().await?;
+    user.target.run(&["UPDATE shop.orders SET note = 'changed' WHERE id = 1"]).await?;
+    user.migrate(&["--once"])?.expect(1, &["shop.orders", "changed"]).await.map(drop)
 }

@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// Stands for the tables of an event that cannot be interpreted, such as DML in statement format.
+/// Represents the tables of an event that cannot be interpreted, such as DML in statement format.
 const UNKNOWN_TABLES: &str = "unknown tables";
 
 /// A transaction that changes migrated tables.

@@ -6,7 +6,9 @@ use dm_proto::{
     FindingKind,
     config::TaskConfig,
     error::{Code, Error, shell_word, with_task},
-    pb::{CutoverCheck, CutoverOptions, Finding, SourceView, SubtaskState, SubtaskView, Verification},
+    pb::{
+        CutoverCheck, CutoverOptions, DiffStage, Finding, SourceView, SubtaskState, SubtaskView, Verification,
+    },
     worker::Stage,
 };
 use dm_state::{Channel, Cutover, State};
@@ -210,9 +212,12 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
 fn diff_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
     const COMPARE: &str = "Compare the rows with `dmctl diff`.";
     let mut lines = Vec::new();
-    if state
-        .diff(&subtask.view.task)
-        .is_some_and(|diff| diff.is_active() && diff.includes(&subtask.view.source))
+    // The leader records the end of a diff slightly after the workers have reported it.
+    let has_ended = subtask.view.diff.as_ref().is_some_and(|diff| diff.stage() != DiffStage::DiffRunning);
+    if !has_ended
+        && state
+            .diff(&subtask.view.task)
+            .is_some_and(|diff| diff.is_active() && diff.includes(&subtask.view.source))
     {
         let advice = "Wait for the result, which `dmctl diff --status` shows.";
         lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));

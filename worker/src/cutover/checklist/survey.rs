@@ -21,7 +21,7 @@ use crate::{
     source::SourceIdentity,
 };
 
-/// Stands for a table that is created later.
+/// Represents a table that is created later.
 pub const NEW_TABLE: &str = "\u{1}";
 /// The error numbers for a missing privilege on a database, a table or a column.
 const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];

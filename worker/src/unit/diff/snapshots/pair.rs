@@ -298,6 +298,9 @@ async fn committed_position(
     session: &mut Session<'_>,
 ) -> TableResult<Option<BinlogPosition>> {
     let identity = session.server.identity().await?;
+    if !identity.is_on("log_bin") {
+        return Err(source_snapshot::no_binlog());
+    }
     if identity.flavor == Flavor::MariaDb
         || (identity.enforces_gtids() && !history.sources[index].by_position.load(Ordering::Relaxed))
     {

@@ -155,6 +155,12 @@ async fn open_on_mysql(
     })
 }
 
+/// Returns the reason why differing rows of a source without a binlog cannot be confirmed.
+pub fn no_binlog() -> Interruption {
+    let reason = "some rows differ, and the source has no binlog that could show whether rows have changed";
+    Interruption::Incomparable(reason.to_owned())
+}
+
 /// Returns a column of the first row.
 fn text(rows: &[Row], column: usize) -> Option<String> {
     rows.first()?.get_opt(column)?.ok()
@@ -167,8 +173,6 @@ fn gtids(flavor: Flavor, rows: &[Row]) -> Option<GtidSet> {
 fn position(file: Option<String>, offset: Option<String>) -> TableResult<BinlogPosition> {
     match (file, offset.and_then(|offset| offset.parse().ok())) {
         (Some(file), Some(pos)) if !file.is_empty() => Ok(BinlogPosition { file, pos }),
-        _ => Err(Interruption::Incomparable(
-            "the source has no binlog that could show whether rows have changed".to_owned(),
-        )),
+        _ => Err(no_binlog()),
     }
 }
