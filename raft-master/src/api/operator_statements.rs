@@ -76,8 +76,7 @@ fn check_statement(sql: &str, mode: SqlMode, schema: &str) -> Result<(), String>
     if parts.iter().flat_map(|part| &part.tables).any(|table| table.schema.is_empty()) {
         return Err("the event has no default database, so every table name needs its database".to_owned());
     }
-    let Some(last) = parts.last() else { return Ok(()) };
-    check_ddl_syntax(sql, last.kind, mode).map_err(|error| match error {
+    check_ddl_syntax(sql, mode).map_err(|error| match error {
         ModelError::Syntax { near, reason, .. } if near.is_empty() => format!("{reason} at its end"),
         ModelError::Syntax { near, reason, .. } => format!("{reason} near {near:?}"),
         other => other.to_string(),

@@ -81,8 +81,9 @@ fn valid_statements_pass_the_syntax_check() -> Result<()> {
     );
     let mode = SqlMode::default();
     all.retain(|sql| {
-        parse(sql, mode, "d")
-            .is_ok_and(|parts| parts.iter().any(|part| check_ddl_syntax(sql, part.kind, mode).is_err()))
+        parse(sql, mode, "d").is_ok_and(|parts| {
+            parts.iter().any(|part| part.kind.is_ddl() && check_ddl_syntax(sql, mode).is_err())
+        })
     });
     assert!(all.is_empty(), "{all:#?}");
     Ok(())

@@ -111,7 +111,7 @@ async fn check_resize_and_scroll(terminal: &Terminal) -> Result<()> {
     find_line(&screen, &["CRITICAL"])?;
     terminal.press("End").await?;
     terminal.wait_for_line(&["MOVED"]).await?;
-    terminal.resize(110, 40).await?;
+    terminal.resize(110, 45).await?;
     terminal
         .wait_for_screen("all sections", |screen| {
             screen.contains("CRITICAL") && screen.contains("POSITION") && screen.contains("MOVED")

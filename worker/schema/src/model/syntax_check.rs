@@ -8,7 +8,6 @@ use super::{
     parse_helpers::{expect_punct, parse_identifier, syntax_error},
 };
 use crate::{
-    ddl::DdlKind,
     lex::{Cursor, TokenKind, tokenize, without_set_statement},
     sql_mode::SqlMode,
 };
@@ -21,21 +20,26 @@ const UNCHECKED_CLAUSES: &str = "RENAME CONVERT DEFAULT CHARACTER CHAR CHARSET C
 const UNMODELLED_KEYWORDS: &str = "VALUE AUTO_RANDOM CLUSTERED NONCLUSTERED GLOBAL LOCAL BINARY ENABLE WHEN \
     CLOB RAW SQL_TSI_YEAR";
 
-/// Checks the clauses, column definitions and index definitions of a statement of the given kind. Expressions, table
-/// options and partitions are not checked.
-pub fn check_ddl_syntax(sql: &str, kind: DdlKind, mode: SqlMode) -> Result<(), ModelError> {
+/// Checks the clauses, column definitions and index definitions of a DDL statement that a task can execute.
+/// Expressions, table options and partitions are not checked.
+pub fn check_ddl_syntax(sql: &str, mode: SqlMode) -> Result<(), ModelError> {
     let tokens = tokenize(sql, mode)?;
-    let c = &mut Cursor::new(without_set_statement(&tokens));
-    if kind == DdlKind::AlterTable && skip_alter_header(c).is_ok() {
+    let tokens = without_set_statement(&tokens);
+    let c = &mut Cursor::new(tokens);
+    if skip_alter_header(c).is_ok() {
         return check_clauses(sql, c, mode);
     }
-    while !c.at_end() && !c.is_punct('(') && !c.is_word("SEQUENCE") {
-        c.take();
-    }
-    match kind {
-        DdlKind::CreateTable if c.is_punct('(') => check_definition_list(sql, c, mode),
-        DdlKind::CreateIndex if c.is_punct('(') => parse_key_parts(c).map(drop),
-        _ => Ok(()),
+    let Some(list) = tokens.iter().position(|token| token.is_punct('(')) else { return Ok(()) };
+    let creates = |object| {
+        tokens[0].is_word("CREATE") && tokens[..list].iter().take(5).any(|token| token.is_word(object))
+    };
+    c.seek(list);
+    if creates("TABLE") && !c.peek_at(1).is_some_and(|token| token.is_word("LIKE")) {
+        check_definition_list(sql, c, mode)
+    } else if creates("INDEX") {
+        parse_key_parts(c).map(drop)
+    } else {
+        Ok(())
     }
 }
 
