@@ -169,7 +169,9 @@ impl Failure {
         self
     }
 
-    fn with_repair(self, repair: Repair) -> Self {
+    /// Lets the exact statement for `repair` replace the current workaround, if the servers confirm that cause.
+    #[must_use]
+    pub fn with_repair(self, repair: Repair) -> Self {
         Self { repair: Some(Box::new((repair, self.error.workaround.to_string()))), ..self }
     }
 

@@ -13,7 +13,7 @@ use dm_replication::{
 };
 
 use super::SourceIdentity;
-use crate::failure::{Failure, PRIVILEGE_ERRORS, RetryPolicy};
+use crate::failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that is silent for this many heartbeat intervals is considered half-open.
@@ -137,11 +137,14 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
     } else if error.code.is_some_and(|code| PRIVILEGE_ERRORS.contains(&code)) {
         failure.missing_privilege()
     } else if error.kind == ReplicationErrorKind::Auth {
-        failure.workaround(
-            "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \
+        // The servers report a missing REPLICATION SLAVE privilege like a wrong password.
+        failure
+            .workaround(
+                "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \
              replication client supports the authentication plugins caching_sha2_password, \
              mysql_native_password, ed25519 and parsec.",
-        )
+            )
+            .with_repair(Repair::Privileges)
     } else {
         failure
     }
