@@ -1,7 +1,7 @@
 //! Workarounds for a task that cannot resume from its checkpoint, so that its tables have to be reloaded.
 use std::{sync::Arc, time::Duration};
 
-use dm_proto::error::Code;
+use dm_proto::{config::TaskMode, error::Code};
 use tracing::warn;
 
 use crate::{context::SubtaskContext, failure::Failure, rules::Rules, source::SourceCatalog};
@@ -40,14 +40,24 @@ pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext)
         }
     };
     failure.edit_workaround(|advice| {
-        // With routes or several sources, a table may have rows that the reload would not restore.
-        let owns_tables = context.other_subtasks.is_empty() && context.subtask.routes.is_empty();
-        let advice = match owns_tables && names.len() <= MAX_LISTED_TABLES {
+        let advice = match reload_restores_all_rows(context) && names.len() <= MAX_LISTED_TABLES {
             true => with_truncate_statements(advice, &names),
             false => advice.to_owned(),
         };
         format!("{advice} The copied tables on the target are {}.", format_table_list(&names))
     })
+}
+
+/// Returns whether a new load would copy every row again. Otherwise the user has to decide which rows to delete.
+fn reload_restores_all_rows(context: &SubtaskContext) -> bool {
+    let subtask = &context.subtask;
+    matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
+        && context.other_subtasks.is_empty()
+        && subtask.routes.is_empty()
+        && subtask.filters.is_empty()
+        && subtask.expressions.is_empty()
+        && subtask.mydumper.condition.is_none()
+        && subtask.mydumper.tables == Default::default()
 }
 
 /// Inserts the statements that empty `tables` into the instructions for a reload.
