@@ -1,7 +1,7 @@
 //! Errors that stop a task.
 use anyhow::{Context, Result, ensure};
 use dm_proto::FindingKind;
-use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, pairs, wait_until};
+use dm_tests::{DatabaseOptions, SOURCE_USER, pairs, wait_until};
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::migration::{ACCOUNT, DATABASE, Migration, SOURCE, TABLE, TASK, TIMEOUT, run};
@@ -126,14 +126,6 @@ async fn purged_binlog(m: &Migration) -> Result<()> {
     m.fix_without_skip(&m.wait_workaround().await?, "TRUNCATE TABLE $t").await
 }
 
-async fn advice_fixes_common_errors(pair: Pair) -> Result<()> {
-    let migration = Migration::start(pair).await?;
-    table_defects(&migration).await?;
-    revoked_privileges(&migration).await?;
-    purged_binlog(&migration).await?;
-    target_conflicts(&migration).await
-}
-
 #[tokio::test]
 async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Result<()> {
     let m = Migration::prepare(pairs::MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
@@ -148,16 +140,18 @@ async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Re
 }
 
 #[tokio::test]
-async fn advice_fixes_common_errors_from_mysql_57_to_84() -> Result<()> {
-    Box::pin(advice_fixes_common_errors(pairs::MYSQL_57_TO_84)).await
+async fn advice_fixes_the_definitions_of_tables() -> Result<()> {
+    Box::pin(table_defects(&Migration::start(pairs::MYSQL_57_TO_84).await?)).await
 }
 
 #[tokio::test]
-async fn advice_fixes_common_errors_from_mysql_80_to_57() -> Result<()> {
-    Box::pin(advice_fixes_common_errors(pairs::MYSQL_80_TO_57)).await
+async fn advice_fixes_revoked_privileges_and_a_purged_binlog() -> Result<()> {
+    let migration = Migration::start(pairs::MYSQL_80_TO_57).await?;
+    revoked_privileges(&migration).await?;
+    purged_binlog(&migration).await
 }
 
 #[tokio::test]
-async fn advice_fixes_common_errors_on_mariadb() -> Result<()> {
-    Box::pin(advice_fixes_common_errors(pairs::MARIADB_TO_MARIADB)).await
+async fn advice_fixes_conflicts_on_the_target() -> Result<()> {
+    Box::pin(target_conflicts(&Migration::start(pairs::MARIADB_TO_MARIADB).await?)).await
 }

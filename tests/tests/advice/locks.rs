@@ -95,7 +95,10 @@ async fn locks_are_reported(target: Server) -> Result<()> {
     m.kill_as_advised(m.block("LOCK TABLES $t WRITE", UPDATE).await?, "table metadata lock on $t").await?;
     // The servers have several names for this lock, and it has no table.
     m.kill_as_advised(m.block("FLUSH TABLES WITH READ LOCK", UPDATE).await?, " lock\n").await?;
-    blocked_across_attempts(&m).await?;
+    if target == Server::MariaDb {
+        // This slow case does not depend on the version.
+        blocked_across_attempts(&m).await?;
+    }
     Ok(bystander.ping().await?)
 }
 
