@@ -257,7 +257,9 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
     });
     let list = items.collect::<Result<Vec<_>, _>>()?;
     if list.is_empty() {
-        Err(Failure::message("--master-addr not provided: add it, or set DM_MASTER_ADDR"))
+        Err(Failure::message(
+            "--master-addr not provided: add it, or set DM_MASTER_ADDR.\nFor a migration without a cluster, add the --data-dir that it has printed.",
+        ))
     } else {
         Ok(list)
     }

@@ -23,10 +23,9 @@ pub fn compose(members: &Value, status: &Value, written: u64) -> Vec<String> {
         Some("Sync") => {
             let sync = &subtask["sync"];
             lines.push(format!(
-                "sync     {} s behind, {} transactions/s, at {}, synced: {}",
+                "sync     {} s behind, {} transactions/s, synced: {}",
                 string_or_dash(&sync["secondsBehindMaster"]),
                 string_or_dash(&sync["recentTps"]),
-                string_or_dash(&sync["syncerBinlogGtid"]),
                 sync["synced"]
             ));
         }
@@ -166,11 +165,11 @@ mod tests {
             {"worker": {"workers": [{"name": "w1", "stage": "bound"}, {"name": "w2", "stage": "offline"}]}},
         ]});
         let status = json!({"sources": [{"subTaskStatus": [{"unit": "Sync", "stage": "Paused",
-            "sync": {"secondsBehindMaster": "3", "recentTps": "200", "syncerBinlogGtid": "0-1-9", "synced": false},
+            "sync": {"secondsBehindMaster": "3", "recentTps": "200", "synced": false},
             "result": {"errors": [{"Message": "no"}]}}]}]});
         let lines = compose(&members, &status, 0);
         assert_eq!(lines[0], "members  leader m1; m1 up, m2 down, w1 bound, w2 offline");
-        assert_eq!(lines[2], "sync     3 s behind, 200 transactions/s, at 0-1-9, synced: false");
+        assert_eq!(lines[2], "sync     3 s behind, 200 transactions/s, synced: false");
         assert_eq!(lines[3], "error    no");
     }
 }

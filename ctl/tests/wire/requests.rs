@@ -132,7 +132,10 @@ async fn invalid_arguments_exit_with_1_and_send_nothing() {
     let run = dmctl(&["list-member"]).await;
     assert_eq!(
         (run.code, run.err.as_str()),
-        (1, "Error: --master-addr not provided: add it, or set DM_MASTER_ADDR\n")
+        (
+            1,
+            "Error: --master-addr not provided: add it, or set DM_MASTER_ADDR.\nFor a migration without a cluster, add the --data-dir that it has printed.\n"
+        )
     );
     let run = dmctl(&["--master-addr", "localhost", "list-member"]).await;
     assert_eq!((run.code, run.err.as_str()), (1, "Error: address localhost: missing port in address\n"));

@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderName, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
-use dm_proto::metadata::FORGET_META;
+use dm_proto::{config::did_you_mean, metadata::FORGET_META};
 use futures::future::BoxFuture;
 use prost::Message;
 use prost_reflect::{
@@ -112,7 +112,7 @@ async fn decode_request<Q: Message + Default>(
     let path = parts.extract::<Path<Vec<(String, String)>>>().await.map_err(|e| bad(&e))?;
     for (name, text) in query.0.into_iter().chain(path.0) {
         let field = kind.get_field_by_name(&name);
-        let field = field.ok_or_else(|| bad(&format!("{} has no field `{name}`", kind.name())))?;
+        let field = field.ok_or_else(|| unknown_field(&kind, &name))?;
         let value = parameter_value(&field, text);
         match json.get_mut(&name) {
             Some(Value::Array(list)) if field.is_list() => list.push(value),
@@ -120,8 +120,17 @@ async fn decode_request<Q: Message + Default>(
             _ => drop(json.insert(name, value)),
         }
     }
+    let is_known = |name: &str| kind.fields().any(|field| field.name() == name || field.json_name() == name);
+    if let Some(name) = json.keys().find(|name| !is_known(name)) {
+        return Err(unknown_field(&kind, name));
+    }
     let message = DynamicMessage::deserialize(kind, Value::Object(json)).map_err(|e| bad(&e))?;
     message.transcode_to().map_err(internal_error)
+}
+
+fn unknown_field(kind: &MessageDescriptor, name: &str) -> Status {
+    let suggestion = did_you_mean(name, kind.descriptor_proto().field.iter().map(|field| field.name()));
+    Status::invalid_argument(format!("{} has no field `{name}`{suggestion}", kind.name()))
 }
 
 /// Converts a query or path parameter to the JSON value for `field`.

@@ -75,6 +75,7 @@ async fn typos_get_suggestions_and_never_reveal_a_password() -> Result<()> {
         ("dm-worker --check-config --config typo.toml", "data-dir"),
         ("dmctl start-task task.yaml --remove-mta", "--remove-meta"),
         ("dmctl top --master-adr=x", "--master-addr"),
+        ("curl -s $DM_MASTER_ADDR/apis/v1alpha1/members?leadr=true", "leader"),
         ("dmctl binlog skp t", "skip"),
         ("dmctl operate-source craete", "create"),
         ("dmctl top --output tabel", "table"),
