@@ -483,13 +483,9 @@ export const zh = {
   "To keep the transaction, overwrite the target's row instead.": "若要保留该事务，可改为覆盖下游的行。",
   "Overwrite…": "覆盖…",
   "Overwrite the target's rows?": "覆盖下游的行？",
-  "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost.":
-    "下游中与该事务的行主键或唯一键相同的所有行都将被替换，原有的值将丢失。",
   "The conflicting rows could not be read. Check them on the target first.": "无法读取冲突的行，请先在下游确认。",
   "The whole transaction is applied:": "整个事务都将被执行：",
   Overwrite: "覆盖",
-  "Separate statements with semicolons. The original statement will never run on the target.":
-    "多条语句用分号分隔。原语句将永远不会在下游执行。",
   "Task {task} on source {source} is blocked by a lock on the target": "任务 {task}（数据源 {source}）被下游的锁阻塞",
   Off: "关闭",
   "Encrypt only": "仅加密",
@@ -582,4 +578,10 @@ export const zh = {
   "On the target:": "在下游：",
   "On the source:": "在上游：",
   "Some tables have no key": "部分表没有键",
+  "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost, and rows that refer to it are not changed.":
+    "下游中与该事务的行主键或唯一键相同的所有行都将被替换。原有的值将丢失，引用它们的行不会随之修改。",
+  "Separate statements with semicolons.": "多条语句用分号分隔。",
+  "The statement is unchanged. Replacing it with itself runs it on the target, even if the task stopped to protect data.":
+    "语句未修改。用原语句替换会在下游直接执行它，即使任务正是为保护数据而停止的。",
+  "A skip drops the whole transaction, with all its changes in all tables.": "跳过会丢弃整个事务，包括它在所有表中的全部变更。",
 };

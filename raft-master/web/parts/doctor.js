@@ -90,7 +90,7 @@ export function doctorSection() {
   if (!hasRole("operator"))
     return h("section.card.doctor", heading("h2", title), emptyState(t("The health check requires the operator role.")));
   const { pending = false, value, error } = run ?? {};
-  const findings = doctorFindings();
+  const findings = doctorFindings().sort((a, b) => (a.severity === "Notice") - (b.severity === "Notice"));
   return h(
     "section.card.doctor",
     heading(

@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { formatCount } from "../format.js";
 import { t } from "../i18n.js";
 import { inBackground, store } from "../store.js";
-import { andMore, button, errorBox, field, table } from "./basics.js";
+import { andMore, button, errorBox, field, renderAdvice, table } from "./basics.js";
 import { confirmAction } from "./dialog.js";
 
 const setBinlogOperator = ({ task, source, place }, op, sqls = []) =>
@@ -103,7 +103,7 @@ export function confirmOverwrite(finding) {
       h(
         "p",
         t(
-          "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost.",
+          "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost, and rows that refer to it are not changed.",
         ),
       ),
       duplicateList(details) || h("p.outdated", t("The conflicting rows could not be read. Check them on the target first.")),
@@ -126,13 +126,23 @@ export function confirmReplace(finding) {
   };
   confirmAction({
     title: t("Replace the statement at {place}", finding),
+    danger: true,
     body: () => [
       h("p.cause", finding.cause),
+      h("p", renderAdvice(finding.advice)),
       field(
         t("Statements to run instead (use the source's database and table names)"),
         h("textarea", { value: text, rows: 5, required: true, spellcheck: "false", autofocus: true, oninput }),
       ),
-      h("p.hint", t("Separate statements with semicolons. The original statement will never run on the target.")),
+      h("p.hint", t("Separate statements with semicolons.")),
+      text === transaction?.statement &&
+        text &&
+        h(
+          "p.outdated",
+          t(
+            "The statement is unchanged. Replacing it with itself runs it on the target, even if the task stopped to protect data.",
+          ),
+        ),
     ],
     commands: () => [dmctlCommand("binlog", "replace", task, "-s", source, "-b", place, text.trim())],
     confirm: t("Replace"),

@@ -140,6 +140,8 @@ function findingCard(f) {
       needsDiff(f) && h("div.remedy", h("a.button", { href: diffHref(f.task) }, t("Diff"))),
       linksToCutover(f) && h("div.remedy", h("a.button", { href: cutoverHref(f.task) }, t("Cutover"))),
       f.remedies.map((remedy) => h("div.remedy", remedyControl(f, remedy), copyableCommand(remedy.command))),
+      f.remedies.some(({ action }) => action === "skip") &&
+        h("p.hint", t("A skip drops the whole transaction, with all its changes in all tables.")),
     ),
   );
 }

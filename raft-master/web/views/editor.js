@@ -108,6 +108,8 @@ export function editorView(kind, name) {
       ? callCheck("InspectTask", { task: checked })
       : callCheck("InspectSource", { file: checked }));
     set({ inspection, checked, panel: draft.panel === "tables" && inspection.result ? "tables" : "check" });
+    // On a narrow screen, the results are below the form.
+    document.querySelector(".panel .verdict")?.scrollIntoView({ block: "nearest" });
     return inspection.result;
   }
 

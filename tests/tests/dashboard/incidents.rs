@@ -116,6 +116,7 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
     browser
         .wait_for_script("return document.querySelector('textarea').value.endsWith('ADD UNIQUE (b)')")
         .await?;
+    browser.wait_for_text("dialog", &["The statement is unchanged"]).await?;
     browser.fill("Statements", "ALTR TABLE crm.people ADD b INT").await?;
     browser.click("dialog .actions", "Replace").await?;
     browser.wait_for_text("dialog .error", &["ALTR"]).await?;

@@ -15,7 +15,7 @@ const PASSWORD: &str = "007: #\"x";
 async fn dialogs_show_what_they_destroy() -> Result<()> {
     let (source, target, browser) = tokio::try_join!(
         Database::start(Server::MySql57, DatabaseOptions::default()),
-        Database::start(Server::MySql80, DatabaseOptions::default()),
+        Database::start(Server::MySql80, DatabaseOptions::default().line("performance_schema=ON")),
         Browser::start(),
     )?;
     source
@@ -163,7 +163,7 @@ async fn check_lock_and_lost_source(fixture: &mut Fixture, browser: &Browser) ->
     browser.wait_for_text(".tasks", &["Blocked"]).await?;
     browser.click("header", "中文").await?;
     let kill = format!("KILL {}", blocker.id());
-    browser.wait_for_text(".finding", &["被下游的锁阻塞", "orders", &kill]).await?;
+    browser.wait_for_text(".finding", &["被下游的锁阻塞", "orders", "在下游执行", &kill]).await?;
     browser.screenshot("blocked-chinese").await?;
     browser.click("header", "English").await?;
     blocker.disconnect().await?;
