@@ -145,6 +145,11 @@ impl Migration {
                     continue;
                 }
                 self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
+                if finding.advice.contains("start-task") {
+                    self.console.detail(
+                        "For that task file, run this `dmctl migrate` command with --print-config DIR.",
+                    );
+                }
             }
             current.insert(key);
         }

@@ -10,7 +10,7 @@ use dm_schema::{
 };
 
 const MAX_QUOTED_CHARS: usize = 200;
-/// Stands for the default database of an event that the master does not know.
+/// Represents the default database of an event that the master does not know.
 const UNKNOWN_SCHEMA: &str = "unknown";
 const ANSI_QUOTES: SqlMode = SqlMode::from_bits(SqlMode::ANSI_QUOTES);
 
