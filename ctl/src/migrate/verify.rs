@@ -37,6 +37,10 @@ impl Migration {
             self.console.entry(Tone::Good, "Verified", &format!("{text}: all equal"));
         } else {
             self.console.print_rendered(&format!("\n{}\n", render_diff(&report, "", &self.console.screen())));
+            // A repair creates no table, and the checkpoint outlasts a DROP DATABASE on the target.
+            if report.different_tables() > report.repairable_tables().count() {
+                self.console.entry(Tone::Strong, "Note", &self.start_over_advice());
+            }
         }
         Ok(report)
     }

@@ -149,3 +149,15 @@ async fn an_exit_code_does_not_rest_on_an_interrupted_verification() -> Result<(
     user.target.run(&["UPDATE shop.orders SET note = 'changed' WHERE id = 1"]).await?;
     user.migrate(&["--once"])?.expect(1, &["shop.orders", "changed"]).await.map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_target_is_detected_and_copied_again_as_advised() -> Result<()> {
+    let user = User::new().await?;
+    user.migrate(&["--once"])?.expect(0, &[]).await?;
+    user.target.run(&["DROP DATABASE shop"]).await?;
+    let mut run = user.migrate(&["--once"])?;
+    run.expect(2, &["To start over", "--overwrite"]).await?;
+    std::fs::remove_dir_all(run.after("delete the data directory ")?.split(' ').next().context("no path")?)?;
+    user.migrate(&["--once", "--overwrite"])?.expect(0, &["2 other objects: all equal"]).await?;
+    user.assert_equal(&["shop"]).await
+}
