@@ -89,7 +89,7 @@ async fn invalid_input_is_rejected_without_side_effects() -> Result<()> {
     reader.name = "reader".to_owned();
     reader.target_user = ("reader".to_owned(), "reader-word".to_owned());
     let reader = file("reader.yaml", &reader.yaml())?;
-    let lacks = ["account reader lacks CREATE, INSERT, UPDATE, DELETE", "GRANT ", "target_privilege"];
+    let lacks = ["account 'reader'@'%' lacks CREATE, INSERT, UPDATE, DELETE", "GRANT ", "target_privilege"];
     assert_rejected(&cluster, &["start-task", &reader], &lacks).await?;
 
     let listed = cluster.dmctl(&["operate-source", "show"]).await?.success()?;

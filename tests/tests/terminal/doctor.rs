@@ -157,7 +157,7 @@ async fn check_changed_settings(fixture: &Fixture) -> Result<()> {
         cluster,
         &[
             ("Critical", "binlog-format", "source s1: binlog_format is MIXED"),
-            ("Critical", "replication-privilege", "account dm lacks REPLICATION CLIENT"),
+            ("Critical", "replication-privilege", "account 'dm'@'%' lacks REPLICATION CLIENT"),
             ("Warning", "sync-binlog", "sync_binlog is 0"),
             ("Warning", "target-durability", "innodb_flush_log_at_trx_commit is 2"),
             ("Warning", "connections", "max_connections is 30"),

@@ -161,7 +161,7 @@ async fn pending_ddl_does_not_fail_the_pre_check_of_a_stopped_task() -> Result<(
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (1, 'abcde')"]).await?;
     fixture.wait_caught_up().await?;
-    leader.assign(Vec::new()).await?;
+    fixture.stop_task(&leader).await?;
     fixture
         .source
         .run(&["ALTER TABLE shop.t MODIFY v VARCHAR(50)", "INSERT INTO shop.t VALUES (2, 'abcdefghij')"])

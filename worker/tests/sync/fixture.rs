@@ -178,14 +178,20 @@ impl WorkerFixture {
         epoch: u64,
         configure: impl FnOnce(&mut Subtask),
     ) -> Result<()> {
+        self.stop_task(leader).await?;
+        let mut sources = self.bound_sources(epoch, MetaStage::MetaNone);
+        configure(&mut sources[0].subtasks[0]);
+        leader.assign(sources).await
+    }
+
+    /// Removes the task, and waits until the worker has stopped it.
+    pub async fn stop_task(&self, leader: &Leader) -> Result<()> {
         leader.assign(Vec::new()).await?;
         let mut reports = leader.reports.clone();
         let ended = |s: &SourceReport| s.subtasks.iter().all(|t| t.stage() == Stage::Stopped);
         let gone = reports.wait_for(|r| r.sources.iter().all(ended));
         tokio::time::timeout(CATCH_UP_TIMEOUT, gone).await.context("the task did not stop")??;
-        let mut sources = self.bound_sources(epoch, MetaStage::MetaNone);
-        configure(&mut sources[0].subtasks[0]);
-        leader.assign(sources).await
+        Ok(())
     }
 
     /// Sets `task-mode: all`, which loads the tables and then replicates.
