@@ -49,6 +49,12 @@ pub async fn get(ctx: LeaderContext, request: GetDiffRequest) -> Result<GetDiffR
         true => collect_tables(&ctx, task, progress, request.samples).await?,
         false => (progress, Vec::new()),
     };
+    // The tables can show the end before the workers' reports do. Until those arrive, the caller's next request
+    // would attach to this result instead of starting a diff.
+    if overall_stage(&sources) != DiffStage::DiffRunning {
+        let ids: Vec<String> = sources.iter().map(|progress| progress.source.clone()).collect();
+        wait_for_end(&ctx, task, diff.id, &ids, REPORT_TIMEOUT).await;
+    }
     Ok(GetDiffResponse {
         result: true,
         msg: String::new(),
@@ -120,7 +126,7 @@ pub async fn get_sql(
     if diff.desired.mode() != DiffMode::DiffFixSql {
         return Err(no_script("it was started in another mode").into());
     }
-    // A response with tables can show the end before the worker's report arrives.
+    // A new leader may not have the worker's report yet.
     let progress = wait_for_end(&ctx, &task, id, &sources, REPORT_TIMEOUT).await.unwrap_or_default();
     if overall_stage(&progress) != DiffStage::DiffFinished {
         return Err(no_script("no worker reports that it has finished").into());

@@ -69,6 +69,24 @@ async fn a_finished_full_task_compares_its_unchanged_rows() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_diff_never_attaches_to_a_result_that_was_already_shown() -> Result<()> {
+    with_migration(any_servers(), async |m| {
+        execute(&m.source, &keyed("t", 10)).await?;
+        m.task.mode = "full".to_owned();
+        m.cluster.start_task(&m.task).await?;
+        m.wait_task_stage("Finished").await?;
+        let mut shown = serde_json::Value::Null;
+        for _ in 0..30 {
+            let started = m.detach(&[]).await?;
+            ensure!(started.json["id"] != shown, "no new diff was started: {started}");
+            shown = m.wait_result().await?.json["id"].clone();
+        }
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test]
 async fn a_diff_waits_for_the_load_and_can_be_throttled_and_stopped() -> Result<()> {
     with_migration(any_servers(), async |m| {
         execute(&m.source, &(0..10).map(|n| keyed(&format!("t{n}"), 2_000)).collect::<String>()).await?;
