@@ -156,7 +156,7 @@ async fn a_dropped_target_is_detected_and_copied_again_as_advised() -> Result<()
     user.migrate(&["--once"])?.expect(0, &[]).await?;
     user.target.run(&["DROP DATABASE shop"]).await?;
     let mut run = user.migrate(&["--once"])?;
-    run.expect(2, &["To start over", "--overwrite"]).await?;
+    run.expect(1, &["To start over", "--overwrite"]).await?;
     std::fs::remove_dir_all(run.after("delete the data directory ")?.split(' ').next().context("no path")?)?;
     user.migrate(&["--once", "--overwrite"])?.expect(0, &["2 other objects: all equal"]).await?;
     user.assert_equal(&["shop"]).await
