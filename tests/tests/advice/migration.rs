@@ -32,7 +32,7 @@ impl Deref for Migration {
     }
 }
 
-/// Runs statements in a new session, and returns the session. `$t` stands for [`TABLE`].
+/// Runs statements in a new session, and returns the session. `$t` is replaced with [`TABLE`].
 pub async fn run(server: &Database, sql: &str) -> Result<Conn> {
     let mut conn = server.conn().await?;
     for statement in sql.replace("$t", TABLE).split(';').filter(|statement| !statement.trim().is_empty()) {

@@ -70,7 +70,7 @@ pub fn counts(failed: &Json) -> Vec<String> {
         .collect()
 }
 
-/// Returns what a command prints for a person.
+/// Returns the human-readable output of a command.
 pub async fn view(f: &Fixture, args: &[&str]) -> Result<String> {
     Ok(f.cluster.dmctl(&[&["--output", "table"], args].concat()).await?.stdout)
 }

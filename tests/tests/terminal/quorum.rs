@@ -1,4 +1,4 @@
-//! What the tools report when two of three masters are down.
+//! Tests what the tools report when two of three masters are down.
 
 use std::time::Instant;
 
@@ -48,7 +48,7 @@ async fn a_surviving_follower_lists_its_peers_in_every_tool() -> Result<()> {
     ensure!(overview["result"] == false && loss["quorum"] == 2 && loss["graceMs"] == 600_000, "{overview}");
     ensure!(loss["leaderSeenAgoMs"].as_u64() >= Some(outage_ms), "{overview}");
 
-    // The other cluster stands for a majority from which the survivor is cut off.
+    // The other cluster represents a majority from which the survivor is cut off.
     let majority = Cluster::start(1, 0).await?;
     terminal
         .run(&format!(
