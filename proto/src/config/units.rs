@@ -49,6 +49,8 @@ pub struct LoaderConfig {
     pub max_history_length: u64,
     /// The directory for dump files, relative to the worker's working directory.
     pub dir: String,
+    /// Whether `import-mode` requests a physical import, which only a stored task may do.
+    pub requests_physical_import: bool,
 }
 
 /// What the load does with a row whose key the target already has.
@@ -59,7 +61,7 @@ pub enum OnDuplicate {
     /// The task stops.
     #[default]
     Error,
-    /// Accepted for compatibility, but treated like `Error`.
+    /// The existing row is kept.
     Ignore,
 }
 
@@ -126,7 +128,7 @@ pub(crate) struct LoaderYaml {
     /// No effect: use `on-duplicate-logical`.
     on_duplicate: Option<String>,
     /// What to do if a loaded row has a duplicate key on the target. `error` stops the task. `replace`
-    /// overwrites the existing row. `ignore` behaves like `error`. Default: `error`.
+    /// overwrites the existing row. `ignore` keeps it. Default: `error`.
     on_duplicate_logical: Option<String>,
     /// No effect: only DM's `physical` import mode uses this key.
     on_duplicate_physical: Option<String>,
@@ -242,9 +244,7 @@ impl LoaderYaml {
         };
         let modes = ["logical", "sql", "loader", "physical", "import-into"];
         one_of("import-mode", &self.import_mode, &modes, Code::ImportModeInvalid)?;
-        if matches!(self.import_mode.as_deref(), Some("physical" | "import-into")) {
-            return Err(unsupported_setting("`import-mode` other than `logical`"));
-        }
+        let import_mode = self.import_mode.unwrap_or_default().to_ascii_lowercase();
         let duplicate = ["replace", "error", "ignore"];
         one_of("on-duplicate-logical", &self.on_duplicate_logical, &duplicate, Code::OnDuplicateInvalid)?;
         let physical = ["none", "manual"];
@@ -263,7 +263,6 @@ impl LoaderYaml {
         }
         let unused = [
             ("dir", !uses_dump_files && dir != DEFAULT_DUMP_DIR),
-            ("on-duplicate", non_empty(self.on_duplicate).is_some()),
             ("sorting-dir-physical", non_empty(self.sorting_dir_physical).is_some()),
             ("disk-quota-physical", non_empty(self.disk_quota_physical).is_some_and(|q| q != "0")),
             ("range-concurrency", self.range_concurrency.is_some_and(|n| n != 0)),
@@ -276,11 +275,8 @@ impl LoaderYaml {
             "ignore" => OnDuplicate::Ignore,
             _ => OnDuplicate::Error,
         };
-        if on_duplicate == OnDuplicate::Ignore {
-            warnings.push(
-                "`on-duplicate-logical: ignore` has no effect: the load stops at a row whose key the target already has"
-                    .to_owned(),
-            );
+        if non_empty(self.on_duplicate).is_some() {
+            warnings.push("`on-duplicate` in `loaders` has no effect: use `on-duplicate-logical`".to_owned());
         }
         let bytes = non_empty(self.max_bytes_per_second);
         let max_bytes_per_second = bytes.as_deref().map_or(Some(0), parse_size).ok_or_else(|| {
@@ -301,6 +297,7 @@ impl LoaderYaml {
             pool_size,
             on_duplicate,
             dir,
+            requests_physical_import: matches!(import_mode.as_str(), "physical" | "import-into"),
             max_rows_per_second: self.max_rows_per_second.unwrap_or(0),
             max_bytes_per_second,
             max_target_latency: Some(max_target_latency).filter(|d| !d.is_zero()),

@@ -172,7 +172,7 @@ codes! {
         "Set `import-mode` to `logical`, or remove the key.";
     OnDuplicateInvalid 20054 "config" Internal Medium NeedsPerson,
         "`on-duplicate-logical` of a loader is unknown.",
-        "Use `error` or `replace`.";
+        "Use `error`, `replace` or `ignore`.";
     ValidatorModeInvalid 20055 "config" Internal Medium NeedsPerson,
         "The mode of a validator is unknown.",
         "Use `none`, `fast` or `full`.";

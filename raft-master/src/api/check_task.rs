@@ -27,7 +27,7 @@ pub async fn handle(
 ) -> Result<CheckTaskResponse, HandlerError> {
     let ctx = &ctx;
     let file = ctx.resolve_config(&request.task)?;
-    let config = TaskConfig::parse(&file)?;
+    let config = TaskConfig::parse_submitted(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(ctx, &sources)?;
     check_start_time(&config, &request.start_time)?;

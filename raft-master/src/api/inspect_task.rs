@@ -33,7 +33,7 @@ pub async fn handle(
     if let Some(stored) = stored_config(&ctx, &name) {
         file = restore_secrets(&file, &ctx.open_config(&stored)?)?;
     }
-    let config = TaskConfig::parse(&file)?;
+    let config = TaskConfig::parse_submitted(&file)?;
     check_start_time(&config, &request.start_time)?;
     let sources = task_sources(&ctx, &config, &request.source_files).await?;
     let items =

@@ -59,7 +59,8 @@ async fn check_and_start(
     check_text: &mut String,
 ) -> Result<StartOutcome, HandlerError> {
     let file = ctx.resolve_config(&request.task)?;
-    let config = TaskConfig::parse(&file).map_err(|error| prefer_task_exists_error(ctx, &file, error))?;
+    let config =
+        TaskConfig::parse_submitted(&file).map_err(|error| prefer_task_exists_error(ctx, &file, error))?;
     let configured: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     let requested: BTreeSet<String> = match request.sources.is_empty() {
         true => configured.clone(),

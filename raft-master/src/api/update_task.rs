@@ -64,7 +64,7 @@ async fn check_and_update(
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
     let stored = ctx.open_config(&stored)?;
     let file = restore_secrets(&file, &stored)?;
-    let config = TaskConfig::parse(&file)?;
+    let config = TaskConfig::parse_submitted(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
     check_sources_exist(ctx, &sources)?;
     let running = ctx.state(|state| {

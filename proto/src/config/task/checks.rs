@@ -142,3 +142,15 @@ pub(super) fn validate_online_ddl_rule(rule: &str) -> Result<String, Error> {
             .error(format!("online-DDL rule `{rule}` is not a regular expression"))),
     }
 }
+
+/// Returns a warning if a rule can match without its capture group, as `^_(.+)_new|gho$` does. The anchors of such a
+/// rule each bind to one alternative. DM reads it in the same way, and another reading would change the tables of
+/// running tasks.
+pub(super) fn online_ddl_rule_warning(rule: &str) -> Option<String> {
+    regex::Regex::new(rule).is_ok_and(|regex| regex.static_captures_len().is_none()).then(|| {
+        format!(
+            "online-DDL rule `{rule}` can match without its capture group: enclose alternatives in `(?:` and `)`, \
+             or write one rule for each"
+        )
+    })
+}

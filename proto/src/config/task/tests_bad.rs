@@ -119,6 +119,7 @@ const CASES: &[(&str, &str, i32, &str)] = &[
     ("--consistency auto", "--filter shop", 20003, "`--filter shop`"),
     ("dir: \"./dumped_data\"", "import-mode: odd", 20053, "import-mode: odd"),
     ("dir: \"./dumped_data\"", "import-mode: physical", 51010, "import-mode"),
+    ("dir: \"./dumped_data\"", "import-mode: Physical", 51010, "import-mode"),
     ("on-duplicate-logical: error", "on-duplicate-logical: odd", 20054, "on-duplicate-logical: odd"),
     ("batch: 50", "safe-mode-duration: 5", 20060, "safe-mode-duration: 5"),
     ("batch: 50", "safe-mode: true, safe-mode-duration: 0s", 20061, "safe-mode"),
@@ -131,7 +132,7 @@ const CASES: &[(&str, &str, i32, &str)] = &[
 fn every_bad_file_gives_one_clear_error() {
     for (from, to, code, expected) in CASES {
         assert_eq!(FULL.matches(from).count(), 1, "the case must change one place: {from}");
-        let result = TaskConfig::parse(&FULL.replace(from, to));
+        let result = TaskConfig::parse_submitted(&FULL.replace(from, to));
         match (result, code) {
             (Ok(_), 0) => {}
             (Ok(_), _) => panic!("accepted: {to}"),
@@ -180,4 +181,9 @@ fn missing_or_invalid_sections_are_rejected() {
     ] {
         assert_eq!(TaskConfig::parse(&text).unwrap_err().code, code, "{text}");
     }
+}
+
+#[test]
+fn stored_task_with_physical_import_still_opens() {
+    assert!(TaskConfig::parse(&FULL.replace("dir: \"./dumped_data\"", "import-mode: Physical")).is_ok());
 }

@@ -7,7 +7,7 @@ use super::{
     raw::TaskYaml,
 };
 use crate::{
-    config::{non_empty, yaml},
+    config::{non_empty, unsupported_setting, yaml},
     error::{Code, Error},
 };
 use schemars::{Schema, schema_for};
@@ -22,6 +22,16 @@ impl TaskConfig {
     /// Reads and validates a task file.
     pub fn parse(yaml: &str) -> Result<Self, Error> {
         validate(Self::decode(yaml)?)
+    }
+
+    /// Like [`Self::parse`], for a file that a user submits. Earlier releases have stored tasks with
+    /// `import-mode: Physical`, which must keep running.
+    pub fn parse_submitted(yaml: &str) -> Result<Self, Error> {
+        let task = Self::parse(yaml)?;
+        if task.subtasks.iter().any(|subtask| subtask.loader.requests_physical_import) {
+            return Err(unsupported_setting("`import-mode` other than `logical`"));
+        }
+        Ok(task)
     }
 
     /// Checks only key names and value types, as dmctl does before it sends the file. Returns the task name.
@@ -124,6 +134,7 @@ fn validate_online_ddl(
     };
     let shadow = rules(&task.shadow_table_rules, DEFAULT_SHADOW_TABLE_RULE)?;
     let trash = rules(&task.trash_table_rules, DEFAULT_TRASH_TABLE_RULE)?;
+    warnings.extend(shadow.iter().chain(&trash).filter_map(|rule| checks::online_ddl_rule_warning(rule)));
     if !scheme.is_empty() {
         warnings.push("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned());
     }

@@ -74,7 +74,7 @@ async fn convert_task(
             return Err(ApiError::bad_request("the request must contain `task` or `task_config_file`"));
         }
     };
-    let config = TaskConfig::parse(&without_secrets(&file)?)?;
+    let config = TaskConfig::parse_submitted(&without_secrets(&file)?)?;
     let lost = if from_file { unsupported_settings(&config)? } else { Vec::new() };
     if !lost.is_empty() {
         let message = format!(
@@ -94,7 +94,7 @@ fn parse_template(file: &str) -> Result<Task, ApiError> {
 /// Creates or updates a template and returns it as stored.
 async fn store_template(client: &Client, op: DocumentOp, task: &Task) -> Result<Task, ApiError> {
     let mut file = task_file(task)?;
-    parse_template(&file)?;
+    TaskConfig::parse_submitted(&without_secrets(&file)?)?;
     if op == DocumentOp::UpdateDocument {
         let none = String::new();
         let templates =

@@ -66,7 +66,7 @@ pub(super) const IGNORED_CLAUSES: [&str; 54] = [
     "TRANSACTIONAL",
     "ENCRYPTED",
     "ENCRYPTION_KEY_ID",
-    "ITEF_QUOTES",
+    "IETF_QUOTES",
     "DATA",
     "INDEX",
     "PASSWORD",

@@ -134,6 +134,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         max_target_latency,
         max_history_length,
         dir,
+        requests_physical_import: _,
     } = loader;
     let other = &back.loader;
     names.extend(flagged_names([
