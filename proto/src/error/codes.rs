@@ -450,7 +450,7 @@ codes! {
         "The changed rules of an existing task include tables that were never loaded.",
         "Start the task with its previous rules, and migrate the added tables in a separate task.";
     GtidOutOfOrder 51042 "sync-unit" Upstream High NeedsPerson,
-        "A MariaDB source logged a GTID out of order, which `gtid_strict_mode=ON` would have rejected. The GTID does not show whether the transaction was already applied.",
+        "A MariaDB source logged a GTID out of order, which `gtid_strict_mode=ON` would have rejected. The task cannot continue by binlog position, because later transactions may already be applied.",
         "Run `dmctl stop-task`. Set `enable-gtid: false` in the source file and run `dmctl operate-source update FILE`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `dmctl start-task --remove-meta`.";
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A configuration cannot be encrypted or decrypted, because the masters have no secret key or the wrong one.",
@@ -581,4 +581,13 @@ codes! {
     MigrationStopped 51132 "dmctl" Internal High NeedsPerson,
         "`dmctl migrate` cannot continue, because a check or the task has failed.",
         "Fix the reported cause, then run the same command again.";
+    ReplicatingByPosition 51145 "sync-unit" Upstream Low NeedsPerson,
+        "A MariaDB source logged a GTID out of order. The task continues by binlog position, so it cannot follow a failover of the source.",
+        "Keep the source's address on the same server while the task runs.";
+    SourceLacksEarlierGtids 51146 "sync-unit" Upstream Medium NeedsPerson,
+        "The source lacks GTIDs from before the start of the task. Replication continues.",
+        "Run `dmctl diff` to check that the source has the rows of these transactions.";
+    LoadPositionInexact 51147 "load-unit" Internal Medium NeedsPerson,
+        "The loaded rows are from several binlog positions, so a new incremental task would apply some changes twice.",
+        "To replicate from this load, run `dmctl stop-task`, set `task-mode: all` in the same task file, and start the task again.";
 }
