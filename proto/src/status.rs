@@ -4,7 +4,7 @@ use std::time::Duration;
 use crate::{
     UnitKind,
     ddl_text::normalise_ddl,
-    error::Scope,
+    error::{Code, Scope},
     pb::{
         DiffProgress, DiffStage, DiffSummary, DumpStatus, LoadStatus, ProcessResult, RelayStatus,
         Stage as PbStage, SubTaskStatus, SubtaskState, SyncStatus, TableLoadStatus, UnitType,
@@ -117,6 +117,9 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
                     status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
                     if ddl.waits {
                         status.conflict_msg.clone_from(&ddl.reason);
+                    }
+                    if report.errors.iter().any(|error| error.code == Code::ShardConflict.number()) {
+                        status.block_ddl_owner = format!("{source}-`{}`.`{}`", ddl.schema, ddl.table);
                     }
                 }
                 Detail::Sync(status)

@@ -252,7 +252,7 @@ codes! {
         "The columns of a row event do not match the target table, or the tracked definition of the source table.",
         "If the target table lacks a column, add the column there. If the tracked definition is wrong, set the definition that the table had at this position with `dmctl binlog-schema update TASK DATABASE TABLE FILE`. Then run `dmctl resume-task`.";
     ShardConflict 36062 "sync-unit" Internal High NeedsPerson,
-        "A shard's DDL statement conflicts with the other shards of the merged table, and `strict-optimistic-shard-mode` is set.",
+        "A shard's DDL statement conflicts with the other shards of the merged table, and waiting cannot resolve the conflict or `strict-optimistic-shard-mode` is set.",
         "Apply the same change to the other shards, or inspect the lock with `dmctl shard-ddl-lock`. Then run `dmctl resume-task`.";
     DdlUnparseable 36067 "sync-unit" Internal High NeedsPerson,
         "A DDL statement or table definition cannot be parsed, or cannot be executed on the target as written.",
@@ -581,6 +581,12 @@ codes! {
     MigrationStopped 51132 "dmctl" Internal High NeedsPerson,
         "`dmctl migrate` cannot continue, because a check or the task has failed.",
         "Fix the reported cause, then run the same command again.";
+    ShardColumnRecreated 51140 "sync-unit" Internal Medium NeedsPerson,
+        "A shard has dropped a column and added it again, and other shards of the merged table have not.",
+        "Alter the remaining shards, which `dmctl shard-ddl-lock` lists.";
+    ShardColumnsDiffer 51141 "dm-master" Upstream High NeedsPerson,
+        "The load would create a merged table from a shard whose columns cannot hold the rows of another shard.",
+        "Give the shards the same columns, or create the target table with columns that accept the rows of all shards.";
     ReplicatingByPosition 51145 "sync-unit" Upstream Low NeedsPerson,
         "A MariaDB source logged a GTID out of order. The task continues by binlog position, so it cannot follow a failover of the source.",
         "Keep the source's address on the same server while the task runs.";

@@ -25,6 +25,7 @@ pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOr
         since: open.serial,
         seen: reported_shards(task).map(|shards| shards.serial).max().unwrap_or(0),
         made: column_creation_serials(task, &open.target_key()),
+        ..ShardTurn::default()
     });
     Some(ShardOrder { digest: shards.report.digest, turn })
 }

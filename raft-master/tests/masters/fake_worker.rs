@@ -355,7 +355,10 @@ impl WorkerSession for Service {
         self.script.lock().checks.push(request.into_inner());
         until("the pre-check to be unblocked", || async { (!self.script.lock().holds_checks).then_some(()) })
             .await;
-        Ok(Response::new(CheckResponse { items: self.script.lock().check.clone(), source: None }))
+        Ok(Response::new(CheckResponse {
+            items: self.script.lock().check.clone(),
+            ..CheckResponse::default()
+        }))
     }
 
     async fn definition(

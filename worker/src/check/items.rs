@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use dm_proto::{
     CheckState,
     pb::ServerFacts,
-    worker::{CheckItem, CheckResponse},
+    worker::{CheckItem, CheckResponse, ShardDefinition},
 };
 
 use crate::{failure::Failure, privileges::Grants};
@@ -24,11 +24,12 @@ pub struct CheckItems {
     started: Instant,
     list: Vec<CheckItem>,
     source: Option<ServerFacts>,
+    shards: Vec<ShardDefinition>,
 }
 
 impl Default for CheckItems {
     fn default() -> Self {
-        Self { started: Instant::now(), list: Vec::new(), source: None }
+        Self { started: Instant::now(), list: Vec::new(), source: None, shards: Vec::new() }
     }
 }
 
@@ -145,7 +146,7 @@ impl CheckItems {
     }
 
     pub fn into_response(self) -> CheckResponse {
-        CheckResponse { items: self.list, source: self.source }
+        CheckResponse { items: self.list, source: self.source, shards: self.shards }
     }
 
     pub fn into_list(self) -> Vec<CheckItem> {
