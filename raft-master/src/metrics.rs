@@ -20,6 +20,7 @@ pub struct Metrics {
     pub bindings: IntCounter,
     is_leader: IntGauge,
     worker_state: GaugeVec,
+    worker_lease: GaugeVec,
     ddl_waits: GaugeVec,
     unbound: IntGauge,
     without_worker: GaugeVec,
@@ -53,6 +54,13 @@ impl Metrics {
                 Opts::new(
                     "dm_master_worker_state",
                     "State of each worker: 0 offline, 1 without a source, 2 with a source; exported by the leader only",
+                ),
+                &["worker"],
+            )?)?,
+            worker_lease: registry.add(GaugeVec::new(
+                Opts::new(
+                    "dm_master_worker_lease_seconds",
+                    "How long each worker may currently be unresponsive before its sources move; exported by the leader only",
                 ),
                 &["worker"],
             )?)?,
@@ -114,6 +122,7 @@ impl Metrics {
     /// Refreshes the gauges that only the leader exports, or clears them on a follower.
     fn refresh_leader_gauges(&self, leader: Option<&LeaderState>, state: &State) {
         self.worker_state.reset();
+        self.worker_lease.reset();
         self.ddl_waits.reset();
         self.without_worker.reset();
         self.unbound.set(0);
@@ -130,6 +139,9 @@ impl Metrics {
                 (false, true) => 2.0,
             };
             self.worker_state.with_label_values(&[name]).set(value);
+        }
+        for (name, lease) in leader.workers.leases() {
+            self.worker_lease.with_label_values(&[name]).set(lease.as_secs_f64());
         }
         for (name, task) in &state.tasks {
             let waits = self.ddl_waits.with_label_values(&[name.as_str(), "Un-synced"]);

@@ -94,7 +94,7 @@ impl Settings {
             data_dir: config.data_dir.clone(),
             consensus,
             timing: Timing {
-                liveness: LivenessTimeouts { lease: config.lease_ttl, ..default.liveness },
+                liveness: config.lease_ttl.map_or(default.liveness, LivenessTimeouts::fixed),
                 rpc_timeout: config.rpc_timeout,
                 master_loss_grace: config.master_loss_grace,
                 balance_after: config.balance_after,

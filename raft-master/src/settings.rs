@@ -42,13 +42,27 @@ impl Settings {
     }
 }
 
-/// When a worker counts as dead.
+/// The limits of a worker's lease: the time for which it may be unresponsive before it counts as dead.
 #[derive(Clone, Copy, Debug)]
 pub struct LivenessTimeouts {
-    /// A worker that sends nothing for this long is considered dead.
+    /// The full lease.
     pub lease: Duration,
-    /// A worker that restarts within this time after exiting keeps its sources.
-    pub restart_grace: Duration,
+    /// The lease of a worker that has been responding quickly.
+    pub min_lease: Duration,
+}
+
+impl LivenessTimeouts {
+    /// Returns limits that do not let the lease adapt.
+    pub const fn fixed(lease: Duration) -> Self {
+        Self { lease, min_lease: lease }
+    }
+}
+
+impl Default for LivenessTimeouts {
+    fn default() -> Self {
+        // The minimum covers a ping interval and two TCP retransmissions.
+        Self { lease: Duration::from_secs(3), min_lease: Duration::from_millis(1200) }
+    }
 }
 
 /// The timeouts, intervals and limits of the leader.
@@ -75,11 +89,8 @@ pub struct Timing {
 impl Default for Timing {
     fn default() -> Self {
         Self {
-            liveness: LivenessTimeouts {
-                lease: Duration::from_secs(3),
-                restart_grace: Duration::from_millis(300),
-            },
-            ping_interval: Duration::from_millis(500),
+            liveness: LivenessTimeouts::default(),
+            ping_interval: Duration::from_millis(200),
             master_loss_grace: Duration::from_secs(600),
             connect_timeout: Duration::from_millis(1000),
             rpc_timeout: Duration::from_secs(30),

@@ -19,14 +19,6 @@ pub fn with_tls_hint(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Formats an error and all its causes, separated by colons.
-pub fn format_error_chain(error: &dyn std::error::Error) -> String {
-    match error.source() {
-        Some(source) => format!("{error}: {}", format_error_chain(source)),
-        None => error.to_string(),
-    }
-}
-
 /// Explains a TLS error in terms of the configuration keys. The caller must name the peer or file that "its
 /// certificate" refers to.
 pub fn describe_tls_error(error: &Error) -> String {

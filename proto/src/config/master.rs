@@ -98,12 +98,12 @@ pub struct MasterFile {
     #[arg(skip)]
     pub experimental: Option<Experimental>,
     /// How long a worker may be unresponsive before its sources move to other workers; at least `500ms`.
-    /// Default: `3s`.
+    /// Default: between 1.2 s and 3 s, depending on the worker's measured response times.
     #[arg(skip)]
     pub lease_ttl: Option<String>,
     /// Interval between the leader's heartbeats, from `20ms` to `300ms`. A round trip between masters must
-    /// take less than two intervals, and a failed leader is replaced after about seven. Use the same value on
-    /// every master. Default: `150ms`.
+    /// take less than two intervals, and an unresponsive leader is replaced after about seven. Use the same
+    /// value on every master. Default: `150ms`.
     #[arg(skip)]
     pub heartbeat_interval: Option<String>,
     /// How long workers keep running their tasks without contact with a master; `0` means no limit. Default:
@@ -182,8 +182,8 @@ pub struct MasterConfig {
     pub log: LogConfig,
     /// The timeout for requests to workers.
     pub rpc_timeout: Duration,
-    /// How long a worker may be unresponsive before its sources move.
-    pub lease_ttl: Duration,
+    /// How long a worker may be unresponsive before its sources move. `None` lets the leader adapt the time.
+    pub lease_ttl: Option<Duration>,
     /// The interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
     /// How long a worker keeps running without a master. Zero means no limit.
@@ -229,7 +229,7 @@ impl MasterConfig {
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
             log_format: text(self.log.format()),
             rpc_timeout: millis(self.rpc_timeout),
-            lease_ttl: millis(self.lease_ttl),
+            lease_ttl: self.lease_ttl.and_then(millis),
             heartbeat_interval: millis(self.heartbeat_interval),
             master_loss_grace: millis(self.master_loss_grace),
             balance_after: millis(self.balance_after),
@@ -315,14 +315,9 @@ impl MasterFile {
             .iter()
             .map(|a| parse_reachable_address(a, bad, "join"))
             .collect::<Result<_, _>>()?;
-        let duration = |key: &str, text: Option<String>, default: Duration| match non_empty(text) {
-            None => Ok(default),
-            Some(text) => parse_duration(&text).ok_or_else(|| {
-                Code::MasterDurationInvalid.error(format!("`{key}` `{text}` is not a duration"))
-            }),
-        };
-        let lease_ttl = duration("lease-ttl", self.lease_ttl, Duration::from_secs(3))?;
-        if lease_ttl < Duration::from_millis(500) {
+        let duration = |key, text, default| optional_duration(key, text).map(|set| set.unwrap_or(default));
+        let lease_ttl = optional_duration("lease-ttl", self.lease_ttl)?;
+        if lease_ttl.is_some_and(|lease| lease < Duration::from_millis(500)) {
             return Err(Code::MasterDurationInvalid.error("`lease-ttl` is below 500ms"));
         }
         let heartbeat_interval =
@@ -362,6 +357,13 @@ impl MasterFile {
             ignored_keys,
         })
     }
+}
+
+/// Parses the value of the duration `key`. An empty value counts as not set.
+fn optional_duration(key: &str, text: Option<String>) -> Result<Option<Duration>, Error> {
+    let Some(text) = non_empty(text) else { return Ok(None) };
+    let invalid = || Code::MasterDurationInvalid.error(format!("`{key}` `{text}` is not a duration"));
+    parse_duration(&text).map(Some).ok_or_else(invalid)
 }
 
 /// Parses `initial-cluster` into names and peer addresses. An empty list means only this master, `name` at
@@ -414,7 +416,7 @@ mod tests {
         assert_eq!((config.advertise_addr.as_str(), config.log.level.as_str()), ("10.0.0.1:8261", "warn"));
         assert_eq!(config.initial_cluster[1], ("m2".to_owned(), "127.0.0.1:8292".to_owned()));
         assert_eq!(config.data_dir, PathBuf::from("default.m1"));
-        assert_eq!(config.lease_ttl, Duration::from_secs(3));
+        assert_eq!(config.lease_ttl, None);
     }
 
     #[test]

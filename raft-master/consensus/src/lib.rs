@@ -17,6 +17,7 @@ mod identity;
 mod joint_membership;
 mod latency;
 mod later_version;
+mod leader_exit;
 mod leadership;
 mod machine;
 mod member;
@@ -29,6 +30,7 @@ mod snapshot;
 mod state;
 mod store;
 mod timers;
+mod transfer;
 mod types;
 
 pub use config::ConsensusConfig;

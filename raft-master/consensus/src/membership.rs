@@ -1,9 +1,7 @@
-//! Leadership transfers and membership changes.
+//! Membership changes.
 use std::{
-    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     future::Future,
-    sync::atomic::Ordering,
     time::Duration,
 };
 
@@ -16,9 +14,8 @@ use openraft::{
 };
 
 use crate::{
-    Consensus, Leadership, Machine, Member, MembershipError,
+    Consensus, Machine, Member, MembershipError,
     consensus::ADMISSION_TIMEOUT,
-    network,
     types::{PeerNode, TypeConfig},
 };
 
@@ -26,69 +23,6 @@ impl<M: Machine> Consensus<M> {
     /// Returns how long a member may go without acknowledging a heartbeat before it counts as unreachable.
     fn unreachable_timeout(&self) -> Duration {
         self.inner.config.election_max.max(Duration::from_secs(1))
-    }
-
-    /// Sets whether this member stands for election. Either way it votes, and leadership can be transferred
-    /// to it.
-    pub fn stand_for_election(&self, eligible: bool) {
-        // A member that is shutting down or has failed never stands for election again.
-        if self.ensure_running().is_ok() {
-            self.inner.raft.runtime_config().elect(eligible);
-            self.inner.evicted.store(!eligible, Ordering::Relaxed);
-        }
-    }
-
-    /// Transfers leadership to `to`, or else to the most up-to-date voter that stands for election, and waits
-    /// until that member is the leader.
-    pub async fn transfer_leader(&self, to: Option<u64>) -> Result<(), MembershipError> {
-        self.ensure_running().map_err(MembershipError::Fatal)?;
-        let metrics = self.inner.raft.metrics().borrow_watched().clone();
-        let own = self.inner.identity.node_id;
-        let Some(replication) = metrics.replication.filter(|_| metrics.current_leader == Some(own)) else {
-            return Err(MembershipError::NotLeader { leader: self.other_leader() });
-        };
-        let voters: BTreeSet<u64> = metrics.membership_config.membership().voter_ids().collect();
-        let mut others: Vec<_> =
-            replication.iter().filter(|(id, _)| **id != own && voters.contains(id)).collect();
-        others.sort_by_key(|(_, matched)| Reverse(**matched));
-        let others: Vec<u64> = others.into_iter().map(|(id, _)| *id).collect();
-        let target = match to {
-            Some(id) if id != own && voters.contains(&id) => id,
-            Some(id) => {
-                return Err(MembershipError::Rejected(format!(
-                    "member {id:x} is already the leader, or is not a voter"
-                )));
-            }
-            None => self.choose_successor(&others).await.ok_or_else(|| {
-                MembershipError::Rejected("there is no other voter to transfer leadership to".into())
-            })?,
-        };
-        let mut leadership = self.leadership();
-        let triggered = self.inner.raft.trigger().transfer_leader(target).await;
-        triggered.map_err(|error| MembershipError::Fatal(error.to_string()))?;
-        let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.id == target);
-        let waiting = leadership.wait_for(leads);
-        match tokio::time::timeout(self.inner.config.request_timeout, waiting).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => {
-                Err(MembershipError::Unknown("timed out waiting for the member to become the leader".into()))
-            }
-        }
-    }
-
-    /// Returns the first of `voters` that responds and is not evicted. Falls back to the first voter, because
-    /// an evicted leader is better than none.
-    async fn choose_successor(&self, voters: &[u64]) -> Option<u64> {
-        let (inner, members) = (&self.inner, self.members());
-        for &id in voters {
-            let Some(member) = members.iter().find(|member| member.id == id) else { continue };
-            let (addr, timeout) = (&member.peer_addr, inner.config.peer_timeout);
-            let hello = network::hello(&inner.identity, &inner.channels, addr, timeout).await;
-            if hello.is_ok_and(|hello| hello.node_id == id && !hello.evicted) {
-                return Some(id);
-            }
-        }
-        voters.first().copied()
     }
 
     /// Adds a running member as a learner and waits until it has caught up, then promotes it if

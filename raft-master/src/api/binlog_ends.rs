@@ -79,7 +79,7 @@ impl BinlogEnds {
     fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
         match self.request_ids.get(source) {
             None => Err(String::new()),
-            Some(Err(LinkState::Down | LinkState::Gone(_))) => Err(format!(
+            Some(Err(LinkState::Down | LinkState::Gone)) => Err(format!(
                 "`synced` is false because it cannot be confirmed: the worker of source {source} is not \
                  connected to the leader"
             )),

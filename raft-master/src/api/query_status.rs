@@ -135,7 +135,9 @@ fn source_status(
         Some(observed) => bound_status(ctx, ends, observed, task, task_names),
         None => {
             let mut response = unbound_status(source, task_names);
-            if let Some(pause) = ctx.leader.move_limit.throttle_reason(source, Instant::now()) {
+            if ctx.binding(source).is_none()
+                && let Some(pause) = ctx.leader.move_limit.throttle_reason(source, Instant::now())
+            {
                 response.msg = format!("{}; {pause}", response.msg);
             }
             let live = ctx.leader.workers.live(Instant::now());

@@ -4,6 +4,7 @@ mod assigner;
 mod balance;
 mod cutovers;
 mod diffs;
+mod lease_clock;
 mod reconcile;
 mod relocate;
 mod report_commands;

@@ -7,12 +7,12 @@ use std::{
 };
 
 use dm_proto::raft::command::Body;
-use dm_state::{State, plan};
+use dm_state::{Condition, State, plan};
 use futures::{StreamExt, stream};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use super::{report_commands::commands_from_report, throttle::pause_after_round};
+use super::{lease_clock::LeaseClock, report_commands::commands_from_report, throttle::pause_after_round};
 use crate::{
     handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
@@ -21,9 +21,6 @@ use crate::{
 
 /// How often leases are checked.
 const TICK_INTERVAL: Duration = Duration::from_millis(50);
-/// If this process was suspended for longer than this, missing heartbeats do not show that a worker has
-/// failed.
-const STALL_THRESHOLD: Duration = Duration::from_millis(1000);
 const MAX_CONCURRENT_PROPOSALS: usize = 32;
 /// Commands are truncated to this length in the log.
 const MAX_LOGGED_CHARS: usize = 300;
@@ -31,21 +28,22 @@ const MAX_LOGGED_CHARS: usize = 300;
 /// Runs the scheduler until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.cancel.clone();
+    let clock = LeaseClock::new(&node, &leader);
     tokio::select! {
         () = end.cancelled() => {}
-        () = reconcile(&node, &leader) => {}
+        () = clock.run() => {}
+        () = reconcile(&node, &leader, &clock) => {}
     }
     end.cancelled().await;
 }
 
 /// Plans and commits commands after each tick, worker message and applied log entry. Backs off after a failed
 /// commit.
-async fn reconcile(node: &Node, leader: &LeaderState) {
+async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
     let mut observed = leader.workers.changes();
     let mut applied = node.consensus.applied();
     let mut tick = tokio::time::interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut last_round = Instant::now();
     let mut backoff = Duration::ZERO;
     loop {
         tokio::select! {
@@ -53,15 +51,7 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
             _ = observed.changed() => {}
             changed = applied.changed() => if changed.is_err() { return },
         }
-        let now = Instant::now();
-        if now.duration_since(last_round) > STALL_THRESHOLD + backoff {
-            warn!(
-                pause_ms = now.duration_since(last_round).as_millis(),
-                "this process was stalled, restarting the worker leases"
-            );
-            leader.workers.restart_leases(now);
-        }
-        last_round = now;
+        let now = clock.now();
         if !node.consensus.quorum_fresh() {
             continue;
         }
@@ -73,7 +63,6 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
             false => (backoff * 2).clamp(TICK_INTERVAL, Duration::from_secs(1)),
         };
         tokio::time::sleep(backoff.max(pause_after_round(cost))).await;
-        last_round = Instant::now();
     }
 }
 
@@ -82,7 +71,13 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
 fn plan_commands(state: &State, leader: &LeaderState, now: Instant, max_command: usize) -> Vec<Body> {
     leader.workers.set_registered(state, now);
     let mut liveness = leader.workers.liveness(now);
-    liveness.not_movable = leader.move_limit.throttled_sources(now);
+    let mut throttled = leader.move_limit.throttled_sources(now);
+    // A dead worker's source always moves. Such moves cannot repeat faster than workers recover.
+    throttled.retain(|source| {
+        let binding = state.sources.get(source).and_then(|source| source.binding.as_ref());
+        binding.is_none_or(|binding| leader.workers.condition(&binding.worker, now) != Condition::Dead)
+    });
+    liveness.not_movable = throttled;
     liveness.not_movable.extend(leader.reserved.sources());
     let reports = leader.workers.reports();
     let mut from_reports = Vec::new();

@@ -17,12 +17,11 @@ use tracing::{debug, error, info, warn};
 
 use super::stream_state::StreamState;
 use crate::{
-    leader::{BinlogEndRequests, DialError, LeaderState, dial},
+    leader::{BinlogEndRequests, DialError, LeaderState, PingState, dial},
     node::Node,
 };
 
-/// The delays between connection attempts. They start short, so that a restart is detected within the restart
-/// grace period.
+/// The delays between connection attempts. They start short, so that a session is restored within the lease.
 const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(500)];
 /// The size limit of a session message. It is large because reports and assignments are complete, not
@@ -112,13 +111,13 @@ impl Session {
                 }
                 (_, StreamEnd::Replaced(other)) => {
                     debug!(%worker, other, "another process responds at the worker's address");
-                    workers.record_exited(worker, self.incarnation, Instant::now());
+                    workers.record_exited(worker, self.incarnation);
                     false
                 }
             },
             Err(error @ DialError::Refused(_)) => {
                 debug!(%worker, %error, "worker process has exited");
-                workers.record_exited(worker, self.incarnation, Instant::now());
+                workers.record_exited(worker, self.incarnation);
                 false
             }
             Err(error) => {
@@ -176,26 +175,15 @@ impl Session {
                 message = up.message() => match message {
                     Ok(Some(message)) => {
                         last_up = Instant::now();
-                        match &message.body {
-                            Some(up::Body::Pong(pong)) => sent.record_pong(pong.id),
-                            Some(up::Body::Hello(hello)) => {
-                                sent.keeps_configs = hello.keeps_configs;
-                                let uptime = Duration::from_millis(hello.uptime_ms);
-                                let started = last_up.checked_sub(uptime).filter(|_| !uptime.is_zero());
-                                self.leader.workers.record_start_time(&self.worker, self.incarnation, started);
-                                // Use the sender's incarnation, because another process may respond at this address.
-                                self.leader.workers.record_checkpoint_format(&self.worker, message.incarnation, checkpoint_format(hello));
-                                self.leader.workers.record_features(&self.worker, message.incarnation, hello);
-                                if hello.answers_questions {
-                                    self.leader.workers.enable_end_requests(&self.worker, self.incarnation, Arc::clone(&questions));
-                                }
-                            }
-                            _ => {}
+                        if let Some(up::Body::Hello(hello)) = &message.body {
+                            sent.keeps_configs = hello.keeps_configs;
+                            self.record_hello(message.incarnation, hello, &questions);
                         }
-                        // A worker that does not respond to pings receives nothing, so its reports must not
-                        // renew the lease.
-                        let alive_at = sent.pending_ping_time().unwrap_or(last_up);
-                        if let Some(ended) = self.handle_message(message, alive_at, reported) {
+                        let ping = match &message.body {
+                            Some(up::Body::Pong(pong)) => sent.record_pong(pong.id),
+                            _ => sent.ping_state(),
+                        };
+                        if let Some(ended) = self.handle_message(message, ping, reported) {
                             return ended;
                         }
                     }
@@ -219,7 +207,7 @@ impl Session {
             if last_up.elapsed() > lease {
                 return StreamEnd::Lost("the worker sent no message within the lease timeout".into());
             }
-            if sent.pending_ping_time().is_some_and(|at| at.elapsed() > lease) {
+            if matches!(sent.ping_state(), PingState::Pending(at) if at.elapsed() > lease) {
                 return StreamEnd::Lost(
                     "the worker sends reports but has not responded to a ping within the lease timeout"
                         .into(),
@@ -228,9 +216,22 @@ impl Session {
         }
     }
 
-    /// Records a message of the worker and, unless it is a hello, renews the lease as of `now`. Sets
-    /// `reported` for a report. Returns the reason if the stream must be closed.
-    fn handle_message(&self, message: Up, now: Instant, reported: &mut bool) -> Option<StreamEnd> {
+    /// Records what the process `sender` reports about itself. It may be another process at the worker's address.
+    fn record_hello(&self, sender: u64, hello: &Hello, questions: &Arc<BinlogEndRequests>) {
+        let (workers, worker) = (&self.leader.workers, &self.worker);
+        let uptime = Duration::from_millis(hello.uptime_ms);
+        let started = Instant::now().checked_sub(uptime).filter(|_| !uptime.is_zero());
+        workers.record_start_time(worker, self.incarnation, started);
+        workers.record_checkpoint_format(worker, sender, checkpoint_format(hello));
+        workers.record_features(worker, sender, hello);
+        if hello.answers_questions {
+            workers.enable_end_requests(worker, self.incarnation, Arc::clone(questions));
+        }
+    }
+
+    /// Records a message of the worker and, unless it is a hello, renews the lease. Sets `reported` for a report.
+    /// Returns the reason if the stream must be closed.
+    fn handle_message(&self, message: Up, ping: PingState, reported: &mut bool) -> Option<StreamEnd> {
         if message.incarnation != self.incarnation {
             return Some(StreamEnd::Replaced(message.incarnation));
         }
@@ -243,7 +244,7 @@ impl Session {
             }
             Some(up::Body::Pong(_)) | None => None,
         };
-        self.leader.workers.record_message(&self.worker, self.incarnation, report, now);
+        self.leader.workers.record_message(&self.worker, self.incarnation, report, ping);
         None
     }
 

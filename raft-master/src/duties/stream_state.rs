@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::leader::WorkerAssignment;
+use crate::leader::{PingState, WorkerAssignment};
 
 #[derive(Default)]
 pub struct StreamState {
@@ -44,17 +44,17 @@ impl StreamState {
 
     /// Records that the worker has acknowledged ping `id`. Clears the pending ping unless that was sent
     /// later.
-    pub fn record_pong(&mut self, id: u64) {
-        if self.pending_ping.is_some_and(|(open, _)| id >= open) {
-            // A later ping may be in flight. The timer then restarts with the next ping.
-            self.pending_ping = None;
+    pub fn record_pong(&mut self, id: u64) -> PingState {
+        // A later ping may be in flight. The timer then restarts with the next ping.
+        match self.pending_ping.take_if(|(pending, _)| id >= *pending) {
+            Some((_, sent)) => PingState::Acknowledged(sent),
+            None => self.ping_state(),
         }
     }
 
-    /// Returns when the oldest unacknowledged ping was sent. This detects a worker that still sends reports
-    /// but receives nothing.
-    pub fn pending_ping_time(&self) -> Option<Instant> {
-        self.pending_ping.map(|(_, at)| at)
+    /// Returns the oldest unacknowledged ping. This detects a worker that still sends reports but receives nothing.
+    pub fn ping_state(&self) -> PingState {
+        self.pending_ping.map_or(PingState::Idle, |(_, sent)| PingState::Pending(sent))
     }
 }
 
@@ -65,18 +65,16 @@ mod tests {
     #[test]
     fn the_oldest_unacknowledged_ping_is_tracked() {
         let mut sent = StreamState::default();
-        assert!(sent.ping_due(Duration::from_secs(1)) && sent.pending_ping_time().is_none());
+        assert!(sent.ping_due(Duration::MAX) && sent.ping_state() == PingState::Idle);
         sent.record_ping();
-        let first = sent.pending_ping_time();
-        assert!(first.is_some() && !sent.ping_due(Duration::from_secs(1)));
+        let PingState::Pending(first) = sent.ping_state() else { panic!("no ping is pending") };
+        assert!(!sent.ping_due(Duration::MAX));
         sent.record_ping();
-        assert_eq!(sent.pending_ping_time(), first);
-        sent.record_pong(0);
-        assert_eq!(sent.pending_ping_time(), first, "the pong matches no pending ping");
-        sent.record_pong(1);
-        assert!(sent.pending_ping_time().is_none());
+        assert_eq!(sent.record_pong(0), PingState::Pending(first), "the pong matches no pending ping");
+        assert_eq!(sent.record_pong(1), PingState::Acknowledged(first));
+        assert_eq!(sent.record_pong(2), PingState::Idle);
         sent.record_ping();
-        assert!(sent.pending_ping_time() > first);
+        assert!(matches!(sent.ping_state(), PingState::Pending(third) if third > first));
         assert_eq!(sent.next_ping_id(), 4);
     }
 }

@@ -1,7 +1,7 @@
 //! The connection from the leader to a worker.
-use std::{error::Error, io, time::Duration};
+use std::time::Duration;
 
-use dm_net::{Security, format_error_chain};
+use dm_net::{Security, format_error_chain, is_connection_refused};
 use tonic::transport::{Channel, Endpoint};
 
 /// Why the leader cannot connect to a worker. The sources of a process that has exited fail over sooner.
@@ -40,12 +40,6 @@ pub async fn dial(
         Ok(Err(error)) if is_connection_refused(&error) => Err(DialError::Refused(address.to_owned())),
         Ok(Err(error)) => Err(unreachable(format_error_chain(&error))),
     }
-}
-
-fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
-    let io = error.downcast_ref::<io::Error>();
-    io.is_some_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
-        || error.source().is_some_and(is_connection_refused)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Limits how often a source moves, so that workers in a crash loop do not cause constant failovers.
+//! Limits how often a source moves, so that a persistent fault does not fill the Raft log with bindings.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},

@@ -1,12 +1,14 @@
 //! What the leader has observed of one worker process.
 use std::{sync::Arc, time::Instant};
 
-use dm_proto::worker::{Report, SourceReport, SubtaskReport};
+use dm_proto::{
+    UnitKind,
+    worker::{Report, SourceReport, Stage, SubtaskReport},
+};
 use dm_state::Condition;
 use tonic::transport::Channel;
 
-use super::binlog_end_requests::BinlogEndRequests;
-use crate::settings::LivenessTimeouts;
+use super::{binlog_end_requests::BinlogEndRequests, lease::Lease};
 
 /// State of the connection to the worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,9 +17,19 @@ pub enum LinkState {
     Down,
     /// A session is open.
     Open,
-    /// The process has exited. Since this time, connections are refused or another process responds at the
-    /// address.
-    Gone(Instant),
+    /// The process has exited: connections are refused, or another process responds at the address.
+    Gone,
+}
+
+/// How a message of the worker relates to the leader's pings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PingState {
+    /// No ping is waiting for a response.
+    Idle,
+    /// The ping that was sent at this time is still unacknowledged.
+    Pending(Instant),
+    /// The message acknowledges the ping that was sent at this time.
+    Acknowledged(Instant),
 }
 
 /// Observed state of one worker process.
@@ -25,8 +37,8 @@ pub enum LinkState {
 pub struct Observation {
     /// Identifies the worker process.
     pub incarnation: u64,
-    /// When this leader began to observe the process.
-    pub since: Instant,
+    /// The process counts as dead while this lease is expired.
+    pub lease: Lease,
     /// When the process started. `None` before its hello, and for versions that do not report their uptime.
     pub started: Option<Instant>,
     /// The checkpoint format that the process has reported, or 0 if it has not reported one yet.
@@ -54,10 +66,10 @@ pub struct Observation {
 
 impl Observation {
     /// Creates the observation of a process from which no message has arrived yet.
-    pub fn unknown(incarnation: u64, now: Instant) -> Self {
+    pub fn unknown(incarnation: u64, lease: Lease) -> Self {
         Self {
             incarnation,
-            since: now,
+            lease,
             started: None,
             checkpoint_format: 0,
             runs_diffs: None,
@@ -72,22 +84,41 @@ impl Observation {
         }
     }
 
-    /// Returns the start of the current lease: the last message or the start of the observation, whichever is
-    /// later.
-    pub fn lease_start(&self) -> Instant {
-        self.last_heard.unwrap_or(self.since).max(self.since)
+    /// Renews the lease for a message that arrives `now`, and stores the report if the message has one.
+    pub fn record_message(&mut self, report: Option<Report>, ping: PingState, now: Instant) {
+        // A worker that does not respond to pings receives nothing, so its reports must not renew the lease.
+        let alive_at = if let PingState::Pending(sent) = ping { sent } else { now };
+        self.last_heard = Some(alive_at);
+        if let Some(report) = report {
+            self.report = Some((Arc::new(report), alive_at));
+        }
+        self.lease.renew(alive_at, now);
+        if let PingState::Acknowledged(sent) = ping {
+            self.lease.adapt(sent, now);
+        }
+        if self.needs_full_lease() {
+            self.lease.extend_to_full(now);
+        }
+    }
+
+    /// Returns whether the worker is still receiving or persisting an assignment, which delays its pings, or is doing
+    /// work that a needless move would discard.
+    fn needs_full_lease(&self) -> bool {
+        let Some((report, _)) = &self.report else { return true };
+        report.obeyed.as_ref().is_none_or(|obeyed| obeyed.revision < self.sent_revision)
+            || report.sources.iter().flat_map(|source| &source.subtasks).any(is_costly_to_move)
     }
 
     /// Returns whether the process counts as live, dead, released or unknown at `now`.
-    pub fn condition(&self, now: Instant, timeouts: LivenessTimeouts) -> Condition {
+    pub fn condition(&self, now: Instant) -> Condition {
         if self.report.as_ref().is_some_and(|(report, _)| report.leaving) {
             return Condition::Released;
         }
-        if now.duration_since(self.lease_start()) >= timeouts.lease {
+        if self.lease.is_expired(now) {
             return Condition::Dead;
         }
         match self.link {
-            LinkState::Gone(since) if now.duration_since(since) >= timeouts.restart_grace => Condition::Dead,
+            LinkState::Gone => Condition::Dead,
             LinkState::Open if self.last_heard.is_some() => Condition::Live,
             _ => Condition::Unknown,
         }
@@ -114,40 +145,77 @@ impl Observation {
     }
 }
 
+/// Returns whether a move would lose the snapshot of a full load, or kill a running DDL statement.
+fn is_costly_to_move(subtask: &SubtaskReport) -> bool {
+    subtask.stage() == Stage::Running
+        && (subtask.unit().is_some_and(UnitKind::copies_tables)
+            || subtask.sync.as_ref().is_some_and(|sync| !sync.blocking_ddl.is_empty()))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::*;
+    use dm_proto::worker::{Authority, SyncProgress};
 
-    const TIMEOUTS: LivenessTimeouts =
-        LivenessTimeouts { lease: Duration::from_secs(3), restart_grace: Duration::from_millis(300) };
+    use super::*;
+    use crate::settings::LivenessTimeouts;
+
+    fn observation(start: Instant) -> Observation {
+        Observation::unknown(1, Lease::new(LivenessTimeouts::default(), start))
+    }
 
     #[test]
     fn a_worker_is_dead_when_its_lease_expires() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut observation = Observation::unknown(1, start);
-        assert_eq!(observation.condition(at(2999), TIMEOUTS), Condition::Unknown);
-        assert_eq!(observation.condition(at(3000), TIMEOUTS), Condition::Dead, "one lease without a session");
+        let mut observation = observation(start);
+        assert_eq!(observation.condition(at(2999)), Condition::Unknown);
+        assert_eq!(observation.condition(at(3000)), Condition::Dead, "one lease without a session");
         observation.link = LinkState::Open;
-        observation.last_heard = Some(at(5000));
-        assert_eq!(observation.condition(at(5001), TIMEOUTS), Condition::Live);
+        observation.record_message(None, PingState::Idle, at(5000));
+        assert_eq!(observation.condition(at(5001)), Condition::Live);
         observation.link = LinkState::Down;
         assert_eq!(
-            observation.condition(at(6000), TIMEOUTS),
+            observation.condition(at(6000)),
             Condition::Unknown,
             "a lost connection does not prove a failure"
         );
-        assert_eq!(observation.condition(at(8000), TIMEOUTS), Condition::Dead);
+        assert_eq!(observation.condition(at(8000)), Condition::Dead);
     }
 
     #[test]
-    fn a_refused_connection_means_dead_after_the_restart_grace() {
+    fn a_refused_connection_means_dead_at_once() {
         let start = Instant::now();
-        let mut observation = Observation::unknown(1, start);
-        observation.link = LinkState::Gone(start);
-        assert_eq!(observation.condition(start + Duration::from_millis(299), TIMEOUTS), Condition::Unknown);
-        assert_eq!(observation.condition(start + Duration::from_millis(300), TIMEOUTS), Condition::Dead);
+        let observation = Observation { link: LinkState::Gone, ..observation(start) };
+        assert_eq!(observation.condition(start), Condition::Dead);
+    }
+
+    #[test]
+    fn a_load_a_ddl_statement_and_a_new_assignment_keep_the_full_lease() {
+        let lease_ms = |unit: UnitKind, ddl: &str, sent_revision| {
+            let subtask = SubtaskReport {
+                stage: Stage::Running.into(),
+                unit: unit.as_str().into(),
+                sync: Some(SyncProgress { blocking_ddl: ddl.into(), ..Default::default() }),
+                ..Default::default()
+            };
+            let report = Report {
+                obeyed: Some(Authority { revision: 7, ..Default::default() }),
+                sources: vec![SourceReport { subtasks: vec![subtask], ..Default::default() }],
+                ..Default::default()
+            };
+            let now = Instant::now();
+            let mut observation = Observation { sent_revision, ..observation(now) };
+            observation.record_message(Some(report), PingState::Idle, now);
+            for _ in 0..5 {
+                observation.record_message(None, PingState::Acknowledged(now), now);
+            }
+            observation.lease.duration().as_millis()
+        };
+        assert_eq!(lease_ms(UnitKind::Sync, "", 7), 1200);
+        assert_eq!(lease_ms(UnitKind::Load, "", 7), 3000);
+        assert_eq!(lease_ms(UnitKind::Sync, "ALTER TABLE t FORCE", 7), 3000);
+        assert_eq!(lease_ms(UnitKind::Sync, "", 8), 3000);
     }
 }

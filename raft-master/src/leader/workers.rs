@@ -5,7 +5,7 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use dm_proto::worker::{Hello, Report};
@@ -16,7 +16,8 @@ use tonic::transport::Channel;
 
 use super::{
     binlog_end_requests::BinlogEndRequests,
-    observation::{LinkState, Observation},
+    lease::Lease,
+    observation::{LinkState, Observation, PingState},
     reports::WorkerReport,
 };
 use crate::settings::LivenessTimeouts;
@@ -57,10 +58,11 @@ impl ObservedWorkers {
         for (name, worker) in state.workers.iter().filter(|(_, w)| w.incarnation != 0) {
             let lease_start = match workers.get(name) {
                 Some(observation) if observation.incarnation == worker.incarnation => continue,
-                Some(previous) => previous.lease_start(),
+                Some(previous) => previous.lease.start(),
                 None => now,
             };
-            workers.insert(name.clone(), Observation::unknown(worker.incarnation, lease_start));
+            let lease = Lease::new(self.timeouts, lease_start);
+            workers.insert(name.clone(), Observation::unknown(worker.incarnation, lease));
         }
     }
 
@@ -124,24 +126,19 @@ impl ObservedWorkers {
     }
 
     /// Records that the process has exited: connections are refused, or another process responds.
-    pub fn record_exited(&self, worker: &str, incarnation: u64, now: Instant) {
+    pub fn record_exited(&self, worker: &str, incarnation: u64) {
         self.observe(worker, incarnation, |observation| {
-            if !matches!(observation.link, LinkState::Gone(_)) {
-                observation.link = LinkState::Gone(now);
-            }
+            observation.link = LinkState::Gone;
             observation.channel = None;
             observation.end_requests = None;
             observation.sent_revision = 0;
         });
     }
 
-    /// Renews the worker's lease as of `now`, and stores the report if the message had one.
-    pub fn record_message(&self, worker: &str, incarnation: u64, report: Option<Report>, now: Instant) {
+    /// Renews the worker's lease, and stores the report if the message had one.
+    pub fn record_message(&self, worker: &str, incarnation: u64, report: Option<Report>, ping: PingState) {
         self.observe(worker, incarnation, |observation| {
-            observation.last_heard = Some(now);
-            if let Some(report) = report {
-                observation.report = Some((Arc::new(report), now));
-            }
+            observation.record_message(report, ping, Instant::now())
         });
     }
 
@@ -150,13 +147,21 @@ impl ObservedWorkers {
     pub fn record_assignment(&self, worker: &str, incarnation: u64, index: u64, sent: Option<u64>) {
         self.observe(worker, incarnation, |observation| {
             observation.computed_index = observation.computed_index.max(index);
-            observation.sent_revision = sent.unwrap_or(observation.sent_revision);
+            if let Some(revision) = sent {
+                observation.sent_revision = revision;
+                observation.lease.extend_to_full(Instant::now());
+            }
         });
     }
 
-    /// Restarts the leases of all workers. The leader calls this after its own process was stalled.
-    pub fn restart_leases(&self, now: Instant) {
-        self.lock().values_mut().for_each(|observation| observation.since = now);
+    /// Postpones the expiry of all leases by a `pause` in which this leader could not ping the workers.
+    pub fn postpone_leases(&self, pause: Duration, now: Instant) {
+        self.lock().values_mut().for_each(|observation| observation.lease.postpone(pause, now));
+    }
+
+    /// Returns the current length of each worker's lease.
+    pub fn leases(&self) -> Vec<(String, Duration)> {
+        self.lock().iter().map(|(name, observation)| (name.clone(), observation.lease.duration())).collect()
     }
 
     /// Returns a copy of the observation of a worker.
@@ -166,17 +171,13 @@ impl ObservedWorkers {
 
     /// Returns the liveness of a worker's registered process. An unregistered worker counts as dead.
     pub fn condition(&self, worker: &str, now: Instant) -> Condition {
-        self.lock()
-            .get(worker)
-            .map_or(Condition::Dead, |observation| observation.condition(now, self.timeouts))
+        self.lock().get(worker).map_or(Condition::Dead, |observation| observation.condition(now))
     }
 
     /// Returns the names of all live workers.
     pub fn live(&self, now: Instant) -> Vec<String> {
         let workers = self.lock();
-        let live = workers
-            .iter()
-            .filter(|(_, observation)| observation.condition(now, self.timeouts) == Condition::Live);
+        let live = workers.iter().filter(|(_, observation)| observation.condition(now) == Condition::Live);
         live.map(|(name, _)| name.clone()).collect()
     }
 
@@ -195,7 +196,7 @@ impl ObservedWorkers {
     pub fn liveness(&self, now: Instant) -> Liveness {
         let workers = self.lock();
         let conditions = workers.iter().map(|(name, observation)| {
-            let condition = observation.condition(now, self.timeouts);
+            let condition = observation.condition(now);
             let Observation { incarnation, checkpoint_format, .. } = *observation;
             (name.clone(), WorkerLiveness { incarnation, condition, checkpoint_format })
         });
@@ -205,8 +206,6 @@ impl ObservedWorkers {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use dm_proto::raft::{RegisterWorker, command::Body};
     use dm_state::{apply, command};
 
@@ -214,19 +213,17 @@ mod tests {
 
     #[test]
     fn a_worker_in_a_crash_loop_is_dead_after_one_lease() {
-        let timeouts =
-            LivenessTimeouts { lease: Duration::from_secs(3), restart_grace: Duration::from_millis(300) };
+        let timeouts = LivenessTimeouts::default();
         let (workers, mut state, start) = (ObservedWorkers::new(timeouts), State::default(), Instant::now());
         let at = |ms| start + Duration::from_millis(ms);
         for round in 0..20_u64 {
             let body = RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: round + 1 };
             apply(&mut state, &command(0, Body::RegisterWorker(body))).unwrap();
             workers.set_registered(&state, at(round * 200));
-            workers.record_exited("w", round + 1, at(round * 200 + 10));
         }
         assert_eq!(workers.condition("w", at(19 * 200 + 20)), Condition::Dead);
         // A process that responds is live.
-        workers.record_message("w", 20, None, at(4000));
+        workers.observe("w", 20, |observation| observation.record_message(None, PingState::Idle, at(4000)));
         workers.observe("w", 20, |observation| observation.link = LinkState::Open);
         assert_eq!(workers.condition("w", at(4001)), Condition::Live);
     }

@@ -254,7 +254,7 @@ async fn an_oversized_assignment_moves_no_source() {
 /// Asserts that `two` gets no source while `one` receives pings for more than two leases.
 async fn assert_no_failover(one: &FakeWorker, two: &FakeWorker) {
     let pings = one.with(|s| s.pings);
-    until("pings", || async { one.with(|s| s.pings >= pings + 14).then_some(()) }).await;
+    until("pings", || async { one.with(|s| s.pings >= pings + 32).then_some(()) }).await;
     assert!(two.with(|s| s.epochs.is_empty()), "{:?}", two.with(|s| s.epochs.clone()));
 }
 

@@ -115,7 +115,7 @@ async fn balancing_moves_only_what_the_empty_worker_reads() {
     assert!(cluster.start_task(files::task("t1", &["s2", "s3", "s4"]), &[]).await.result);
     let earlier = join(&cluster, "w2", 102, Version::First).await;
     earlier.wait_epoch_above("s1", 0).await;
-    wait_for_pings(&earlier, 4).await;
+    wait_for_pings(&earlier, 10).await;
     assert_eq!((later.with(|s| s.assignment.sources.len()), earlier.with(|s| s.epochs.len())), (3, 1));
     assert!(
         !cluster.logs().contains("cannot move the source to balance the workers"),

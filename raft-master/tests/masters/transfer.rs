@@ -113,7 +113,7 @@ async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
     one.with(|s| s.source_error = None);
     // Wait longer than the first move took.
     let pings = three.with(|s| s.pings);
-    until("many pings", || async { three.with(|s| (s.pings > pings + 12).then_some(())) }).await;
+    until("many pings", || async { three.with(|s| (s.pings > pings + 30).then_some(())) }).await;
     assert!(three.epoch("s1").is_some());
 }
 
@@ -136,6 +136,6 @@ async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker()
     two.with(|s| s.holds_checks = false);
     // Wait longer than a move takes.
     let pings = two.with(|s| s.pings);
-    until("many pings", || async { two.with(|s| (s.pings > pings + 12).then_some(())) }).await;
+    until("many pings", || async { two.with(|s| (s.pings > pings + 30).then_some(())) }).await;
     assert_eq!((one.epoch("s1"), two.epoch("s1")), (epoch, None));
 }

@@ -27,6 +27,15 @@ pub(super) struct MemberSettings {
 }
 
 impl MemberSettings {
+    /// Returns the command prefix that delays a member's disk syncs, which is empty without `sync_delay`.
+    fn sync_delay_command(&self) -> Vec<OsString> {
+        let Some(delay) = self.sync_delay else { return Vec::new() };
+        // With -D the member keeps the process id, and strace exits when the member does.
+        let strace =
+            "strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync";
+        format!("{strace}:delay_exit={}", delay.as_micros()).split(' ').map(OsString::from).collect()
+    }
+
     /// Returns the IP address of a master.
     pub fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
         self.network.as_ref().map_or(Ok(Ipv4Addr::LOCALHOST), |network| network.address(name))
@@ -66,11 +75,7 @@ impl Member {
             format!("--advertise-peer-urls=http://{host}:{peer_port}"),
         ];
         let mut enter = setup.network.as_ref().map_or(Ok(Vec::new()), |network| network.enter(name))?;
-        if let Some(delay) = setup.sync_delay {
-            // With -D the master keeps the process id, and strace exits when the master does.
-            let strace = "strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync";
-            enter.extend(format!("{strace}:delay_exit={}", delay.as_micros()).split(' ').map(OsString::from));
-        }
+        enter.extend(setup.sync_delay_command());
         let addr = SocketAddrV4::new(host, port);
         Ok(Self::new(setup, (enter, "dm-master"), name, addr, &[&own, args].concat()))
     }
@@ -85,7 +90,7 @@ impl Member {
         let host = setup.worker_host();
         let own = [format!("--worker-addr={host}:{port}"), format!("--advertise-addr={host}:{advertised}")];
         let addr = SocketAddrV4::new(host, port);
-        Self::new(setup, (Vec::new(), "dm-worker"), name, addr, &[&own, args].concat())
+        Self::new(setup, (setup.sync_delay_command(), "dm-worker"), name, addr, &[&own, args].concat())
     }
 
     fn new(

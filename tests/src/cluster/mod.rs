@@ -42,7 +42,7 @@ pub struct ClusterOptions {
     pub env: Vec<(String, String)>,
     /// If set, each member's data directory is a separate file system of this many MiB.
     pub disks: Option<u64>,
-    /// The delay added to each `fsync` and `fdatasync` of a master. Requires strace.
+    /// The delay added to each `fsync` and `fdatasync` of a master or worker. Requires strace.
     pub sync_delay: Option<Duration>,
     /// Enables [`Cluster::move_clock`]. Requires [`clocks_can_move`].
     pub clocks: bool,

@@ -31,20 +31,8 @@ fn master_and_worker_samples_are_valid_and_complete() {
     assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
     // The defaults that the sample shows must be the real defaults.
     assert_eq!(
-        (
-            plain.lease_ttl,
-            plain.heartbeat_interval,
-            plain.master_loss_grace,
-            plain.balance_after,
-            plain.rpc_timeout
-        ),
-        (
-            full.lease_ttl,
-            full.heartbeat_interval,
-            full.master_loss_grace,
-            full.balance_after,
-            full.rpc_timeout
-        )
+        (plain.heartbeat_interval, plain.master_loss_grace, plain.balance_after, plain.rpc_timeout),
+        (full.heartbeat_interval, full.master_loss_grace, full.balance_after, full.rpc_timeout)
     );
     assert_shows_every_key::<MasterFile>(MasterFile::SAMPLE);
 

@@ -91,7 +91,7 @@ impl Master {
             timing: Timing {
                 liveness: LivenessTimeouts {
                     lease: self.lease,
-                    restart_grace: self.lease.min(Duration::from_millis(300)),
+                    min_lease: self.lease.min(Duration::from_millis(600)),
                 },
                 moves_per_minute: 600,
                 ..Timing::default()

@@ -6,13 +6,13 @@ use std::{
 };
 
 use dm_net::Listener;
-use futures::{FutureExt as _, Stream};
+use futures::{FutureExt as _, Stream, TryStreamExt as _};
 use openraft::{Config, Raft, SnapshotPolicy};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
-    sync::{Semaphore, watch},
+    sync::{Notify, Semaphore, watch},
 };
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
@@ -24,8 +24,10 @@ use crate::{
     disk,
     fatal::FatalFlag,
     identity::Identity,
-    joint_membership, latency, leadership,
-    network::{self, Channels, NetworkFactory, PeerService},
+    joint_membership, latency,
+    leader_exit::LeaderExitWatch,
+    leadership,
+    network::{self, Channels, NetworkFactory, PeerService, WatchedConnection},
     snapshot::SnapshotDir,
     state::AppliedState,
     store::{Log, Watchdog},
@@ -112,6 +114,17 @@ impl<M: Machine> Consensus<M> {
             version,
             evicted: evicted.clone(),
         };
+        let closed = Arc::new(Notify::new());
+        let exit_watch = LeaderExitWatch {
+            raft: raft.clone(),
+            identity: identity.clone(),
+            channels: channels.clone(),
+            config: config.clone(),
+            evicted: evicted.clone(),
+            closed: closed.clone(),
+        };
+        let incoming =
+            incoming.map_ok(move |connection| WatchedConnection { connection, closed: closed.clone() });
         let serving = {
             let (stop, fatal_flag, security) = (stop.clone(), fatal_flag.clone(), config.security.clone());
             async move {
@@ -160,6 +173,7 @@ impl<M: Machine> Consensus<M> {
                         tracing::error!(%error, "this master must exit after a fatal error");
                     }
                     never = timers.run() => match never {},
+                    never = exit_watch.run() => match never {},
                 }
             }
         };

@@ -4,11 +4,13 @@ mod channels;
 mod client;
 mod hello;
 mod server;
+mod watched_connection;
 
 pub use channels::{Channels, MIN_CONNECT_TIMEOUT, Purpose, peer_client};
 pub use client::NetworkFactory;
 pub use hello::hello;
 pub use server::{PeerService, serve};
+pub use watched_connection::WatchedConnection;
 
 /// Maximum size of a message, in bytes: a megabyte of entries, one more entry, and the framing.
 pub const MAX_MESSAGE: usize = 32 << 20;

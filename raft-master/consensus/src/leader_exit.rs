@@ -1,0 +1,131 @@
+//! Replaces a leader whose process has exited, without waiting for its lease to expire.
+//!
+//! Each follower checks the leader's address itself, and ends only its own lease. An election therefore needs a
+//! majority that has seen the exit, and one follower behind a rejecting firewall cannot depose a working leader.
+use std::{
+    convert::Infallible,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use dm_net::is_connection_refused;
+use futures::future::join_all;
+use openraft::{Raft, errors::Fatal, raft::TransferLeaderRequest};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep},
+};
+use tonic::Status;
+
+use crate::{
+    ConsensusConfig, Machine,
+    identity::Identity,
+    network::{Channels, hello},
+    state::AppliedState,
+    types::{TypeConfig, Vote},
+};
+
+/// An exiting process closes its sockets one at a time, so the first probes may be reset instead of refused.
+const MAX_PROBES: u32 = 6;
+const PROBE_INTERVAL: Duration = Duration::from_millis(3);
+/// A turn must cover a pre-vote, and the difference between the moments at which two followers notice the exit.
+const ROUND_TRIPS_PER_TURN: u32 = 3;
+/// Voters that are a round trip of microseconds apart still need time to be scheduled.
+const MIN_TURN: Duration = Duration::from_millis(40);
+
+/// Watches for the exit of the leader that this member follows.
+pub struct LeaderExitWatch<M: Machine> {
+    pub raft: Raft<TypeConfig, AppliedState<M>>,
+    pub identity: Arc<Identity>,
+    pub channels: Arc<Channels>,
+    pub config: ConsensusConfig,
+    pub evicted: Arc<AtomicBool>,
+    /// Notified when any peer's connection to this member closes.
+    pub closed: Arc<Notify>,
+}
+
+impl<M: Machine> LeaderExitWatch<M> {
+    /// Checks the leader after each closed connection, until the future is dropped.
+    pub async fn run(self) -> Infallible {
+        loop {
+            self.closed.notified().await;
+            if self.replace_exited_leader().await.is_err() {
+                // The engine has stopped, and the task that watches its metrics reports that.
+                return std::future::pending().await;
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+    }
+
+    async fn replace_exited_leader(&self) -> Result<(), Fatal<TypeConfig>> {
+        let vote = self.vote().await?;
+        let leader = vote.leader_id.voted_for;
+        let is_following = vote.committed
+            && leader != self.identity.node_id
+            && self.identity.has_leader_contact(self.config.election_max);
+        if !is_following || !self.has_exited(leader).await {
+            return Ok(());
+        }
+        tracing::warn!(term = vote.leader_id.term, "the leader refuses connections, ending its lease");
+        // openraft ends a lease only for a leadership transfer. A transfer to the leader itself has no other effect.
+        match self.raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await? {
+            Ok(()) => self.campaign(vote).await,
+            Err(error) => {
+                tracing::warn!(%error, "cannot end the leader's lease");
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns whether the address of `member` refuses connections. One refusal is not enough, because a channel can
+    /// return the error of an earlier connection attempt.
+    async fn has_exited(&self, member: u64) -> bool {
+        let mut was_refused = false;
+        for _ in 0..MAX_PROBES {
+            match self.probe(member).await {
+                Ok(()) => return false,
+                Err(status) if !is_connection_refused(&status) => sleep(PROBE_INTERVAL).await,
+                Err(_) if was_refused => return true,
+                Err(_) => was_refused = true,
+            }
+        }
+        false
+    }
+
+    /// Takes turns with the other voters to start an election, until a later vote replaces `exited` or the lease would
+    /// have expired. The regular timers continue from there.
+    async fn campaign(&self, exited: Vote) -> Result<(), Fatal<TypeConfig>> {
+        let (own, started) = (self.identity.node_id, Instant::now());
+        let others = self.raft.voter_ids().filter(|id| ![own, exited.leader_id.voted_for].contains(id));
+        // The probes also open the connections for the votes.
+        let probes = others.map(|id| async move { (id, self.probe(id).await.is_ok(), started.elapsed()) });
+        let (mut rank, mut voters, mut turn) = (0, 1, MIN_TURN);
+        for (id, _, round_trip) in join_all(probes).await.into_iter().filter(|(_, responds, _)| *responds) {
+            rank += u32::from(id < own);
+            voters += 1;
+            turn = turn.max(round_trip * ROUND_TRIPS_PER_TURN);
+        }
+        sleep(turn * rank).await;
+        while started.elapsed() < self.config.election_max
+            && !self.evicted.load(Ordering::Relaxed)
+            && self.vote().await? == exited
+        {
+            self.raft.trigger().elect(true).await?;
+            sleep(turn * voters).await;
+        }
+        Ok(())
+    }
+
+    async fn probe(&self, member: u64) -> Result<(), Status> {
+        let address =
+            self.channels.address(member).ok_or_else(|| Status::not_found("the member was removed"))?;
+        hello(&self.identity, &self.channels, &address, self.config.heartbeat_timeout()).await.map(drop)
+    }
+
+    async fn vote(&self) -> Result<Vote, Fatal<TypeConfig>> {
+        self.raft.with_raft_state(|state| *state.vote_ref()).await
+    }
+}
