@@ -109,6 +109,17 @@ enum Command {
         #[arg(long, value_name = "MS")]
         distance: Option<u64>,
     },
+    /// Replicates on a busy machine with slow disks and without faults. Fails if a master is elected or a source moves.
+    BenchSteady {
+        #[command(flatten)]
+        servers: bench::Servers,
+        /// The duration of the run.
+        #[arg(long, default_value_t = 60)]
+        minutes: u32,
+        /// Transactions per second to write on the source.
+        #[arg(long, default_value_t = 100)]
+        tps: u32,
+    },
     /// Counts spurious elections and measures leader failover: locally, on a busy machine with a slow disk,
     /// and with round trips of 30 and 200 ms.
     BenchElections {
@@ -244,6 +255,9 @@ async fn main() -> ExitCode {
         Command::BenchCutover(options) => bench::cutover::run(options).await.map(|()| true),
         Command::BenchFailover { servers, kills, tps, distance } => {
             bench::failover::run(servers, kills, tps, distance).await.map(|()| true)
+        }
+        Command::BenchSteady { servers, minutes, tps } => {
+            bench::steady::run(servers, Duration::from_secs(60) * minutes, tps).await.map(|()| true)
         }
         Command::BenchElections { seconds, kills, only } => {
             bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)

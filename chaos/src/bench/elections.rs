@@ -1,16 +1,16 @@
 //! Counts spurious elections and measures leader failover, with the masters' default timing.
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
 use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Network, pairs, wait_until_value};
 
-use super::{clients, percentile};
+use super::{
+    busy_machine::{BusyThreads, SLOW_SYNC},
+    clients, percentile,
+};
 use crate::deployment::{Deployment, TASK};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,8 +25,6 @@ struct Environment {
     busy: bool,
 }
 
-/// The fsync latency of a shared hard disk.
-const SLOW_SYNC: Duration = Duration::from_millis(25);
 const ENVIRONMENTS: [Environment; 4] = [
     Environment { name: "near", round_trip_ms: 0, busy: false },
     Environment { name: "busy, slow disk", round_trip_ms: 0, busy: true },
@@ -105,33 +103,9 @@ async fn measure(cluster: &mut Cluster, fault_free_time: Duration, kills: u32) -
 }
 
 /// Counts how many times a master has become the leader, according to the logs.
-fn count_elections(cluster: &Cluster) -> Result<usize> {
+pub(super) fn count_elections(cluster: &Cluster) -> Result<usize> {
     let count_in_log = |name: &String| {
         Ok(cluster.member(name)?.log_text()?.matches("the duties of the leader begin").count())
     };
     cluster.names(true).iter().map(count_in_log).sum()
-}
-
-/// Threads that spin until this value is dropped.
-struct BusyThreads(Arc<AtomicBool>);
-
-impl BusyThreads {
-    fn start() -> Self {
-        let running = Arc::new(AtomicBool::new(true));
-        for _ in 0..4 * std::thread::available_parallelism().map_or(1, usize::from) {
-            let running = running.clone();
-            std::thread::spawn(move || {
-                while running.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            });
-        }
-        Self(running)
-    }
-}
-
-impl Drop for BusyThreads {
-    fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
-    }
 }

@@ -58,10 +58,9 @@ impl Line {
 /// failover times.
 pub async fn run(servers: Servers, times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
     println!(
-        "failover times in milliseconds under write load: {LANES} lanes, {times} faults of each kind, a \
-         lease of 3 s"
+        "failover times in milliseconds under write load: {LANES} lanes, {times} faults of each kind, default timeouts"
     );
-    println!("{:<62} {:>8} {:>8} {:>8} {:>8}", "", "p50", "p99", "max", "goal p99");
+    println!("{:<62} {:>8} {:>8} {:>8} {:>8}", "", "p50", "p99", "max", "goal max");
     let direct =
         [Fault::LeaderKilled, Fault::LeaderFrozen, Fault::WorkerKilled, Fault::WorkerFrozen].as_slice();
     // A proxy accepts connections even for a dead worker, which would hide the failure until the lease
@@ -168,7 +167,7 @@ impl Bench {
         let mut lines = match fault {
             Fault::LeaderKilled => [
                 Line::new("leader killed: first new row on the target", "2000"),
-                Line::new("leader killed: first change accepted by another master", "2000"),
+                Line::new("leader killed: first change accepted by another master", "500"),
                 Line::new("leader killed: longest gap between commits on the target", "200"),
             ],
             _ => [
@@ -207,9 +206,9 @@ impl Bench {
 
     async fn measure_worker_failover(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<Line> {
         let mut line = match fault {
-            Fault::WorkerKilled => Line::new("worker killed: first new row on the target", "3000"),
-            Fault::WorkerFrozen => Line::new("worker frozen: first new row on the target", "4000"),
-            _ => Line::new("worker partitioned: first row of the next worker", "4000"),
+            Fault::WorkerKilled => Line::new("worker killed: first new row on the target", "800"),
+            Fault::WorkerFrozen => Line::new("worker frozen: first new row on the target", "2000"),
+            _ => Line::new("worker partitioned: first row of the next worker", "2000"),
         };
         for _ in 0..times {
             let worker = self.deployment.worker().await?;

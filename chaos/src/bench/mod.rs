@@ -1,5 +1,6 @@
 //! Benchmarks that print a table of results, compared with other tools where possible.
 pub mod all;
+mod busy_machine;
 mod clients;
 pub mod cutover;
 pub mod ddl;
@@ -13,6 +14,7 @@ pub mod scale;
 mod server_usage;
 mod setting;
 pub mod speed;
+pub mod steady;
 pub mod sync;
 mod table;
 pub mod target;

@@ -18,7 +18,7 @@ use super::{
 };
 
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
-/// Covers durations both shorter and longer than the lease of 3 s.
+/// Covers durations both shorter and longer than a worker's lease.
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
 /// The minimum duration of `worker-asleep`.
 const MIN_ASLEEP_DURATION: Duration = Duration::from_secs(4);

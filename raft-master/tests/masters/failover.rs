@@ -98,27 +98,6 @@ async fn killed_worker_is_replaced_at_once_and_a_restarted_one_keeps_its_source(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silent_worker_loses_its_source_after_the_lease_and_learns_it() {
-    let cluster = Cluster::start(3).await;
-    let one = FakeWorker::join(&cluster, "w1", 101).await;
-    cluster.run_task().await;
-    let two = FakeWorker::join(&cluster, "w2", 102).await;
-    let first = one.epoch("s1").unwrap();
-    one.with(|s| s.silent = true);
-    let frozen = Instant::now();
-    let second = two.wait_epoch_above("s1", first).await;
-    let took = frozen.elapsed();
-    println!("rebound {} ms after the freeze", took.as_millis());
-    assert!(took >= Duration::from_millis(2500), "not before the lease: {took:?}");
-    let status = cluster.status("t1").await;
-    assert_eq!(status.sources[0].source_status.as_ref().unwrap().worker, "w2", "{status:?}");
-    one.with(|s| s.silent = false);
-    one.wait_unassigned("s1").await;
-    assert_eq!(two.epoch("s1"), Some(second), "the thawed one gets nothing back");
-    cluster.wait_stage("w1", "free").await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_leader_is_replaced_and_sends_nothing_after_it_thaws() {
     let cluster = Cluster::start(3).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;

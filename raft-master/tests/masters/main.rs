@@ -19,6 +19,7 @@ mod files;
 mod formats;
 mod gateway;
 mod http;
+mod leases;
 mod lifecycle;
 mod openapi;
 mod recovery;

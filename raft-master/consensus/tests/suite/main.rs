@@ -7,6 +7,7 @@ mod crash;
 mod cut_off;
 mod disk_full;
 mod disk_hung;
+mod failover;
 mod ledger;
 mod lifecycle;
 mod membership;
