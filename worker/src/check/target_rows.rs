@@ -36,14 +36,19 @@ pub async fn check_target_rows(
         Ok(names) => names,
         Err(failure) => return items.warn_about(ITEM, &failure),
     };
-    let advice = match removes_meta || subtask.loader.on_duplicate == OnDuplicate::Replace {
-        true => {
+    let advice = match (subtask.loader.on_duplicate, removes_meta) {
+        (OnDuplicate::Ignore, _) => {
+            "With `on-duplicate-logical: ignore`, the load keeps these rows and skips the source rows that have their \
+             keys. Check that this is the right target."
+        }
+        (OnDuplicate::Replace, _) | (_, true) => {
             "The load overwrites their rows that have the key of a source row, and keeps the other rows. Check \
                  that this is the right target."
         }
-        false => {
+        (OnDuplicate::Error, false) => {
             "The load stops at the first row whose key already exists. Check that this is the right target, and \
-                  empty the tables unless their rows belong there."
+                  empty the tables unless their rows belong there. To keep or overwrite such rows, set \
+             `on-duplicate-logical` to `ignore` or `replace` in the task file's `loaders` block."
         }
     };
     items.warn(ITEM, format!("these target tables already have rows: {}", format_name_list(&names)), advice);

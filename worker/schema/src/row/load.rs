@@ -29,6 +29,7 @@ pub struct LoadWriter {
     columns: Vec<ColumnPlan>,
     select: String,
     insert: Vec<u8>,
+    keeps_existing_rows: bool,
     /// The values of the target-only columns, which end each row.
     row_suffix: Vec<u8>,
     /// The values of the target-only columns as assignments for `LOAD DATA`.
@@ -93,6 +94,20 @@ impl LoadWriter {
         LoadWriter { insert: [b"REPLACE".as_slice(), rest].concat(), ..self.clone() }
     }
 
+    /// Returns a writer that skips a row if the target has its key. It uses neither `INSERT IGNORE` nor `LOAD DATA`,
+    /// which also turn other errors into warnings. Generated columns are not verified, because a kept row may differ.
+    pub fn keeping_existing_rows(self) -> Self {
+        Self { keeps_existing_rows: true, generated_check: None, ..self }
+    }
+
+    /// Appends the clause that follows the last row of a statement, if there is one.
+    pub fn push_insert_suffix(&self, out: &mut Vec<u8>) {
+        if let Some(ColumnPlan { quoted, .. }) = self.columns.first().filter(|_| self.keeps_existing_rows) {
+            // The newline terminates a trailing comment in a dump file.
+            out.extend_from_slice(&[b"\nON DUPLICATE KEY UPDATE ".as_slice(), quoted, b"=", quoted].concat());
+        }
+    }
+
     /// Returns whether a unique key of the target may treat distinct source rows as duplicates, so that
     /// REPLACE would lose one.
     pub fn has_coarse_keys(&self) -> bool {
@@ -116,6 +131,7 @@ impl LoadWriter {
     /// Returns a writer that uses `LOAD DATA`, or `None` if the table's columns do not allow it.
     pub fn load_data_writer(&self) -> Option<LoadDataWriter> {
         LoadDataWriter::new(&self.target, &self.columns, &self.assignments)
+            .filter(|_| !self.keeps_existing_rows)
     }
 
     /// Returns whether each statement must be followed by [`Self::generated_check`].
@@ -167,6 +183,7 @@ impl LoadWriter {
             columns,
             select,
             insert,
+            keeps_existing_rows: false,
             row_suffix,
             assignments,
             strict_mode,

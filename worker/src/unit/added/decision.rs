@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{SourceConfig, SubtaskConfig, TaskMode},
+    config::{OnDuplicate, SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::{TableName, ddl::DdlKind};
@@ -140,8 +140,15 @@ impl RuleChangeCheck<'_> {
             obstacle = candidates.foreign_key_obstacle(source, &identity, self.subtask).await?;
         }
         if obstacle.is_none() {
+            let keeps_rows = self.subtask.loader.on_duplicate == OnDuplicate::Ignore;
             obstacle = candidates
-                .existing_rows_obstacle(target, &names, self.others, &self.previous.tracked_tables)
+                .existing_rows_obstacle(
+                    target,
+                    &names,
+                    self.others,
+                    &self.previous.tracked_tables,
+                    keeps_rows,
+                )
                 .await?;
         }
         if obstacle.is_none() {

@@ -155,6 +155,7 @@ impl<'a> LoadCandidates<'a> {
         source_tables: &[TableName],
         others: &[SubtaskConfig],
         previously_migrated: &BTreeSet<TableName>,
+        keeps_target_rows: bool,
     ) -> Result<Option<Obstacle>, Failure> {
         let others: Vec<Rules> = others.iter().map(Rules::new).collect::<Result<_, _>>()?;
         let routed = self.rules.previous.routed_tables(source_tables.iter())?;
@@ -166,7 +167,11 @@ impl<'a> LoadCandidates<'a> {
             let merged = routed.iter().any(|(_, routed)| may_be_same_table(routed, to))
                 || others.iter().any(|rules| rules.may_write_to(to));
             if !merged {
-                non_empty.insert(to.quoted());
+                // An earlier copy has missed changes, so it must not be kept.
+                let is_kept = keeps_target_rows
+                    && !previously_migrated.contains(name)
+                    && has_identity_key(target, to).await?;
+                non_empty.extend((!is_kept).then(|| to.quoted()));
             } else if previously_migrated.contains(name) || !has_identity_key(target, to).await? {
                 let reason = format!(
                     "target table {to} may contain an earlier copy of {name} mixed with rows of other tables"

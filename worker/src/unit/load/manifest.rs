@@ -93,6 +93,10 @@ pub struct ManifestTable {
     /// since.
     #[serde(default)]
     pub replaces: bool,
+    /// Whether the load keeps the target table's rows, and only this source table writes to the table. A chunk can
+    /// then be written again. Earlier releases ignore the field, and so refuse to resume the table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rows: bool,
     #[serde(rename = "made")]
     pub created_by_load: bool,
     /// Whether the target table must be emptied before more rows are written.
@@ -121,9 +125,9 @@ impl ManifestTable {
     }
 
     /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
-    /// rows that the load may replace.
+    /// rows that the load may replace, or because duplicates are skipped.
     pub fn may_overwrite(&self) -> bool {
-        self.may_empty || self.replaces
+        self.may_empty || self.replaces || self.keeps_rows
     }
 
     /// Returns whether all rows of the table are on the target.

@@ -13,6 +13,7 @@ mod binlog_hold;
 mod copy;
 mod create_tables;
 mod deferred_indexes;
+mod duplicates;
 mod errors;
 mod finish;
 mod manifest;
@@ -32,6 +33,7 @@ use self::{
     copy::Copier,
     create_tables::create_tables,
     deferred_indexes::IndexBuilder,
+    duplicates::{keeps_target_rows, with_duplicate_advice},
     errors::target_error,
     finish::finish_load,
     prepare::{PreparedLoad, Preparer},
@@ -73,7 +75,7 @@ impl Unit for LoadUnit {
             attachment: &attachment,
             progress: Progress::new(),
             throttle: Throttle::new(context),
-            replaces: replace_configured || resume.meta_was_removed,
+            replaces: replace_configured || (resume.meta_was_removed && !keeps_target_rows(context)),
             added: self.added,
         };
         let end = tokio::select! {
@@ -85,7 +87,9 @@ impl Unit for LoadUnit {
         };
         load.publish_progress();
         let closed = attachment.close().await.map_err(|e| target_error(context, &e));
-        let end = end.map_err(|failure| load.retry_with_fallback(failure))?;
+        let end = end.map_err(|failure| {
+            load.retry_with_fallback(with_duplicate_advice(context, failure, attachment.failure().as_ref()))
+        })?;
         closed?;
         Ok(end)
     }

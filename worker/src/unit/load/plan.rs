@@ -180,6 +180,8 @@ pub struct LoadTable {
     pub changes_during_read: bool,
     /// Whether the rows replace target rows that have the same key.
     pub replaces: bool,
+    /// Whether a row is skipped if the target has a row with the same key.
+    pub keeps_rows: bool,
     /// The only snapshot connection that has opened the table, or `None` if all connections have.
     pub reader: Option<usize>,
 }
@@ -199,6 +201,7 @@ impl LoadTable {
             defers_indexes: false,
             changes_during_read: false,
             replaces: false,
+            keeps_rows: false,
             reader: None,
         }
     }

@@ -88,7 +88,7 @@ impl<'a> BatchBuilder<'a> {
         max_packet: usize,
         growth: usize,
     ) -> Self {
-        let replace = chunk.replace || writers.replaces;
+        let replace = (chunk.replace || writers.replaces) && !table.keeps_rows;
         Self {
             chunk,
             table,
@@ -270,6 +270,7 @@ impl<'a> BatchBuilder<'a> {
             if self.offset != 0 {
                 self.batch.set_time_zone(self.offset);
             }
+            self.writer.push_insert_suffix(&mut self.statement);
             self.batch.push_statement(&self.statement, expected, true);
             let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
             self.batch.expect_warnings(terms.warnings, terms.non_strict);

@@ -121,6 +121,9 @@ impl<'a> ChunkQueue<'a> {
             let wanted = self.context.subtask.timezone.as_deref();
             writer = writer.with_time_zone(&self.definitions.resolve_time_zone(wanted).await?);
         }
+        if table.keeps_rows {
+            writer = writer.keeping_existing_rows();
+        }
         // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
         let contends = self.context.profile.load_data_locks
             && self.shared.contains(&table.target)

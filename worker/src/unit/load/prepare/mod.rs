@@ -18,6 +18,7 @@ use self::{
 };
 use super::{
     binlog_hold::BinlogHold,
+    duplicates::{keeps_target_rows, report_keeping_tables},
     manifest::{LoadManifest, ManifestTable, SnapshotPoint},
     plan::LoadPlan,
 };
@@ -108,6 +109,10 @@ impl Preparer<'_> {
         };
         nontransactional.apply_to_plan(&mut plan)?;
         apply_manifest(&manifest, &mut plan);
+        if keeps_target_rows(context) {
+            mark_keeping_tables(&manifest, &mut plan);
+            report_keeping_tables(context, &plan).await?;
+        }
         Ok(PreparedLoad {
             snapshot,
             plan: Arc::new(plan),
@@ -140,6 +145,15 @@ fn apply_manifest(manifest: &LoadManifest, plan: &mut LoadPlan) {
         table.replaces = replacing.contains(&table.source);
         // A table that was altered after planning may need its indexes for a foreign key.
         table.defers_indexes = deferred.contains(&table.source) && table.model().foreign_keys.is_empty();
+    }
+}
+
+/// Marks the tables whose target can have rows of another origin. The others keep the faster `LOAD DATA`.
+fn mark_keeping_tables(manifest: &LoadManifest, plan: &mut LoadPlan) {
+    let exclusive: BTreeSet<_> =
+        manifest.tables.iter().filter(|t| t.may_empty).map(ManifestTable::source).collect();
+    for table in &mut plan.tables {
+        table.keeps_rows = !exclusive.contains(&table.source);
     }
 }
 

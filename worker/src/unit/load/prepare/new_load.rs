@@ -15,6 +15,7 @@ use crate::{
     translation::{self, missing_extract_table_error},
     unit::load::{
         deferred_indexes::choose_deferred_indexes,
+        duplicates::keeps_target_rows,
         errors::{keyless_table_not_empty_error, target_error},
         manifest::{LoadManifest, ManifestTable, SnapshotPoint},
         overwrite::{
@@ -106,6 +107,7 @@ impl NewLoadPlanner<'_> {
                 end_chunk: table.chunks.last().map_or(0, |c| c.id + 1),
                 may_empty: sole_writer && found != Occupancy::HasRows,
                 replaces,
+                keeps_rows: sole_writer && found == Occupancy::HasRows && keeps_target_rows(self.context),
                 created_by_load: found == Occupancy::Missing,
                 // A locked table does not change between the snapshot's bounds.
                 first_snapshot: if self.nontransactional.lock.covers(&table.source) { last } else { 0 },

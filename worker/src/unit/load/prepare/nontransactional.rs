@@ -21,6 +21,7 @@ use crate::{
     source::connect_for_scan,
     target::{self, TargetCatalog},
     unit::load::{
+        duplicates::keeps_target_rows,
         manifest::{LoadManifest, logs_full_row_images},
         overwrite::{TargetWriters, replay_obstacle, target_occupancy},
         plan::LoadPlan,
@@ -74,7 +75,8 @@ impl NontransactionalTables {
                 }
                 None => {
                     let on_target = target_occupancy(&mut target, &to).await?;
-                    let may_overwrite = on_target != Occupancy::HasRows || replaces_duplicates;
+                    let may_overwrite =
+                        on_target != Occupancy::HasRows || replaces_duplicates || keeps_target_rows(context);
                     (writers.is_sole_writer(&name, &to) && may_overwrite, on_target == Occupancy::Missing)
                 }
             };

@@ -5,7 +5,10 @@
 //! the new snapshot.
 use std::ops::Range;
 
-use dm_proto::error::{Code, Scope};
+use dm_proto::{
+    config::OnDuplicate,
+    error::{Code, Scope},
+};
 use dm_schema::TableName;
 use dm_target::{Attachment, ChunkState, DdlClass, DdlStep, LoadState, strip_auto_increment};
 use mysql_async::Conn;
@@ -277,7 +280,12 @@ impl ResumePlanner<'_> {
         for entry in &mut manifest.tables {
             let sole_writer = !unknown && writers.is_sole_writer(&entry.source(), &entry.target());
             entry.may_empty &= sole_writer;
+            // The operator may have changed the setting after a duplicate key stopped the load.
+            let setting = self.context.subtask.loader.on_duplicate;
+            entry.replaces |=
+                setting == OnDuplicate::Replace && !entry.may_empty && manifest.removed_sources.is_empty();
             entry.replaces &= sole_writer;
+            entry.keeps_rows = setting == OnDuplicate::Ignore && !entry.may_empty && sole_writer;
         }
         Ok(())
     }

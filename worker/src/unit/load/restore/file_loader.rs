@@ -126,7 +126,8 @@ impl FileLoader<'_> {
             else {
                 continue;
             };
-            let sql = insert.for_table(&table.target, replace);
+            let mut sql = insert.for_table(&table.target, replace);
+            writer.push_insert_suffix(&mut sql);
             if sql.len() + self.batch_bytes + REQUEST_OVERHEAD_BYTES > self.max_packet {
                 return Err(statement_too_large_error(&at(), sql.len(), self.max_packet));
             }
@@ -192,7 +193,8 @@ fn writer_for_matching_columns(table: &LoadTable, target: &TableModel) -> Result
             _ => return Err(mismatch(Some(a), Some(b))),
         }
     }
-    LoadWriter::new(table.model(), target).map_err(|e| table_write_error(table, &e))
+    let writer = LoadWriter::new(table.model(), target).map_err(|e| table_write_error(table, &e))?;
+    Ok(if table.keeps_rows { writer.keeping_existing_rows() } else { writer })
 }
 
 /// Returns the failure for a statement that cannot be loaded. `at` names the file and the offset.

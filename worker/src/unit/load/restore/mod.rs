@@ -14,9 +14,17 @@ use tracing::info;
 use self::{
     directory::DumpDirectory,
     file_loader::FileLoader,
-    prepare::{RestoreManifest, mark_replacing_tables, plan_from_dump, resume_plan, store_plan},
+    prepare::{
+        RestoreManifest, mark_keeping_tables, mark_replacing_tables, plan_from_dump, resume_plan, store_plan,
+    },
 };
-use super::{binlog_hold::BinlogHold, create_tables::create_tables, errors::target_error, plan::LoadPlan};
+use super::{
+    binlog_hold::BinlogHold,
+    create_tables::create_tables,
+    duplicates::{keeps_target_rows, report_keeping_tables},
+    errors::target_error,
+    plan::LoadPlan,
+};
 use crate::{
     checkpoint::{build_start_point, verify_source::check_binlog_retained},
     context::SubtaskContext,
@@ -57,6 +65,10 @@ impl Restore<'_> {
             Some(state) => resume_plan(context, state, &directory, &mut plan).await?,
             None => store_plan(context, attachment, &directory, &plan).await?,
         };
+        if keeps_target_rows(context) {
+            mark_keeping_tables(context, &mut plan).await?;
+            report_keeping_tables(context, &plan).await?;
+        }
         let binlog_hold = BinlogHold::open(context, &manifest.start).await;
 
         create_tables(context, attachment, &plan, rules, drop).await?;

@@ -122,6 +122,18 @@ pub async fn mark_replacing_tables(
     Ok(())
 }
 
+/// Marks the tables whose target has rows, or can receive rows of another table.
+pub async fn mark_keeping_tables(context: &SubtaskContext, plan: &mut LoadPlan) -> Result<(), Failure> {
+    let own = plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
+    let writers = TargetWriters::new(context, own)?;
+    let found = target_occupancies(context, &plan.targets()).await?;
+    for (table, found) in plan.tables.iter_mut().zip(found) {
+        table.keeps_rows =
+            found == Occupancy::HasRows || !writers.is_sole_writer(&table.source, &table.target);
+    }
+    Ok(())
+}
+
 /// Stores the plan and the manifest of a new load on the target, and returns the manifest. Fails if a table
 /// without a key already has rows there, or if replication could not start at the dump's position.
 pub async fn store_plan(
