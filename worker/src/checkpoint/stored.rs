@@ -38,6 +38,10 @@ pub struct StoredTable {
     pub charset: String,
     #[serde(default, skip_serializing_if = "StoredMerge::is_empty")]
     pub merge: StoredMerge,
+    /// Set from `binlog-schema update` until a row event confirms the definition. It holds the CREATE TABLE of the
+    /// previous definition, or is empty if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<String>,
 }
 
 /// The state of a shard that is merged with other shards into one target table. Column names are in lower
@@ -243,6 +247,12 @@ impl StoredTable {
 
     pub fn name(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
+    }
+
+    /// Returns the definition that `binlog-schema update` has replaced, if it is still stored.
+    pub fn replaced_model(&self) -> Result<Option<TableModel>, Failure> {
+        let create = self.replaced.clone().filter(|create| !create.is_empty());
+        create.map(|create| Self::from_create(&self.name(), create).model()).transpose()
     }
 
     /// Records that column `from` is called `to` on the target. Does nothing if the table lacks `from` or

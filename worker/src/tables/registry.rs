@@ -33,6 +33,10 @@ use crate::{
     verification,
 };
 
+/// The advice for an expression filter that does not fit its table, for example after DROP COLUMN.
+const STALE_FILTER_ADVICE: &str = "In the task file, adapt the expression to the table's columns, or remove the filter from \
+ `expression-filters` and `expression-filter`. Then run `stop-task` and `start-task`. The task continues at this row.";
+
 /// The replicated tables of one subtask.
 pub struct TableRegistry {
     pub tracker: SchemaTracker,
@@ -184,7 +188,11 @@ impl TableRegistry {
         let compared = definitions.model_for_filters(&model).await?;
         let filter = RowFilter::new(&self.tracker.rules, &name)
             .with_expressions(&self.tracker.rules, &compared)
-            .map_err(|f| f.context(format!("rows of {name} at {}", at.text())))?;
+            .map_err(|f| {
+                f.context(format!("rows of {name} at {}", at.text()))
+                    .workaround(STALE_FILTER_ADVICE)
+                    .without_skip()
+            })?;
         if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
             model = model.with_renamed_columns(&stored.merge.renamed);
         }

@@ -1,7 +1,10 @@
 //! Finds the table definition that matches a row event.
 use dm_binlog::{BinlogPosition, TableMap};
 use dm_proto::error::Code;
-use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_table_from_map};
+use dm_schema::{
+    Column, ColumnFit, TableModel, TableName, TypeKind, charset::default_collation, create_table_from_map,
+};
+use tracing::info;
 
 use super::{
     compatibility::{reject_system_versioned, tracked_definition_advice},
@@ -27,6 +30,7 @@ impl DefinitionResolver<'_> {
     /// definition that came from the binlog is only retried with other character sets.
     pub async fn resolve(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
+        self.reconcile_given_definition().await?;
         let mut misfit = None;
         if let Some(mut stored) = self.tracker.get(name).cloned() {
             if map.columns.iter().any(|c| c.charset.is_some()) {
@@ -104,6 +108,31 @@ impl DefinitionResolver<'_> {
             )
             .without_skip(),
         })
+    }
+
+    /// Gives a definition from `binlog-schema update` the column types of its first row event. The user may have
+    /// specified the wider types of the target. A definition that cannot be reconciled stays unchanged.
+    async fn reconcile_given_definition(&mut self) -> Result<(), Failure> {
+        let Self { map, name, .. } = *self;
+        let Some(given) = self.tracker.get(name).filter(|t| t.replaced.is_some()).cloned() else {
+            return Ok(());
+        };
+        let model = given.model()?;
+        if model.verify_against(map).is_ok() {
+            self.tracker.confirm(StoredTable { replaced: None, ..given });
+            return Ok(());
+        }
+        let mut references = Vec::from_iter(given.replaced_model()?);
+        references.extend(self.servers.source_model(name).await?);
+        let is_narrower = |logged: &Column, given: &Column| ColumnFit::between(logged, given).is_ok();
+        if let Some(model) = model.with_logged_types(map, &references, charset_of_collation, is_narrower) {
+            let stored = StoredTable::from_create(name, model.to_create());
+            if stored.model()?.verify_against(map).is_ok() {
+                info!(table = %name, "adapted the definition from binlog-schema to the column types in the binlog");
+                self.tracker.confirm(stored);
+            }
+        }
+        Ok(())
     }
 
     /// Retries a definition with the table's current character set on the source, then on the target, and

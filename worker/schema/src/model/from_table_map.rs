@@ -34,7 +34,7 @@ pub fn create_table_from_map(
 }
 
 /// Returns the SQL data type of a TABLE_MAP column, or `None` if the metadata is insufficient.
-fn format_logged_type(
+pub(super) fn format_logged_type(
     column: &ColumnMeta,
     charset_of: &impl Fn(u16) -> Option<&'static str>,
 ) -> Option<String> {

@@ -17,6 +17,7 @@ mod key;
 mod key_parser;
 mod parse_helpers;
 mod print;
+mod reconcile;
 mod show_create;
 mod string_size;
 mod syntax_check;

@@ -84,7 +84,7 @@ impl TableModel {
 }
 
 /// Describes the first difference between a column and its TABLE_MAP metadata, if any.
-fn column_mismatch(column: &Column, meta: &ColumnMeta) -> Option<String> {
+pub(super) fn column_mismatch(column: &Column, meta: &ColumnMeta) -> Option<String> {
     if !matches_logged_type(column, meta.kind) {
         return Some(format!(
             "the type is {:?} in the binlog, but {:?} in the definition",

@@ -12,6 +12,7 @@ use dm_schema::{
 };
 use dm_target::{Attachment, CheckpointUpdate, ResumeState};
 
+use super::given_definition::GivenDefinition;
 use crate::{
     checkpoint::stored::{StoredTable, StoredTables},
     context::SubtaskContext,
@@ -47,8 +48,16 @@ pub async fn edit_definition(
         DefinitionOp::DefinitionShow => return format_stored_definition(&stored, &name),
         DefinitionOp::DefinitionSet => {
             let create = requested_definition(context, request, &name).await?;
+            let mut given = StoredTable::from_create(&name, create);
+            if !request.from_source {
+                let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
+                let (executed, is_from_target) = (&resume.executed, request.from_target);
+                given =
+                    Box::pin(GivenDefinition { context, executed, tracked, given, is_from_target }.check())
+                        .await?;
+            }
             stored.tables.retain(|t| t.name() != name);
-            stored.add_table(&name, create);
+            stored.tables.push(Arc::new(given));
             format_stored_definition(&stored, &name)?
         }
         DefinitionOp::DefinitionRemove => {
