@@ -24,6 +24,7 @@ use super::{
 };
 use crate::{
     catalog::{list_all_tables, list_user_databases},
+    checkpoint::lookalikes::read_lookalikes,
     connection::QueryTimeout,
     failure::Failure,
     rules::Rules,
@@ -85,7 +86,9 @@ impl Connections {
         let message = "cannot list the tables of the source";
         let databases = SOURCE_TIMEOUT.query(message, list_user_databases(&mut self.source)).await?;
         let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
-        let router = GrantRouter::new(Rules::new(subtask)?, target.names, databases, tables)?;
+        let rules = Rules::new(subtask)?;
+        read_lookalikes(&rules, subtask, &tables).await?;
+        let router = GrantRouter::new(rules, target.names, databases, tables)?;
         let wanted = AccountSelector::new(&source, &target, &router)?
             .select(definers, &ledger.copied_from(&source_id));
         Ok(Ok(AccountSnapshot { source_id, source, target, ledger, router, wanted }))

@@ -74,7 +74,7 @@ impl<'a> FailedTable<'a> {
         tracked: Option<&TableModel>,
     ) -> Result<Option<Self>, Failure> {
         let (rules, mut catalog) =
-            (Rules::new(&context.subtask)?, SourceCatalog::new(Arc::clone(&context.source)));
+            (Rules::for_attempt(context)?, SourceCatalog::new(Arc::clone(&context.source)));
         let names = match tracked {
             Some(model) => rules.target_of(&model.name)?.map(|target| (model.name.clone(), target)),
             None => {

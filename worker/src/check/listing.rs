@@ -46,6 +46,9 @@ async fn query_table_routes(request: &TablesRequest) -> Result<TablesResponse, F
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     names.sort();
+    if let Some(rules) = &rules {
+        rules.lookalikes.set(rules.find_lookalikes(&names));
+    }
     let mut tables = Vec::new();
     for TableName { schema, table } in names {
         let target = match &rules {

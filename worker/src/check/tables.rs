@@ -10,6 +10,7 @@ use mysql_async::Conn;
 use super::{CheckItems, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
     catalog::{self, StoredObjectKind},
+    checkpoint::lookalikes::read_lookalikes,
     failure::{Failure, from_mysql},
     rules::{OnlineDdlRole, Rules},
 };
@@ -37,6 +38,11 @@ pub async fn check_tables(
             return items.fail("table_schema", &failure);
         }
     };
+    if !resumes {
+        rules.lookalikes.set(rules.find_lookalikes(&tables));
+    } else if let Err(failure) = read_lookalikes(&rules, subtask, &tables).await {
+        return items.fail("table_schema", &failure);
+    }
     let mut views = Vec::new();
     if subtask.objects.contains(&ObjectGroup::Views) {
         match catalog::list_stored_objects(source, StoredObjectKind::View).await {

@@ -3,6 +3,7 @@
 pub mod applied_before;
 pub mod compression;
 pub mod dm_checkpoint;
+pub mod lookalikes;
 pub mod reload_advice;
 pub mod rule_history;
 pub mod source_continuity;

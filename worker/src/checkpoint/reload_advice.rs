@@ -73,7 +73,7 @@ fn with_truncate_statements(advice: &str, tables: &[String]) -> String {
 
 /// Returns the sorted, distinct target names of the source's migrated tables.
 async fn list_target_tables(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
-    let rules = Rules::new(&context.subtask)?;
+    let rules = Rules::for_attempt(context)?;
     let tables = SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?;
     let mut names = Vec::new();
     for table in tables {

@@ -6,7 +6,10 @@ use dm_target::{Attachment, ExecutedSet, StartPoint};
 use tracing::info;
 
 use crate::{
-    checkpoint::{StoredTables, compression::compress_if_large, rule_history::StoredRules},
+    checkpoint::{
+        StoredTables, compression::compress_if_large, lookalikes::lookalike_entries,
+        rule_history::StoredRules,
+    },
     context::SubtaskContext,
     failure::Failure,
     source::SourceFingerprint,
@@ -60,7 +63,7 @@ pub async fn build_start_point(
         // The target assigns the real generation when the stream starts.
         ExecutedSet::up_to_position(0, at.position.clone())
     };
-    let mut stored = StoredTables::default();
+    let mut stored = StoredTables { online: lookalike_entries(context), ..StoredTables::default() };
     for (name, create) in tables {
         stored.add_table(&name, create);
     }

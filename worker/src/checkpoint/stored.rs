@@ -6,7 +6,10 @@ use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use serde::{Deserialize, Serialize};
 
-use crate::{checkpoint::compression::decompress_if_needed, failure::Failure};
+use crate::{
+    checkpoint::{compression::decompress_if_needed, lookalikes::OnlineRecord},
+    failure::Failure,
+};
 
 /// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,8 +84,10 @@ impl StoredMerge {
     }
 }
 
-/// An online schema change in progress: what the tool has done to the shadow table so far.
+/// An online schema change in progress: what the tool has done to the shadow table so far. An entry without
+/// `real` records a lookalike instead.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "OnlineRecord", into = "OnlineRecord")]
 pub struct StoredOnlineDdl {
     pub schema: String,
     /// The shadow table.
@@ -105,6 +110,14 @@ pub struct StoredStatement {
 }
 
 impl StoredOnlineDdl {
+    pub fn lookalike(TableName { schema, table }: TableName) -> Self {
+        Self { schema, table, ..Self::default() }
+    }
+
+    pub fn is_lookalike(&self) -> bool {
+        self.real.is_empty()
+    }
+
     pub fn shadow_table(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
     }

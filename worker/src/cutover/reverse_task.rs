@@ -5,7 +5,7 @@ use dm_proto::{
     config::{Endpoint, with_values},
     worker::SubtaskFiles,
 };
-use dm_schema::TableName;
+use dm_schema::{OnlineNames, TableName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -28,6 +28,9 @@ pub struct ReverseRules {
     pub ignored: Vec<Name>,
     /// The other tables, and the renamed ones, each with its name on the source.
     pub tables: Vec<(Name, Name)>,
+    /// The lookalikes that a new task would take for the tables of an online schema change.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lookalikes: Vec<String>,
 }
 
 impl ReverseRules {
@@ -53,7 +56,7 @@ impl ReverseRules {
         };
         let tables =
             tables.iter().filter(needs_rule).map(|(target, source)| (name(target), name(source))).collect();
-        Self { databases, ignored, tables }
+        Self { databases, ignored, tables, lookalikes: Vec::new() }
     }
 
     /// Returns the target's databases in which only the existing tables are replicated.
@@ -70,6 +73,14 @@ impl ReverseRules {
         let tables = self.ignored.iter().chain(self.tables.iter().map(|(target, _)| target));
         let mut names = self.databases.keys().chain(tables.flat_map(|(schema, table)| [schema, table]));
         names.find(|name| name.starts_with('~') || name.contains(['*', '?', '[']))
+    }
+
+    fn exempt_lookalikes(&self, online_rules: &[String]) -> Vec<String> {
+        self.lookalikes
+            .iter()
+            .map(|name| OnlineNames::exemption(name))
+            .chain(online_rules.iter().cloned())
+            .collect()
     }
 
     fn block_allow_list(&self) -> Value {
@@ -121,8 +132,8 @@ pub fn reverse_files(
         "ignore-checking-items": subtask.ignore_checks,
         "objects": Vec::from_iter(subtask.objects.iter().map(|group| group.as_str())),
         "online-ddl": subtask.online_ddl.is_some(),
-        "shadow-table-rules": subtask.online_ddl.as_ref().map(|rules| &rules.shadow),
-        "trash-table-rules": subtask.online_ddl.as_ref().map(|rules| &rules.trash),
+        "shadow-table-rules": subtask.online_ddl.as_ref().map(|online| rules.exempt_lookalikes(&online.shadow)),
+        "trash-table-rules": subtask.online_ddl.as_ref().map(|online| rules.exempt_lookalikes(&online.trash)),
         "target-database": connection_block(&forward.source.from),
         "mysql-instances": [{
             "source-id": source_id,

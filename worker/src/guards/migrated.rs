@@ -27,6 +27,7 @@ impl MigratedTables {
     pub async fn read(source: &mut impl BatchQuery, rules: &Rules) -> Result<Self, Failure> {
         let rows = catalog::list_user_tables(source).await;
         let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
+        rules.lookalikes.set_if_unknown(rules.find_lookalikes(&rows));
         let mut tables = Vec::new();
         for source in rows {
             // Ambiguous routes are reported by another check, and by the task when it meets the table.

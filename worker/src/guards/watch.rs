@@ -104,7 +104,7 @@ impl<'a> GuardWatch<'a> {
         let watches_replica = streams && !is_ignored(&context.subtask, Hazard::UnloggedReplica.item());
         Ok(Self {
             context,
-            rules: Rules::new(&context.subtask)?,
+            rules: Rules::for_attempt(context)?,
             streams,
             target: context.target_connection.clone(),
             replica_source: watches_replica.then(|| SharedConnection::new(context.source.from.clone())),

@@ -20,7 +20,9 @@ use super::{
     translate::Translator,
     verdict::{History, Verdict},
 };
-use crate::{accounts::Account, catalog, failure::Failure, rules::Rules};
+use crate::{
+    accounts::Account, catalog, checkpoint::lookalikes::read_lookalikes, failure::Failure, rules::Rules,
+};
 
 const SOURCE_ERROR: &str = "cannot read the views and stored programs of the source";
 pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the target";
@@ -44,7 +46,9 @@ impl SourceObjects {
         let schemas = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_databases(source)).await?;
         let mut tables = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_all_tables(source)).await?;
         tables.retain(|table| table.schema != subtask.meta_schema);
-        let routes = Routes::new(Rules::new(subtask)?, schemas, tables)?;
+        let rules = Rules::new(subtask)?;
+        read_lookalikes(&rules, subtask, &tables).await?;
+        let routes = Routes::new(rules, schemas, tables)?;
         let schemas = routes.source_schemas();
         let mut listed = SOURCE_TIMEOUT.query(SOURCE_ERROR, list_objects(source, groups, &schemas)).await?;
         let mut names = BTreeMap::new();

@@ -1,5 +1,6 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
+mod lookalikes;
 pub mod row_filter;
 pub mod stored;
 use dm_proto::{
@@ -15,7 +16,7 @@ use dm_schema::{
 };
 
 use self::expressions::ExpressionRules;
-use crate::failure::Failure;
+use crate::{failure::Failure, status::Lookalikes};
 
 /// The names of a task's meta tables, without the task's name.
 pub const META_TABLE_SUFFIXES: [&str; 14] = [
@@ -43,6 +44,7 @@ pub struct Rules {
     pub(crate) events: EventFilter,
     pub(crate) expressions: ExpressionRules,
     online: OnlineNames,
+    pub(crate) lookalikes: Lookalikes,
     selection: CopySelection,
     /// The task's previous rules, if the load copies only the tables that the current rules add.
     previous_rules: Option<Box<Self>>,
@@ -130,6 +132,7 @@ impl Rules {
             expressions: ExpressionRules::new(&[], case_sensitive)?,
             online: OnlineNames::new(shadow, trash).map_err(invalid)?,
             selection: CopySelection::default(),
+            lookalikes: Lookalikes::default(),
             previous_rules: None,
             condition: None,
             time_zone: None,
@@ -141,7 +144,7 @@ impl Rules {
 
     /// Restricts the load to the tables that these rules migrate and `previous` did not.
     pub fn loading_only_added_tables(self, previous: Self) -> Self {
-        Self { previous_rules: Some(Box::new(previous)), ..self }
+        Self { previous_rules: Some(Box::new(previous.with_lookalikes(&self.lookalikes))), ..self }
     }
 
     /// Returns whether changes of a source table or database are replicated.
@@ -182,7 +185,7 @@ impl Rules {
             false => {
                 let is =
                     |to: Result<Option<TableName>, Failure>| to.is_ok_and(|t| t.as_ref() == Some(target));
-                is(self.target_of(target)) || is(self.load_target_of(target))
+                is(self.possible_target_of(target)) || is(self.load_target_of(target))
             }
         };
         by_its_name || self.routes_to(target)
@@ -193,9 +196,17 @@ impl Rules {
         self.router.may_route_to(target)
     }
 
+    /// Returns a table's role in an online schema change.
+    pub fn online_ddl_role(&self, source: &TableName) -> OnlineDdlRole {
+        match self.role_by_name(source) {
+            role if role == OnlineDdlRole::Ordinary || !self.lookalikes.contains(source) => role,
+            _ => OnlineDdlRole::Ordinary,
+        }
+    }
+
     /// Infers a table's role in an online schema change from its name. The table is ordinary if the table
     /// that it would belong to is not migrated.
-    pub fn online_ddl_role(&self, source: &TableName) -> OnlineDdlRole {
+    fn role_by_name(&self, source: &TableName) -> OnlineDdlRole {
         let migrated = |real: &str| self.allow.allows_table(&source.schema, real);
         match self.online.role(&source.table) {
             OnlineRole::Shadow(real) if migrated(real) => {

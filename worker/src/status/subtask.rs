@@ -12,7 +12,7 @@ use dm_target::TargetActivity;
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats, VerificationState};
+use super::{ChangeSignal, GuardState, Lookalikes, NeededBinlog, SyncStats, VerificationState};
 use crate::{
     desired::DesiredSubtask,
     failure::{Failure, RetryPolicy},
@@ -65,6 +65,7 @@ pub struct SubtaskStatus {
     pub target_activity: TargetActivity,
     pub guards: GuardState,
     pub verification: VerificationState,
+    pub lookalikes: Lookalikes,
 }
 
 impl SubtaskStatus {
@@ -80,6 +81,7 @@ impl SubtaskStatus {
             sync: SyncStats::default(),
             guards: GuardState::default(),
             verification: VerificationState::default(),
+            lookalikes: Lookalikes::default(),
         }
     }
 

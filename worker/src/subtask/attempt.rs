@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     advice,
-    checkpoint::{DmTables, reload_advice::append_tables_to_reload},
+    checkpoint::{DmTables, lookalikes::restore_lookalikes, reload_advice::append_tables_to_reload},
     connection::SharedConnection,
     context::{ApplyGate, Process, RetryHints, SubtaskContext, lane_count, target_address, target_spec},
     desired::DesiredSubtask,
@@ -405,6 +405,7 @@ impl Attempt {
         if let Some(checkpoint) = &taken.1.checkpoint {
             self.status
                 .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
+            restore_lookalikes(context, checkpoint);
             self.set_loaded(context, taken.1.load.as_ref().is_none_or(|load| load.finished));
             verification::start_reporting(context);
         }

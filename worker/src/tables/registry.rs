@@ -59,7 +59,7 @@ impl TableRegistry {
         let checked = crate::context::foreign_key_checks(&context.subtask);
         Ok(Self {
             tracker: SchemaTracker::new(
-                Rules::new(&context.subtask)?,
+                Rules::for_attempt(context)?,
                 context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
                 context.subtask.shard_mode.is_some(),
                 stored.for_cluster(&context.cluster_id),

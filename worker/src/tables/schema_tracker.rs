@@ -8,7 +8,10 @@ use dm_schema::{TableModel, TableName, normalise_charset};
 
 use super::listed::ListedTables;
 use crate::{
-    checkpoint::stored::{PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables},
+    checkpoint::{
+        lookalikes::lookalike_names,
+        stored::{PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables},
+    },
     failure::Failure,
     rules::Rules,
 };
@@ -60,7 +63,7 @@ impl SchemaTracker {
         self.tables.keys()
     }
 
-    /// Returns the online schema changes in progress.
+    /// Returns the online schema changes in progress, and the lookalikes.
     pub fn online_ddls(&self) -> &[StoredOnlineDdl] {
         &self.online
     }
@@ -106,8 +109,14 @@ impl SchemaTracker {
             self.tables.insert(table.name(), Arc::new(table));
         }
         self.online = ddl.online.unwrap_or(std::mem::take(&mut self.online));
+        self.publish_lookalikes();
         self.charsets.extend(ddl.charsets);
         self.changed = true;
+    }
+
+    /// Makes the subtask's rules treat exactly the recorded lookalikes as ordinary tables.
+    pub fn publish_lookalikes(&self) {
+        self.rules.lookalikes.set(lookalike_names(&self.online));
     }
 
     /// Makes the next checkpoint store the definitions, because the stored state differs.

@@ -29,7 +29,8 @@ impl ExcludedTables {
             return *excluded;
         }
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
-        let excluded = matches!(self.rules.target_of(&name), Ok(None));
+        // The rows of CREATE TABLE ... SELECT arrive before the table is known to be a lookalike.
+        let excluded = matches!(self.rules.target_of(&name), Ok(None)) && !self.rules.may_be_lookalike(&name);
         if self.cache.len() >= MAX_CACHED_TABLE_MAPS {
             self.cache.clear();
         }

@@ -19,6 +19,7 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
     rules::Rules,
+    status::Lookalikes,
 };
 
 const LIST_TABLES_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(120));
@@ -47,7 +48,7 @@ async fn run(store: LedgerStore, source: Arc<SourceConfig>, subtask: Arc<Subtask
         store.save(&target).await
     };
     let list = || async {
-        let tables = Box::pin(list_target_tables(&source, &subtask)).await?;
+        let tables = Box::pin(list_target_tables(&source, &subtask, &store.status.lookalikes)).await?;
         state.update(|ledger| ledger.tables = Some(tables));
         // The remaining tables may all be verified, which clears a risk to all tables.
         state.save_requests.notify_one();
@@ -86,11 +87,12 @@ async fn repeat_on_request<F: Future<Output = Result<(), Failure>>>(requests: &N
 async fn list_target_tables(
     source: &SourceConfig,
     subtask: &SubtaskConfig,
+    lookalikes: &Lookalikes,
 ) -> Result<BTreeSet<TableName>, Failure> {
     let mut server = SharedConnection::new(source.from.clone());
     let listing = catalog::list_user_tables(&mut server);
     let tables = LIST_TABLES_TIMEOUT.query("cannot list the source's tables", listing).await?;
-    let rules = Rules::new(subtask)?;
+    let rules = Rules::new(subtask)?.with_lookalikes(lookalikes);
     let route = if subtask.task_mode.syncs() { Rules::target_of } else { Rules::load_target_of };
     // The task itself reports an ambiguous route when it meets the table.
     Ok(tables.iter().filter_map(|table| route(&rules, table).ok().flatten()).collect())

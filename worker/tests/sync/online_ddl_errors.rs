@@ -180,26 +180,6 @@ async fn rules_and_routes_are_obeyed() -> Result<()> {
     assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM archive.all_t").await
 }
 
-/// The rows of an application table that is named like a shadow table must not be skipped silently.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_table_named_like_a_shadow_table_stops_the_task() -> Result<()> {
-    let (fixture, leader) = start_with_table(Flavor::MariaDb).await?;
-    fixture
-        .source
-        .run(&[
-            "CREATE TABLE shop._orders_new (id INT PRIMARY KEY)",
-            "INSERT INTO shop._orders_new VALUES (1)",
-        ])
-        .await?;
-    let (error, at) = wait_for_online_ddl_error(&leader).await?;
-    let expected =
-        "`shop`.`_orders_new` is named like the shadow table of an online schema change of `shop`.`orders`";
-    assert!(error.message.contains(expected), "{error:?}");
-    assert!(error.workaround.contains("online-ddl: false"), "{error:?}");
-    set_operator_at(&leader, OperatorKind::OperatorSkip, at, &[]).await?;
-    assert_equal_without_shadow_tables(&fixture).await
-}
-
 /// The first shard's swap alters the merged table and the second finds it already altered, as with ordinary
 /// ALTER statements.
 #[tokio::test(flavor = "multi_thread")]

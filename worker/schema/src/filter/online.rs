@@ -30,6 +30,11 @@ impl OnlineNames {
         Ok(Self { shadow: compiled(shadow)?, trash: compiled(trash)? })
     }
 
+    /// Returns a rule that exempts a table from the rules after it, because its capture group is empty.
+    pub fn exemption(table: &str) -> String {
+        format!("^{}()$", regex::escape(table))
+    }
+
     /// Returns the role of a table in an online schema change. Shadow rules take precedence over trash rules.
     pub fn role<'n>(&self, table: &'n str) -> OnlineRole<'n> {
         let real = |rules: &[Regex]| {

@@ -28,6 +28,7 @@ pub async fn diagnose_tables(
     let keyed = catalog::list_tables_with_key(conn).await.map_err(failed)?;
     for subtask in subtasks {
         let rules = Rules::new(subtask)?;
+        rules.lookalikes.set(rules.find_lookalikes(&names));
         let mut replicated = Vec::new();
         for name in &names {
             replicated.extend(rules.target_of(name)?.map(|_| name));

@@ -10,6 +10,7 @@ use super::servers::SETTINGS;
 use crate::{
     accounts::{Account, Login, read_logins},
     catalog,
+    checkpoint::lookalikes::read_lookalikes,
     cutover::{
         gate::Link,
         sessions::WriterSessions,
@@ -117,6 +118,9 @@ impl Survey {
 
     async fn read_migrated(&mut self, link: &Link, topology: &Topology) -> Result<(), Failure> {
         let channels = topology.channels_from(&self.server.key);
+        for channel in &channels {
+            read_lookalikes(&channel.rules, &channel.subtask, &self.all_tables).await?;
+        }
         let migrates = |name: &TableName| {
             name.schema != topology.meta_schema()
                 && channels.iter().any(|channel| channel.rules.migrates(name))

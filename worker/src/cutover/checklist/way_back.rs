@@ -102,7 +102,7 @@ fn invert_rules(
         return Ok(Err(format!("several shards are merged into {name}")));
     }
     let mut all = BTreeMap::new();
-    for Channel { key, .. } in &topology.forward {
+    for Channel { key, rules: forward, .. } in &topology.forward {
         let own = origins.iter().filter_map(|(name, origins)| match origins.as_slice() {
             [(source, table)] if *source == key => Some((name.clone(), table.clone())),
             _ => None,
@@ -114,7 +114,11 @@ fn invert_rules(
             return Ok(Err(format!("the task migrates no table of source {key}")));
         }
         let databases = databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
-        let rules = ReverseRules::invert(&tables, databases, &target.all_tables);
+        let mut rules = ReverseRules::invert(&tables, databases, &target.all_tables);
+        let evident = forward.find_lookalikes(tables.values());
+        let hidden =
+            tables.iter().filter(|(_, from)| forward.lookalikes.contains(from) && !evident.contains(*from));
+        rules.lookalikes = hidden.map(|(name, _)| name.table.clone()).collect();
         if let Some(name) = rules.name_with_wildcards() {
             return Ok(Err(format!(
                 "the rules of a task cannot name `{name}`, because it contains a wildcard character"

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     catalog::{self, Occupancy},
-    checkpoint::{rule_history::PreviousRules, scan_unapplied_ddl},
+    checkpoint::{lookalikes::read_lookalikes, rule_history::PreviousRules, scan_unapplied_ddl},
     failure::{Failure, from_mysql},
     rules::{
         Rules,
@@ -106,6 +106,7 @@ impl RuleChangeCheck<'_> {
         let message = "cannot list the tables on the source";
         let names =
             catalog::list_base_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
+        let rules = self.with_lookalikes(rules, &names).await?;
         let mut added = TableChanges::between(self.previous, &rules.previous, &rules.newer, &names)?;
         let can_load = self.subtask.task_mode == TaskMode::All
             && self.previous.from_checkpoint
@@ -155,6 +156,16 @@ impl RuleChangeCheck<'_> {
             missing.clear();
         }
         Ok(self.missing_rows_error(&missing, obstacle, &rerouted).map_or(load, RuleChangeDecision::Reject))
+    }
+
+    /// Gives both sets of rules the stored lookalikes, and those among the added tables.
+    async fn with_lookalikes(&self, rules: RuleChange, tables: &[TableName]) -> Result<RuleChange, Failure> {
+        read_lookalikes(&rules.previous, self.subtask, tables).await?;
+        let (lookalikes, mut found) =
+            (rules.previous.lookalikes.clone(), rules.newer.find_lookalikes(tables));
+        found.retain(|name| !rules.previous.allow.allows_table(&name.schema, &name.table));
+        lookalikes.extend(found);
+        Ok(rules.with_lookalikes(&lookalikes))
     }
 
     /// Scans the DDL in the unread part of the binlog, and returns the first obstacle to a load. Removes the

@@ -7,6 +7,7 @@ use dm_schema::{
 use crate::{
     failure::Failure,
     rules::{Rules, stored::parse_rules_text},
+    status::Lookalikes,
 };
 
 /// A task's rules before and after a change.
@@ -31,6 +32,13 @@ impl RuleChange {
     /// Parses both sets of rules from their stored texts.
     pub fn parse(previous: &str, newer: &str) -> Result<Self, Failure> {
         Ok(Self { previous: parse_rules_text(previous)?, newer: parse_rules_text(newer)? })
+    }
+
+    pub fn with_lookalikes(self, lookalikes: &Lookalikes) -> Self {
+        Self {
+            previous: self.previous.with_lookalikes(lookalikes),
+            newer: self.newer.with_lookalikes(lookalikes),
+        }
     }
 
     /// Returns whether the change adds this table, or this entire database.

@@ -12,7 +12,9 @@ use crate::{
     checkpoint::{
         build_start_point,
         compression::compress_if_large,
+        lookalikes::lookalike_entries,
         rule_history::{BaseStream, StoredRules},
+        stored::StoredOnlineDdl,
         verify_source::check_binlog_retained,
     },
     context::SubtaskContext,
@@ -72,12 +74,19 @@ async fn add_tables_to_checkpoint(
     checkpoint: &CheckpointRow,
 ) -> Result<(), Failure> {
     let subtask = &context.subtask;
-    let addition = RuleChange::parse(&added.rules, &rules_text(subtask))?;
+    let addition =
+        RuleChange::parse(&added.rules, &rules_text(subtask))?.with_lookalikes(&context.status.lookalikes);
     let (mut stored, _) = PersistedDefinitions::from_checkpoint(checkpoint)?;
     // Remove stale definitions from an earlier period in which the task included these tables.
     stored.tables.retain(|table| !addition.adds(&table.name()));
     for table in &manifest.tables {
         stored.add_table(&table.source(), table.create.clone());
+    }
+    let is_new = |entry: &StoredOnlineDdl| !addition.previous.allow.allows_table(&entry.schema, &entry.table);
+    let pending = stored.pending.as_mut().and_then(|pending| pending.online.as_mut());
+    for online in pending.into_iter().chain([&mut stored.online]) {
+        online.retain(|entry| !(entry.is_lookalike() && is_new(entry)));
+        online.extend(lookalike_entries(context).into_iter().filter(is_new));
     }
     // An earlier diff of these target tables has not compared the loaded rows.
     let loaded =

@@ -111,7 +111,7 @@ impl Load<'_> {
     /// Runs the load to its end, from the source or from dump files.
     async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
         let Self { context, attachment, ref progress, ref throttle, replaces, .. } = *self;
-        let mut rules = Rules::new(&context.subtask)?;
+        let mut rules = Rules::for_attempt(context)?;
         if let Some(added) = &self.added {
             rules = rules.loading_only_added_tables(parse_rules_text(&added.rules)?);
         }

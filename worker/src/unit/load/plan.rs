@@ -12,7 +12,10 @@ use crate::{
     catalog::TableSize,
     failure::Failure,
     rules::Rules,
-    scan::{CHUNK_BYTES, ChunkPlan, DatabaseList, Snapshot, TableDefinition, TableFingerprints, list_tables},
+    scan::{
+        CHUNK_BYTES, ChunkPlan, DatabaseList, Snapshot, TableDefinition, TableFingerprints, list_tables,
+        table_changed_error,
+    },
 };
 
 /// Up to this many open tables do not slow down a connection.
@@ -43,6 +46,11 @@ impl LoadPlan {
         let mut plan = Self::default();
         let all = list_tables(&mut snapshot.conn).await?;
         snapshot.fingerprints.verify_none_dropped(&all)?;
+        if let Some(name) =
+            rules.set_loaded_lookalikes(rules.find_lookalikes(all.iter().map(|listed| &listed.name)))
+        {
+            return Err(table_changed_error(&name));
+        }
         plan.routed_tables = rules.routed_tables(all.iter().map(|listed| &listed.name))?;
         let mut copied = Vec::new();
         for listed in all {

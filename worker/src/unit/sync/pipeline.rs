@@ -100,7 +100,7 @@ impl<'a> Pipeline<'a> {
         let space = SpoolSpace::for_subtask(context);
         let mut assembler = Assembler::new(begin, Arc::clone(&space));
         assembler.set_source(&context.identity);
-        assembler.set_excluded_tables(ExcludedTables::new(Rules::new(&context.subtask)?));
+        assembler.set_excluded_tables(ExcludedTables::new(Rules::for_attempt(context)?));
         let batcher = Batcher::new(target, context, resume);
         let operators = PendingOperators::new(context);
         assembler.set_operators(operators.list().clone());
@@ -418,6 +418,9 @@ impl<'a> Pipeline<'a> {
         let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
         let stop =
             |failure: Failure| with_stop_point(location.locate(failure), self.context, &start, gtid.as_ref());
+        if let Some(statement) = &transaction.ddl {
+            self.ddl.admit_lookalikes(&mut self.state, statement).await.map_err(stop)?;
+        }
         self.ddl_origins
             .check_and_mark(&self.state, self.rows.loop_guard(), &txn, &transaction)
             .map_err(stop)?;

@@ -111,7 +111,7 @@ fn parse_definition(name: &TableName, create: &str) -> Result<TableModel, String
 impl ValidatedTables {
     pub fn new(context: &SubtaskContext, compares_all_columns: bool) -> Result<Self, Failure> {
         Ok(Self {
-            rules: Rules::new(&context.subtask)?,
+            rules: Rules::for_attempt(context)?,
             others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
             source: SourceCatalog::new(Arc::clone(&context.source)),
             target: TargetCatalog::new(context),

@@ -6,6 +6,7 @@ use dm_schema::TableName;
 
 use crate::{
     catalog::{self, TableSize},
+    checkpoint::lookalikes::read_lookalikes,
     failure::Failure,
     guards::{is_ignored, visibility},
     rules::Rules,
@@ -158,6 +159,8 @@ async fn list_migrated_tables(
         names.into_iter().map(|name| TableSize { name, rows: 0, row_bytes: 0 }).collect()
     };
     session.end_use();
+    let names: Vec<_> = tables.iter().map(|table| table.name.clone()).collect();
+    read_lookalikes(&source.rules, &source.subtask, &names).await?;
     let mut migrated = Vec::new();
     for table in tables {
         let target = match source.subtask.task_mode.syncs() {

@@ -23,7 +23,7 @@ use super::{
     plan::LoadPlan,
 };
 use crate::{
-    checkpoint::rule_history::BaseStream,
+    checkpoint::{lookalikes::source_lookalikes, rule_history::BaseStream},
     context::SubtaskContext,
     failure::Failure,
     guards::loops::LoopGuard,
@@ -74,6 +74,15 @@ impl Preparer<'_> {
         };
         throttle.wait_for_purge().await?;
 
+        rules.set_loaded_lookalikes(match previous {
+            Some((_, manifest)) => manifest
+                .tables
+                .iter()
+                .map(ManifestTable::source)
+                .filter(|name| rules.may_be_lookalike(name))
+                .collect(),
+            None => source_lookalikes(context, rules).await?,
+        });
         let loops = LoopGuard::new(context);
         let wanted = |name: &TableName| loops.copies(rules, name);
         let nontransactional = NontransactionalTables::classify(context, rules, replaces, previous).await?;

@@ -15,7 +15,8 @@ use self::{
     directory::DumpDirectory,
     file_loader::FileLoader,
     prepare::{
-        RestoreManifest, mark_keeping_tables, mark_replacing_tables, plan_from_dump, resume_plan, store_plan,
+        RestoreManifest, dumped_lookalikes, mark_keeping_tables, mark_replacing_tables, plan_from_dump,
+        resume_plan, store_plan,
     },
 };
 use super::{
@@ -56,8 +57,9 @@ impl Restore<'_> {
             directory.describe_position()
         ));
 
-        let (mut plan, files) = plan_from_dump(&directory, rules).await?;
         let interrupted = resume.load.as_ref().filter(|state| state.planned);
+        rules.lookalikes.set(dumped_lookalikes(&directory, rules, interrupted));
+        let (mut plan, files) = plan_from_dump(&directory, rules).await?;
         if replaces {
             mark_replacing_tables(context, &mut plan, rules, interrupted.is_some()).await?;
         }

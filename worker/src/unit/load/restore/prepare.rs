@@ -1,5 +1,5 @@
 //! Plans the load of a dump, and stores or verifies its manifest.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::BinlogLocation;
 use dm_proto::error::Code;
@@ -44,6 +44,22 @@ pub struct RestoreManifest {
     /// Identifies the source's binlog if `start` is a file position.
     #[serde(default, rename = "proof")]
     pub source_fingerprint: String,
+}
+
+/// Returns the dump's lookalike tables, except those that an earlier release has left out of an `interrupted` load.
+pub fn dumped_lookalikes(
+    directory: &DumpDirectory,
+    rules: &Rules,
+    interrupted: Option<&LoadState>,
+) -> BTreeSet<TableName> {
+    let mut names = rules.find_lookalikes(directory.tables.keys());
+    if let Some(state) = interrupted {
+        names.retain(|name| {
+            directory.tables[name].data_files.is_empty()
+                || state.chunks.iter().any(|c| c.chunk.schema == name.schema && c.chunk.table == name.table)
+        });
+    }
+    names
 }
 
 /// Plans the dump's migrated tables with one chunk per data file. Also returns the file for each chunk ID.

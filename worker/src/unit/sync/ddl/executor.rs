@@ -17,6 +17,7 @@ use super::{
     planning::{
         catalog_changes::CatalogChanges,
         event::{normalise_statement, plan_event},
+        lookalikes::{introduced_name, new_lookalikes},
         routing,
     },
     rule_runner::RuleRunner,
@@ -67,6 +68,22 @@ impl<'a> DdlExecutor<'a> {
         Self { context, metrics, checkpoint, recent, runner: RuleRunner::new(context), executed_steps }
     }
 
+    /// Makes the rules treat the lookalikes that a statement introduces as ordinary tables. They are stored with the
+    /// statement's other effects.
+    pub async fn admit_lookalikes(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        statement: &Statement,
+    ) -> Result<(), Failure> {
+        let parts = &statement.statements;
+        if parts.iter().filter_map(introduced_name).any(|name| state.catalog().rules.may_be_lookalike(name)) {
+            state.wait_for_concurrent_ddl().await?;
+            let names = self.runner.run(state, |facts| new_lookalikes(facts, parts)).await?;
+            state.catalog().rules.lookalikes.extend(names);
+        }
+        Ok(())
+    }
+
     /// Applies a parsed DDL event, and any row events of its transaction, to the target. The `injected` steps
     /// of a binlog operator run first.
     ///
@@ -85,6 +102,9 @@ impl<'a> DdlExecutor<'a> {
         verification::refresh_table_list(&self.context.status, &state.catalog().rules, &statement.statements);
         if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
             info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
+            state.wait_for_concurrent_ddl().await?;
+            // The load has recorded which lookalikes exist after the statement.
+            state.catalog().publish_lookalikes();
             let pending = end_online_changes(state.catalog(), event);
             if pending.online.is_none() && injected.is_empty() {
                 return rows.apply_rows(state, txn, transaction).await;
@@ -267,7 +287,7 @@ impl<'a> DdlExecutor<'a> {
         let dialect = self.runner.dialect();
         let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, dialect)
             .map_err(|error| invalid(&error))?;
-        if plan.updates_online_change {
+        if plan.updates_online_change && (plan.is_cutover || plan.steps.is_empty()) {
             return Err(invalid(
                 &"the statement names the shadow table of an online schema change, which does not exist on \
                  the target; skip this event with `binlog skip`, and use binlog replace to replace the \

@@ -141,7 +141,7 @@ async fn requested_definition(
         let definition = SourceCatalog::new(Arc::clone(&context.source)).read_definition(name).await?;
         definition.ok_or_else(|| missing("source"))?.create
     } else if request.from_target {
-        let target = Rules::new(&context.subtask)?.target_of(name)?.unwrap_or_else(|| name.clone());
+        let target = Rules::for_attempt(context)?.target_of(name)?.unwrap_or_else(|| name.clone());
         let read = TargetCatalog::new(context).read_definition(&target).await?;
         read.ok_or_else(|| missing("target"))?
     } else {

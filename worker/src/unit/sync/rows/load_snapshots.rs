@@ -65,6 +65,7 @@ impl LoadSnapshots {
         }
         let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
         let added = loaded.added.map(|rules| RuleChange::parse(&rules.former, &rules.newer)).transpose()?;
+        let added = added.map(|change| change.with_lookalikes(&context.status.lookalikes));
         Ok(Self { points, tables, added, server: context.identity.unique_id() })
     }
 

@@ -17,6 +17,7 @@ use crate::{
         applied_before::{AppliedBefore, SafeModeWindow},
         build_start_point,
         dm_checkpoint::{DmCheckpoint, DmTables},
+        lookalikes::{find_initial_lookalikes, lookalike_entries},
         stored::StoredTables,
     },
     context::SubtaskContext,
@@ -108,6 +109,7 @@ async fn start_at_position(
         None => gtids_at(&context.source, &context.identity, &position).await?,
     };
     let first = BinlogLocation { position: position.clone(), gtids };
+    find_initial_lookalikes(context).await?;
     let none: [(TableName, String); 0] = [];
     let mut point = build_start_point(context, attachment, &first, none).await?;
     let before = window.map(AppliedBefore::Window);
@@ -130,7 +132,8 @@ async fn start_at_position(
         }
     };
     info!(start = %executed, generation, "starting binlog replication");
-    let tables = TableRegistry::new(context, StoredTables::default())?;
+    let stored = StoredTables { online: lookalike_entries(context), ..StoredTables::default() };
+    let tables = TableRegistry::new(context, stored)?;
     let position = Some(position).filter(|p| !p.is_none());
     Ok(StreamStart {
         at,

@@ -74,6 +74,7 @@ pub async fn prepare_stream_start(
     let was_pending = stored.pending.is_some();
     let (stored, _) = resolve_pending_definitions(stored, &executed);
     let mut tables = TableRegistry::new(context, stored)?;
+    tables.tracker.publish_lookalikes();
     if was_pending {
         // Clear the pending DDL in the checkpoint, because other sources wait for a statement that removes
         // tables.

@@ -14,7 +14,7 @@ use crate::{
     rules::OnlineDdlRole,
     tables::schema_tracker::SchemaTracker,
     transaction::assembler::abbreviate_sql,
-    unit::sync::ddl::planning::online::OnlineAction,
+    unit::sync::ddl::planning::{lookalikes::introduced_name, online::OnlineAction},
 };
 
 /// Returns the pending changes of a transaction that changes no definition.
@@ -72,7 +72,7 @@ impl<'a> CatalogChanges<'a> {
 
     /// Returns the online schema change that uses this shadow table.
     pub fn online_change(&self, shadow: &TableName) -> Option<&StoredOnlineDdl> {
-        self.online_changes().iter().find(|c| c.shadow_table() == *shadow)
+        self.online_changes().iter().find(|c| !c.is_lookalike() && c.shadow_table() == *shadow)
     }
 
     /// Returns the online schema changes in progress.
@@ -206,6 +206,7 @@ impl<'a> CatalogChanges<'a> {
         included: &impl Fn(&StoredTable) -> bool,
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
+        self.track_lookalikes(part, subject);
         if part.sequences == SequenceUse::Subject {
             // All sequences have the same definition, which is read when the first value arrives.
             self.remove_definition(subject);
@@ -264,6 +265,22 @@ impl<'a> CatalogChanges<'a> {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Records the lookalike that a statement creates, and forgets the one that it drops or renames.
+    fn track_lookalikes(&mut self, part: &DdlStatement, subject: &TableName) {
+        let mut online = self.online_changes().to_vec();
+        if part.kind == DdlKind::DropTable || part.new_name.is_some() {
+            online.retain(|entry| !entry.is_lookalike() || entry.shadow_table() != *subject);
+        }
+        if let Some(name) = introduced_name(part).filter(|name| self.catalog.rules.lookalikes.contains(name))
+        {
+            online.retain(|entry| entry.shadow_table() != *name);
+            online.push(StoredOnlineDdl::lookalike(name.clone()));
+        }
+        if online != self.online_changes() {
+            self.online = Some(online);
+        }
     }
 
     /// Returns whether a table is a shard that did not exist before. All existing shards are registered when

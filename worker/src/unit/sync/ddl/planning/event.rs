@@ -9,7 +9,6 @@ use dm_target::TxnId;
 use crate::{
     checkpoint::stored::StoredTable,
     failure::Failure,
-    rules::OnlineDdlRole,
     transaction::assembler::{Statement, Transaction},
     unit::sync::ddl::{
         checks::{conversions, nondeterministic, partitions, row_order},
@@ -53,7 +52,6 @@ pub fn plan_event(
     for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
         match action {
             OnlineAction::CutOver(real) => check_cutover_is_tracked(facts, part, real)?,
-            OnlineAction::Begin => check_shadow_has_original(facts, part)?,
             OnlineAction::Ignore if part.kind == DdlKind::CreateTable => {
                 let text =
                     "the table is not replicated: its name marks it as part of an online schema change";
@@ -144,28 +142,6 @@ fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
     let advice = "Check the statement's tables on the source. Use binlog replace to replace the statement with the \
      part that took effect, or skip it with `binlog skip` if no part did.";
     Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
-}
-
-/// Rejects the creation of a shadow table whose original table is missing on the target. It is probably an
-/// ordinary table with a similar name, which would silently not be replicated.
-fn check_shadow_has_original(facts: &Facts<'_>, part: &DdlStatement) -> Result<(), RuleError> {
-    let rules = &facts.catalog.rules;
-    let Some(shadow) = part.subject() else { return Ok(()) };
-    let OnlineDdlRole::Shadow(real) = rules.online_ddl_role(shadow) else { return Ok(()) };
-    let Some(target) = rules.target_of(&real)? else { return Ok(()) };
-    if facts.target_create_table(&target, None)?.is_some() {
-        return Ok(());
-    }
-    let reason = format!(
-        "table {shadow} is named like the shadow table of an online schema change of {real}, but table \
-         {target} does not exist on the target"
-    );
-    Err(ddl_rejection(&reason)
-        .workaround(
-            "To replicate it as an ordinary table, narrow `shadow-table-rules` or set `online-ddl: false` \
-             in the task file. To exclude it, skip the statement with `binlog skip`.",
-        )
-        .into())
 }
 
 /// Rejects the cutover of an online schema change whose start the task has not read, unless the target table

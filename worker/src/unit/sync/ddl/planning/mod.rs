@@ -7,6 +7,7 @@ pub mod event_filter;
 #[cfg(test)]
 mod event_tests;
 pub mod extracted_columns;
+pub mod lookalikes;
 pub mod online;
 pub mod other_writers;
 pub mod routing;

@@ -55,7 +55,7 @@ pub fn online_actions(
 }
 
 /// Returns `t` if the event is exactly `RENAME TABLE t TO trash, shadow TO t` and `t` is replicated.
-fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<TableName>, Failure> {
+pub fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<TableName>, Failure> {
     let [aside, into] = parts else { return Ok(None) };
     if [aside, into].iter().any(|p| p.kind != DdlKind::RenameTable) {
         return Ok(None);

@@ -132,7 +132,7 @@ fn find_table_routed_to<'n>(
 ) -> Result<Option<&'n TableName>, Failure> {
     for name in names {
         let own = name == subject || (subject.is_schema() && name.schema == subject.schema);
-        let ends_in = if own { None } else { rules.target_of(name)? };
+        let ends_in = if own { None } else { rules.possible_target_of(name)? };
         if ends_in.is_some_and(|t| t == *target || (target.is_schema() && t.schema == target.schema)) {
             return Ok(Some(name));
         }

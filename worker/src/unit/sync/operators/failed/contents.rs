@@ -98,7 +98,7 @@ async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Fail
 
 /// Returns whether foreign key actions may have changed further rows, which the binlog lacks.
 async fn may_cascade(context: &SubtaskContext, counts: &RowCounts) -> Result<bool, Failure> {
-    let (rules, mut changed) = (Rules::new(&context.subtask)?, Vec::new());
+    let (rules, mut changed) = (Rules::for_attempt(context)?, Vec::new());
     for (name, _) in counts.iter().filter(|(_, table)| table.updated + table.deleted > 0) {
         changed.extend(rules.target_of(name)?.as_ref().map(lowercase_name));
     }
