@@ -45,9 +45,9 @@ pub fn with_duplicate_advice(
     }
     failure.workaround(match context.subtask.loader.on_duplicate {
         OnDuplicate::Error => {
-            "In the task file's `loaders` block, set `on-duplicate-logical` to `ignore` to keep the target's rows, or \
-             to `replace` to overwrite them. Then run `stop-task` and `start-task`. If the rows do not belong on the \
-             target, delete them there instead and resume the task."
+            "Delete the conflicting rows on the target, then run `resume-task`. To keep or overwrite them instead, set \
+             `on-duplicate-logical` to `ignore` or `replace` in the task file's `loaders` block, then run `stop-task` \
+             and `start-task`."
         }
         OnDuplicate::Ignore | OnDuplicate::Replace => {
             "`on-duplicate-logical` does not apply, because the key on the target may treat distinct source rows as \

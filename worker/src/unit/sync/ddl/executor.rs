@@ -102,7 +102,6 @@ impl<'a> DdlExecutor<'a> {
         verification::refresh_table_list(&self.context.status, &state.catalog().rules, &statement.statements);
         if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
             info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
-            state.wait_for_concurrent_ddl().await?;
             // The load has recorded which lookalikes exist after the statement.
             state.catalog().publish_lookalikes();
             let pending = end_online_changes(state.catalog(), event);

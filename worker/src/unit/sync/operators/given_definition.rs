@@ -55,64 +55,64 @@ impl GivenDefinition<'_> {
         }
         let mut source = SourceCatalog::new(Arc::clone(&self.context.source));
         let Some(definition) = source.read_definition(&name).await? else {
-            return Ok(self.with_source_types(&given, tracked, |_| None));
+            return self.with_source_types(&given, tracked, |_| None);
         };
         let current = StoredTable::from_create(&name, definition.create).model()?;
         let Some(conflict) = self.conflict(&given, &current) else { return Ok(None) };
         let Some(unapplied) = self.unapplied_ddl(&mut source, &name).await? else {
-            if self.is_from_target && misread_column(&given, &current).is_some() {
-                return Err(
-                    self.rejection(&format!("{conflict}, and the search for unapplied DDL timed out"))
-                );
-            }
-            return Ok(None);
+            return match hidden_conflict(&given, &current).filter(|_| self.is_from_target) {
+                Some(_) => {
+                    Err(self
+                        .rejection(&format!("{conflict}, and the search for unapplied DDL timed out"), false))
+                }
+                None => Ok(None),
+            };
         };
         if !unapplied.is_empty() {
             let unchanged = |name: &str| {
                 current.column(name).filter(|_| !unapplied.iter().any(|ddl| may_change(ddl, name)))
             };
-            return Ok(self.with_source_types(&given, tracked, unchanged));
+            return self.with_source_types(&given, tracked, unchanged);
         }
         // The source's current definition is also that of the task's position.
         match self.is_from_target && has_all_columns(&given, &current) {
             true => Ok(Some(current)),
-            false => Err(self.rejection(&conflict)),
+            false => Err(self.rejection(&conflict, true)),
         }
     }
 
     /// Describes why `given` cannot decode the rows of `actual`. A file may describe columns that were changed without
     /// logging, so only their order is compared.
     fn conflict(&self, given: &TableModel, actual: &TableModel) -> Option<String> {
-        let has_same_count = given.columns.len() == actual.columns.len();
-        let is_aligned =
-            has_same_count && given.columns.iter().zip(&actual.columns).all(|(a, b)| a.is_named(&b.name));
-        if !is_aligned && (self.is_from_target || (has_same_count && has_all_columns(given, actual))) {
-            return Some("the columns or their order differ from the source's".to_owned());
-        }
-        let column = &misread_column(given, actual)?.name;
-        Some(format!("column `{column}` differs from the source's in signedness, character set or members"))
+        let has_other_columns = self.is_from_target && !has_same_columns(given, actual);
+        hidden_conflict(given, actual)
+            .or_else(|| has_other_columns.then(|| "the source has other columns".to_owned()))
     }
 
     /// Corrects the target's columns for a table that the source has changed since. `unchanged` returns the source's
-    /// column if no such change affects it.
+    /// column if no such change affects it. Fails if the result contradicts the tracked definition.
     fn with_source_types<'m>(
         &self,
         given: &TableModel,
         tracked: Option<&'m TableModel>,
         unchanged: impl Fn(&str) -> Option<&'m Column>,
-    ) -> Option<TableModel> {
-        // A tracked definition that was read from the source may be newer than the task's position.
-        let is_from_binlog =
-            self.tracked.is_some_and(|t| t.known_gtids.is_empty() && t.known_file.is_empty());
+    ) -> Result<Option<TableModel>, Failure> {
+        if !self.is_from_target {
+            return Ok(None);
+        }
         let mut model = given.clone();
         for column in &mut model.columns {
-            let actual =
-                unchanged(&column.name).or_else(|| tracked.filter(|_| is_from_binlog)?.column(&column.name));
-            if let Some(actual) = actual.filter(|actual| column.misreads(actual)) {
+            if let Some(actual) = unchanged(&column.name).filter(|actual| column.misreads(actual)) {
                 *column = column.with_type_of(actual);
             }
         }
-        (self.is_from_target && model != *given).then_some(model)
+        // A tracked definition that was read from the source may be newer than the task's position.
+        let is_from_binlog =
+            self.tracked.is_some_and(|t| t.known_gtids.is_empty() && t.known_file.is_empty());
+        match tracked.filter(|_| is_from_binlog).and_then(|tracked| hidden_conflict(&model, tracked)) {
+            Some(conflict) => Err(self.rejection(&conflict, false)),
+            None => Ok((model != *given).then_some(model)),
+        }
     }
 
     /// Returns the table's DDL statements that the task has not applied, or `None` after a timeout.
@@ -133,16 +133,23 @@ impl GivenDefinition<'_> {
         Ok(scanned.ok().transpose()?.map(|()| found))
     }
 
-    fn rejection(&self, reason: &str) -> Failure {
+    /// `is_source_unchanged` means that the source has logged no DDL for the table since the task's position.
+    fn rejection(&self, reason: &str, is_source_unchanged: bool) -> Failure {
         let name = self.given.name();
         let [task, source, schema, table] =
             [self.context.task.as_str(), &self.context.source_id, name.schema.as_str(), &name.table]
                 .map(shell_word);
-        let advice = format!(
-            "The definition must describe the source table. Run `dmctl binlog-schema update {task} {schema} {table} \
-             --from-source -s {source}`. If the table had another definition at the task's position, remove the tracked one with \
-             binlog-schema delete, then specify the definition in a file."
-        );
+        let update = format!("dmctl binlog-schema update {task} {schema} {table}");
+        let advice = match is_source_unchanged {
+            true => format!(
+                "Run `{update} --from-source -s {source}`. If the table was altered without logging, remove the \
+                 tracked definition with binlog-schema delete instead, then specify the earlier one in a file."
+            ),
+            false => format!(
+                "Save the source's CREATE TABLE statement as of the task's position in a file, then run \
+                 `{update} FILE -s {source}`."
+            ),
+        };
         Failure::new(
             Code::ColumnCountMismatch,
             format!("cannot use the given definition for table {name}: {reason}"),
@@ -151,11 +158,22 @@ impl GivenDefinition<'_> {
     }
 }
 
-fn misread_column<'m>(given: &'m TableModel, actual: &TableModel) -> Option<&'m Column> {
-    given
-        .columns
-        .iter()
-        .find(|column| actual.column(&column.name).is_some_and(|other| column.misreads(other)))
+/// Describes a difference with which `given` would accept the rows of `actual`, but decode wrong values.
+fn hidden_conflict(given: &TableModel, actual: &TableModel) -> Option<String> {
+    let is_aligned = given.columns.iter().zip(&actual.columns).all(|(a, b)| a.is_named(&b.name));
+    if !is_aligned && has_same_columns(given, actual) {
+        return Some("the source has the columns in another order".to_owned());
+    }
+    let column =
+        given.columns.iter().find(|c| actual.column(&c.name).is_some_and(|other| c.misreads(other)))?;
+    Some(format!(
+        "column `{}` differs from the source's in signedness, character set or members",
+        column.name
+    ))
+}
+
+fn has_same_columns(given: &TableModel, actual: &TableModel) -> bool {
+    given.columns.len() == actual.columns.len() && has_all_columns(given, actual)
 }
 
 fn has_all_columns(given: &TableModel, actual: &TableModel) -> bool {
