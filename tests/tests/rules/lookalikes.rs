@@ -78,7 +78,7 @@ async fn lookalikes_of_incremental_tasks_added_databases_and_reverse_tasks() -> 
         run(server, &format!("GRANT ALL ON *.* TO '{user}'@'{host}'")).await?;
     }
     task.dmctl("diff t").await?;
-    let report = task.output("cutover t --reverse --stop-writes read-only --yes").await?;
+    let report = task.output("cutover t --reverse --stop-writes manual --yes").await?;
     ensure!(report.contains("\"switched\""), "{report}");
     run(&task.target, &insert(4)).await?;
     task.wait_equal(TIMEOUT, &["shop", "crm"]).await

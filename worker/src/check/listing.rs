@@ -9,6 +9,7 @@ use dm_schema::TableName;
 use super::{items::PRE_CHECK_TIMEOUT, parse_subtasks};
 use crate::{
     catalog,
+    checkpoint::lookalikes::read_lookalikes,
     failure::{Failure, from_mysql},
     rules::Rules,
     source,
@@ -35,10 +36,11 @@ pub async fn list_source_tables(request: &TablesRequest) -> TablesResponse {
 /// their target names.
 async fn query_table_routes(request: &TablesRequest) -> Result<TablesResponse, Failure> {
     let source = SourceConfig::parse(&request.source_config)?;
-    let rules = match request.task_config.as_str() {
+    let subtask = match request.task_config.as_str() {
         "" => None,
-        task => Some(Rules::new(&parse_subtasks(task, &request.source_id)?.0.with_source(&source))?),
+        task => Some(parse_subtasks(task, &request.source_id)?.0.with_source(&source)),
     };
+    let rules = subtask.as_ref().map(Rules::new).transpose()?;
     let mut conn = source::connect(&source).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");
     let schemas: Vec<String> = catalog::list_user_databases(&mut conn).await.map_err(failed)?;
@@ -46,8 +48,8 @@ async fn query_table_routes(request: &TablesRequest) -> Result<TablesResponse, F
     // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     names.sort();
-    if let Some(rules) = &rules {
-        rules.lookalikes.set(rules.find_lookalikes(&names));
+    if let (Some(rules), Some(subtask)) = (&rules, &subtask) {
+        read_lookalikes(rules, subtask, &names).await?;
     }
     let mut tables = Vec::new();
     for TableName { schema, table } in names {

@@ -144,7 +144,8 @@ impl WriteDetector {
         }
         let channels = self.topology.channels_from(&self.key);
         tables.retain(|table| {
-            table.schema != self.topology.meta_schema() && channels.iter().any(|c| c.rules.migrates(table))
+            table.schema != self.topology.meta_schema()
+                && channels.iter().any(|c| c.rules.migrates(table) || c.rules.may_be_lookalike(table))
         });
         let unknown = transaction.has_deferred_failure().then(|| UNKNOWN_TABLES.to_owned());
         Ok(tables.iter().map(TableName::to_string).chain(unknown).filter(|_| !is_replicated).collect())

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     catalog,
+    checkpoint::lookalikes::read_lookalikes,
     connection::{BatchQuery, is_missing_object_code},
     failure::Failure,
     objects::{Trigger, read_triggers},
@@ -66,6 +67,9 @@ async fn read_migrated_triggers(link: &Link, channels: &[&Channel]) -> Result<Ve
     let action = "read the triggers";
     let migrates = |name: &TableName| channels.iter().any(|channel| channel.rules.migrates(name));
     let tables = link.call(action, |conn| Box::pin(catalog::list_user_tables(conn))).await?;
+    for channel in channels {
+        read_lookalikes(&channel.rules, &channel.subtask, &tables).await?;
+    }
     let schemas: BTreeSet<String> = tables.into_iter().filter(migrates).map(|table| table.schema).collect();
     let mut triggers =
         link.call(action, |conn| Box::pin(async move { read_triggers(conn, &schemas).await })).await?;
