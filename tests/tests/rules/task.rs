@@ -12,7 +12,7 @@ use serde_json::Value;
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub struct Task {
-    pub fixture: Fixture,
+    fixture: Fixture,
     pub file: TaskFile,
 }
 
