@@ -34,6 +34,7 @@ mod register;
 mod relay;
 mod roles;
 mod service;
+mod shard_check;
 mod shared_rules;
 mod show_locks;
 mod source_access;

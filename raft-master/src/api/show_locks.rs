@@ -5,6 +5,7 @@ use dm_proto::{
     normalise_ddl,
     pb::{DdlLock, ShowDdlLocksRequest, ShowDdlLocksResponse},
 };
+use dm_schema::recreated_column;
 use dm_state::{Shard, ShardLock};
 
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::listed_locks};
@@ -84,11 +85,15 @@ fn unlock_advice(lock: &ShardLock) -> Option<String> {
     if waiting.is_empty() {
         return None;
     }
+    if lock.at_ddl.iter().all(|at| recreated_column(&at.shape, &at.ddl).is_some()) {
+        // `unlock` refuses these statements, and the reasons name the remedy.
+        return Some(waiting.join("; "));
+    }
     Some(format!(
         "{}. Replication resumes automatically when the other shards reach the DDL statement, or when you \
          alter the target table to accept the rows of all shards. `dmctl shard-ddl-lock unlock {} -s \
          SOURCE --action skip` leaves the target table unchanged, and `--action exec` executes the \
-         statement on it as written",
+         parts of the statement that it lacks",
         waiting.join("; "),
         shell_word(&lock.id())
     ))

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     check::{self, CheckNotRun},
+    shard_check::check_shards,
     shared_rules,
     source_access::SourceAccess,
 };
@@ -195,8 +196,18 @@ pub async fn pre_check_on(
             start_time: start_time.to_owned(),
             running: running.clone(),
         };
-        let items = check::run_on_worker(ctx, worker, request).await.map(|response| response.items);
-        items.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
+        let response = check::run_on_worker(ctx, worker, request).await;
+        response.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
     });
-    Ok(shared_rules::merge_rule_warnings(try_join_all(checks).await?.into_iter().flatten().collect()))
+    let (mut items, mut shards) = (Vec::new(), Vec::new());
+    for (source, response) in sources.iter().zip(try_join_all(checks).await?) {
+        items.extend(response.items);
+        shards.extend(response.shards.into_iter().map(|shard| (source.id.as_str(), shard)));
+    }
+    if !shards.is_empty()
+        && let Some(subtask) = TaskConfig::parse(task)?.subtasks.first()
+    {
+        items.extend(check_shards(subtask, &shards));
+    }
+    Ok(shared_rules::merge_rule_warnings(items))
 }

@@ -3,11 +3,12 @@ use std::time::Duration;
 
 use dm_proto::{
     config::ShardMode,
-    error::{Code, Error},
+    error::{Code, Error, shell_word},
     pb::{UnlockDdlLockOp, UnlockDdlLockRequest, UnlockDdlLockResponse},
     raft::{PutDocument, ShardWord, UnlockShards, command::Body},
     worker::ShardVerdict,
 };
+use dm_schema::recreated_column;
 use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, shard_locks, shard_order};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
@@ -31,7 +32,7 @@ pub async fn handle(
 }
 
 /// Commits whether each selected shard executes or skips the DDL statement, and waits for the workers to do
-/// so. Returns a notice if the wait times out, otherwise an empty string. With `force_remove`, does not wait.
+/// so. Returns a notice for the operator. With `force_remove`, does not wait.
 async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, HandlerError> {
     ctx.require_cluster_version(SHARDS_SINCE)?;
     let locks = ctx.state(|state| shard_locks(state, ""));
@@ -70,7 +71,10 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
         let open: Vec<String> = open;
         if open.is_empty() {
             mark_unlocked(ctx, &request.id).await;
-            return Ok(String::new());
+            let task = shell_word(&lock.task);
+            return Ok(format!(
+                "the merged table may now differ from its shards: run `dmctl diff {task} --repair`"
+            ));
         }
         if timeout_at(deadline, applied.changed()).await.is_err() {
             let open = open.join(", ");
@@ -131,6 +135,9 @@ fn shard_decisions(
     if at_ddl.is_empty() {
         return not_waiting("no matching shard is waiting".to_owned());
     }
+    if !request.force_remove {
+        at_ddl.iter().try_for_each(|at| check_no_recreated_column(lock, at))?;
+    }
     let owner = match request.replace_owner.as_str() {
         "" => &lock.owner.source_id,
         owner => owner,
@@ -154,6 +161,20 @@ fn shard_decisions(
     Ok(at_ddl.iter().map(decide).collect())
 }
 
+/// Fails if the shard adds a column again that it has dropped. Neither skipping nor executing that statement removes
+/// the old values from the shard's rows.
+fn check_no_recreated_column(lock: &ShardLock, at: &ShardAtDdl) -> Result<(), Error> {
+    let Some(column) = recreated_column(&at.shape, &at.ddl) else { return Ok(()) };
+    let message = format!(
+        "cannot unlock {}: {} has dropped column {column} and adds it again, so its rows could keep the old values",
+        lock.id(),
+        shard_name(&at.shard)
+    );
+    let advice =
+        format!("Alter the remaining shards, which `dmctl shard-ddl-lock {}` lists.", shell_word(&lock.task));
+    Err(Code::ShardColumnRecreated.error(message).with_workaround(advice))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,8 +182,11 @@ mod tests {
     #[test]
     fn the_owner_executes_unless_shards_are_named() {
         let shard = |source: &str| Shard { source_id: source.into(), schema: "d".into(), table: "t".into() };
-        let at_ddl =
-            |source: &str| ShardAtDdl { shard: shard(source), granted: false, reason: "it waits".into() };
+        let at_ddl = |source: &str| ShardAtDdl {
+            shard: shard(source),
+            reason: "it waits".into(),
+            ..ShardAtDdl::default()
+        };
         let lock = ShardLock {
             task: "t".into(),
             schema: "d".into(),

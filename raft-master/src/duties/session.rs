@@ -297,7 +297,7 @@ impl Session {
         }
         let known = sent.assignment.as_deref().filter(|_| sent.keeps_configs);
         let assignment = match own.to_message(known, &self.node.settings.vault) {
-            Ok(assignment) => assignment,
+            Ok(assignment) => workers.allow_staging(assignment),
             Err(error) => {
                 sent.computed_index = index;
                 error!(worker = %self.worker, %error, "assignment not sent");

@@ -1,7 +1,11 @@
-//! The size limit of shard reports, and the shard DDL locks that users see.
-use dm_proto::worker::ShardReport;
+//! The size limit of shard reports, the permission for staging columns, and the shard DDL locks that users see.
+use std::time::Instant;
+
+use dm_proto::worker::{Assignment, ShardReport};
 use dm_state::{ShardLock, State, shard_locks};
 use prost::Message;
+
+use super::workers::ObservedWorkers;
 
 /// The space in a command that is reserved for everything except the report.
 const COMMAND_OVERHEAD_BYTES: usize = 64 << 10;
@@ -18,6 +22,20 @@ pub fn oversized_shards_message(report: &ShardReport, max_command: usize) -> Opt
              on other shards ignores them; divide the tables among several tasks"
         )
     })
+}
+
+impl ObservedWorkers {
+    /// Lets the pending shard DDL of `assignment` create staging columns, unless a worker of an earlier release could
+    /// take a source over. Staging columns came with the same release as cutovers.
+    pub fn allow_staging(&self, mut assignment: Assignment) -> Assignment {
+        let is_too_old =
+            |name: &String| self.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false));
+        let subtasks = assignment.sources.iter_mut().flat_map(|source| &mut source.subtasks);
+        for turn in subtasks.filter_map(|subtask| subtask.shards.as_mut()?.turn.as_mut()) {
+            turn.allows_staging = !self.live(Instant::now()).iter().any(is_too_old);
+        }
+        assignment
+    }
 }
 
 /// Returns the shard DDL locks of `task`, or of all tasks if it is empty. Omits a lock that the operator has

@@ -3,6 +3,7 @@ use dm_proto::{
     normalise_ddl,
     pb::{LockView, ShardView},
 };
+use dm_schema::recreated_column;
 use dm_state::{Shard, ShardLock};
 
 use super::remedy::remedy;
@@ -34,7 +35,10 @@ pub fn lock_view(lock: &ShardLock) -> LockView {
                 ],
             )
         };
-        let remedies = vec![unlock("lock-skip", "skip"), unlock("lock-exec", "exec")];
+        let remedies = match recreated_column(&at.shape, &at.ddl) {
+            Some(_) => Vec::new(),
+            None => vec![unlock("lock-skip", "skip"), unlock("lock-exec", "exec")],
+        };
         ShardView { reason: at.reason.clone(), remedies, ..shard_view(&at.shard) }
     });
     let passed: Vec<&Shard> =

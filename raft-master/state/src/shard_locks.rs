@@ -20,7 +20,7 @@ pub struct Shard {
 }
 
 /// A shard whose next event is a DDL.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardAtDdl {
     /// The shard.
     pub shard: Shard,
@@ -30,6 +30,10 @@ pub struct ShardAtDdl {
     /// Why the shard waits for other shards or for the operator. It is empty if the shard only waits for its
     /// turn.
     pub reason: String,
+    /// The statement, with the target's names.
+    pub ddl: String,
+    /// The shard's definition after the statement. It is empty if unknown.
+    pub shape: String,
 }
 
 impl ShardAtDdl {
@@ -172,6 +176,8 @@ fn table_lock(
                 shard: e.shard.clone(),
                 granted: open.granted,
                 reason: open.wait_reason(executing_source),
+                ddl: e.ddl.to_owned(),
+                shape: e.shape.to_owned(),
             })
         })
         .collect();

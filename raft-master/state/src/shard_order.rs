@@ -1,6 +1,6 @@
 //! Builds the shard instructions for a worker: whether it may alter the target table, and the table
 //! definitions of the other shards.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::worker::{ShardGroup, ShardOrder, ShardTable, ShardTurn, ShardVerdict, Stage};
 
@@ -11,6 +11,9 @@ use crate::{
 
 /// Maximum number of tables listed by name in a group. The rest are only counted.
 const MAX_LISTED_TABLES: usize = 10;
+/// Limits the statements of other shards that a message quotes, and the length of each.
+const MAX_STATEMENTS: usize = 5;
+const MAX_STATEMENT_CHARS: usize = 500;
 
 /// Returns the instructions for a subtask's worker about its pending shard DDL, or `None` until it has
 /// reported its tables.
@@ -25,13 +28,62 @@ pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOr
         since: open.serial,
         seen: reported_shards(task).map(|shards| shards.serial).max().unwrap_or(0),
         made: column_creation_serials(task, &open.target_key()),
-        ..ShardTurn::default()
+        statements: other_statements(task, source_id, open),
+        deadlocked: is_deadlocked(task, open),
+        // Only the leader's sessions know the versions of the workers.
+        allows_staging: false,
     });
     Some(ShardOrder { digest: shards.report.digest, turn })
 }
 
 pub(crate) fn reported_shards(task: &Task) -> impl Iterator<Item = &Shards> {
     task.subtasks.values().filter_map(|subtask| subtask.shards.as_ref())
+}
+
+/// Describes the distinct statements that the other shards of the target table are at or have last applied.
+fn other_statements(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<String> {
+    let (mut pending, mut applied, target) = (Vec::new(), Vec::new(), own.target_key());
+    for (id, subtask) in &task.subtasks {
+        let Some(shards) = &subtask.shards else { continue };
+        let open = shards.open.as_ref().filter(|open| open.target_key() == target);
+        if let Some(PendingDdl { request, .. }) = open.filter(|_| id != source_id) {
+            pending.push((request.ddl.as_str(), &request.schema, &request.table, id));
+        }
+        let tables =
+            shards.report.tables.iter().filter(|t| t.ddl != 0 && !open.is_some_and(|o| o.applies_to(t)));
+        let tables = tables.filter(|t| target_key(&t.target_schema, &t.target_table) == target);
+        applied.extend(tables.map(|t| (shards.text(t.ddl), &t.schema, &t.table, id)));
+    }
+    let mut seen = BTreeSet::new();
+    let distinct =
+        pending.into_iter().chain(applied).filter(|(ddl, ..)| seen.insert(*ddl)).take(MAX_STATEMENTS);
+    distinct
+        .map(|(ddl, schema, table, id)| {
+            format!("[{ddl:.MAX_STATEMENT_CHARS$}] of `{schema}`.`{table}` of source {id}")
+        })
+        .collect()
+}
+
+/// Returns whether `own` waits, and so do all sources with shards of its table, and all sources for which those wait.
+fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
+    let waits = |open: &PendingDdl| !open.wait_reason(None).is_empty();
+    if !waits(own) {
+        return false;
+    }
+    let (mut targets, mut seen) = (vec![own.target_key()], BTreeSet::from([own.target_key()]));
+    while let Some(target) = targets.pop() {
+        for subtask in task.subtasks.values().filter(|s| s.desired != Stage::Stopped) {
+            let Some(shards) = &subtask.shards else { return false };
+            if !shards.report.tables.iter().any(|t| target_key(&t.target_schema, &t.target_table) == target) {
+                continue;
+            }
+            let Some(open) = shards.open.as_ref().filter(|open| waits(open)) else { return false };
+            if seen.insert(open.target_key()) {
+                targets.push(open.target_key());
+            }
+        }
+    }
+    true
 }
 
 /// Returns, for each column of a target table, the DDL serial at which it was last added.

@@ -45,7 +45,8 @@ pub use filter::{
 };
 pub use merge::{
     AlterClauses, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge, ShardMergeState,
-    ShardSourceState, column_renames, describe_table_mismatch, remaining_ddl, split_alter,
+    ShardSourceState, added_columns, describe_table_mismatch, is_staging_column, recreated_column,
+    remaining_ddl, shard_load_problems, split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,

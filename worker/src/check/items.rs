@@ -145,6 +145,11 @@ impl CheckItems {
         self.source = Some(facts);
     }
 
+    /// Records a shard's definition, which the leader compares with those of the other shards.
+    pub fn add_shard(&mut self, definition: ShardDefinition) {
+        self.shards.push(definition);
+    }
+
     pub fn into_response(self) -> CheckResponse {
         CheckResponse { items: self.list, source: self.source, shards: self.shards }
     }

@@ -175,6 +175,16 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         for obstacle in obstacles.unwrap_or_else(|failure| vec![failure]) {
             items.warn_about(objects::ITEM, &obstacle);
         }
+        if !resumes {
+            let subtasks = (&subtask, others.as_deref().unwrap_or_default());
+            Box::pin(definitions::report_shard_definitions(
+                subtasks,
+                &profile,
+                (&mut conn, &mut target),
+                items,
+            ))
+            .await;
+        }
         definitions::check_target_definitions(&subtask, &profile, resumes, &mut conn, &mut target, items)
             .await;
         start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;

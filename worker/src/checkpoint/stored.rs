@@ -280,6 +280,7 @@ impl StoredTable {
             Some(target_name) => to.clone_into(target_name),
             None => _ = renamed.insert(from.to_lowercase(), to.to_owned()),
         }
+        renamed.retain(|own, target_name| *own != target_name.to_lowercase());
         Ok(())
     }
 

@@ -18,6 +18,9 @@ use crate::{
     failure::{Failure, RetryPolicy},
 };
 
+/// The name of the findings about staging columns.
+const STAGING_COLUMNS: &str = "staging columns";
+
 #[derive(Default)]
 struct State {
     task_revision: u64,
@@ -50,7 +53,25 @@ struct State {
     shards: Option<ShardReport>,
     /// The digest of the shard report that the leader has.
     shards_held: u64,
+    /// The error of a shard DDL statement at which the running unit waits for the operator.
+    shard_conflict: Option<(ProcessError, Option<StopPoint>)>,
     validation: Option<ValidationReport>,
+}
+
+impl State {
+    /// Shows a conflict between shards as the error of a paused subtask, and withdraws `synced` while a shard's DDL is
+    /// not completely applied.
+    fn add_shard_state(&self, report: &mut SubtaskReport) {
+        if let Some((error, stop)) = self.shard_conflict.clone().filter(|_| self.stage == Stage::Running) {
+            report.set_stage(Stage::Paused);
+            (report.errors, report.stopped_at) = (vec![error], stop);
+        }
+        let is_incomplete = self.shards.as_ref().is_some_and(|shards| shards.ddl.is_some())
+            || self.findings.get(STAGING_COLUMNS).is_some_and(|findings| !findings.is_empty());
+        if let Some(sync) = report.sync.as_mut().filter(|_| is_incomplete) {
+            (sync.synced, sync.reached_end) = (false, false);
+        }
+    }
 }
 
 /// Shared between the subtask's actor, its unit and the reports. Most changes trigger a report to the leader.
@@ -145,6 +166,7 @@ impl SubtaskStatus {
                 // The stop position belongs to the previous attempt, and would be mistaken for the current
                 // one's.
                 s.stopped_at = None;
+                s.shard_conflict = None;
             }
             s.operators = desired.operators.iter().map(|o| o.id).collect();
             let known = &s.operators;
@@ -276,6 +298,19 @@ impl SubtaskStatus {
         }
     }
 
+    /// Sets or clears a conflict between shards. The subtask is reported as paused while it has one.
+    pub fn set_shard_conflict(&self, failure: Option<&Failure>) {
+        let conflict = failure.map(|f| (self.to_process_error(&f.error), f.stop_point.as_deref().cloned()));
+        if self.lock().shard_conflict != conflict {
+            self.update_and_notify(|s| s.shard_conflict = conflict);
+        }
+    }
+
+    /// Replaces the findings about staging columns of merged tables. The subtask is not synced while it has any.
+    pub fn set_staging_columns(&self, findings: &[Failure]) {
+        self.set_findings(STAGING_COLUMNS, findings);
+    }
+
     /// Returns the shard DDL statement that the subtask last reported.
     pub fn shard_ddl(&self) -> Option<ShardDdl> {
         self.lock().shards.as_ref().and_then(|shards| shards.ddl.clone())
@@ -327,7 +362,7 @@ impl SubtaskStatus {
         let s = self.lock();
         let summary = self.verification.summary(&self.task);
         let unverified = summary.findings.iter().map(ProcessError::from);
-        SubtaskReport {
+        let mut report = SubtaskReport {
             task: self.task.clone(),
             task_revision: s.task_revision,
             drained: s.drained,
@@ -362,7 +397,9 @@ impl SubtaskStatus {
             }),
             validation: s.validation.clone(),
             diff: self.diff.progress(),
-        }
+        };
+        s.add_shard_state(&mut report);
+        report
     }
 
     fn update_and_notify(&self, update: impl FnOnce(&mut State)) {

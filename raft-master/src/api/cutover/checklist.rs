@@ -193,7 +193,8 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
     let is_outdated = subtask.view.verification.as_ref().is_none_or(|tables| tables.outdated > 0);
     subtask.findings.iter().filter_map(move |finding| {
         let is_blocker = match (finding.kind()?, Code::from_number(finding.code)) {
-            (TaskError | TaskRetrying | RowsDiffer | ValidationError, _) => true,
+            (TaskError | TaskRetrying | RowsDiffer | ValidationError, _)
+            | (TaskFinding, Some(Code::ShardColumnRecreated)) => true,
             // The lines "diff" and "objects" cover these.
             (TaskFinding, Some(Code::TablesDiffer | Code::VerificationNeeded | Code::ObjectNotMigrated)) => {
                 return None;

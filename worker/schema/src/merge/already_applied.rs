@@ -74,6 +74,16 @@ pub fn remaining_ddl(
     ))
 }
 
+/// Returns whether the target has the result of one clause of `alter`. A conflicting object is not that result.
+pub(super) fn is_clause_applied(
+    alter: &AlterStatement,
+    clause: &Clause,
+    target: &TableModel,
+    create: &str,
+) -> bool {
+    ClauseChecker { target, create, source: None, alter }.is_applied(clause) == Ok(true)
+}
+
 /// Describes the first relevant difference between the table that a CREATE TABLE defines and the existing
 /// target table. Returns `None` if they are equivalent. Column order, index names and table options are
 /// ignored.

@@ -111,6 +111,18 @@ impl AlterStatement {
         Some(Self { head, clauses })
     }
 
+    /// Sorts the clauses so that they can be applied one by one. For example, a statement may list an index before
+    /// the column that it uses.
+    pub fn sort_clauses(&mut self) {
+        self.clauses.sort_by_key(|part| match part.kind {
+            ClauseKind::DropKey(_) | ClauseKind::DropConstraint(_) => 0,
+            ClauseKind::TableOption => 1,
+            ClauseKind::ChangeColumn(..) | ClauseKind::DropColumn(_) => 2,
+            ClauseKind::AddColumn(_) => 3,
+            _ => 4,
+        });
+    }
+
     /// Returns `false` for CREATE INDEX and DROP INDEX.
     pub fn is_alter_table(&self) -> bool {
         !self.head.is_empty()
@@ -316,4 +328,13 @@ pub(super) fn add_as_modify(text: &str) -> Option<String> {
     c.eat_word("COLUMN");
     c.eat_words(&["IF", "NOT", "EXISTS"]);
     text.get(c.offset()..).map(|definition| format!("MODIFY COLUMN {}", without_position(definition)))
+}
+
+/// Returns what follows the column's name in an ADD COLUMN clause.
+pub(super) fn added_definition(text: &str) -> Option<&str> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    c.eat_word("ADD");
+    classify_add_clause(&mut c)?;
+    text.get(c.offset()..)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::model::{Column, ColumnAttribute, Difference, Key, KeyPart, TableModel, TypeKind, same_name};
-use crate::row::ColumnFit;
+use crate::row::{ColumnFit, incompatible_columns, narrower_columns};
 
 /// A reason why the target table cannot accept the rows of a shard. Column names are in lower case.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +54,26 @@ pub(super) fn incompatibilities(target: &TableModel, shard: &TableModel) -> BTre
         _ => None,
     });
     incompatibilities.collect()
+}
+
+/// Describes the columns for which a load of `shard` into `target` fails. `with_narrower` includes the columns that
+/// hold only some of the shard's values.
+pub fn shard_load_problems(target: &TableModel, shard: &TableModel, with_narrower: bool) -> Vec<String> {
+    let stops_load = |problem: &Incompatibility| match problem {
+        Incompatibility::MissingDefault(_) | Incompatibility::MissingColumn(_) => true,
+        Incompatibility::ColumnType { column, .. } => {
+            let mut alone = shard.clone();
+            alone.columns.retain(|c| c.is_named(column));
+            !incompatible_columns(&alone, target).is_empty()
+                || (with_narrower && !narrower_columns(&alone, target).is_empty())
+        }
+        Incompatibility::UniqueKey(_) => false,
+    };
+    incompatibilities(target, shard)
+        .into_iter()
+        .filter(stops_load)
+        .map(|problem| problem.to_string())
+        .collect()
 }
 
 /// Returns whether an INSERT may omit the column.

@@ -22,6 +22,12 @@ impl ShardMerge {
         Ok(self.try_apply(alter, text.to_owned()).ok())
     }
 
+    /// Returns whether the target has an index like the one that the clause `text` adds.
+    pub(super) fn has_equivalent_key(&self, alter: &AlterStatement, text: &str) -> bool {
+        let Ok(Some(new)) = self.added_key(alter, text) else { return false };
+        self.target.keys.iter().any(|key| key.primary == new.primary && equivalent_keys(key, &new))
+    }
+
     /// Returns the index that the clause `text` defines.
     fn added_key(&self, alter: &AlterStatement, text: &str) -> Result<Option<Key>, String> {
         let mut bare = self.target.clone();

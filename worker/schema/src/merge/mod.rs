@@ -9,18 +9,21 @@ mod already_applied;
 mod alter_statement;
 mod clauses;
 mod compatibility;
+mod forced;
 mod keys;
 mod renames;
 mod shape;
 mod shard_merge;
 mod shard_state;
 mod split;
+mod staging;
 #[cfg(test)]
 mod tests;
 
 pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
 pub use clauses::AlterClauses;
-pub use renames::column_renames;
+pub use compatibility::shard_load_problems;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
-pub use shard_state::{MergeTurn, ShardMergeState};
+pub use shard_state::{MergeTurn, ShardMergeState, added_columns};
 pub use split::split_alter;
+pub use staging::{is_staging_column, recreated_column};

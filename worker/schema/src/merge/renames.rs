@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind, without_position},
     shard_merge::{OtherShard, ShardMerge, ShardSourceState},
-    shard_state::ShardMergeState,
+    shard_state::{ShardMergeState, clause_kinds},
 };
 use crate::{
     lex::{Cursor, append, tokenize},
@@ -85,13 +85,8 @@ impl ShardMerge {
         text: &str,
         (from, to): (&str, &str),
     ) -> Result<String, String> {
+        let previous = self.printed_definition(from)?;
         let [from, quoted] = [from, to].map(quote_identifier);
-        let lines = self.create.lines().map(str::trim);
-        let previous = lines.filter_map(|line| line.strip_prefix(&from)?.strip_prefix(' ')).next();
-        let previous = previous
-            .ok_or("cannot find the column in the definition of the target table")?
-            .trim_end_matches(',')
-            .to_owned();
         let renamed = self.try_apply(alter, format!("CHANGE COLUMN {from} {quoted} {previous}"))?;
         let Some(definition) = changed_definition(text) else { return Ok(renamed) };
         let modify = format!("MODIFY COLUMN {quoted} ");
@@ -105,6 +100,15 @@ impl ShardMerge {
             Some(definition) => format!("CHANGE COLUMN {from} {quoted} {definition}"),
             None => renamed,
         })
+    }
+
+    /// Returns the type and attributes of a target column, as `SHOW CREATE TABLE` has printed them.
+    pub(super) fn printed_definition(&self, column: &str) -> Result<String, String> {
+        let name = quote_identifier(column);
+        let definition =
+            self.create.lines().find_map(|line| line.trim().strip_prefix(&name)?.strip_prefix(' '));
+        let definition = definition.ok_or("cannot find the column in the definition of the target table")?;
+        Ok(definition.trim_end_matches(',').to_owned())
     }
 
     /// Returns a clause that narrows the type of an already renamed column, once no shard needs the wider
@@ -134,14 +138,11 @@ impl ShardMerge {
 }
 
 /// Returns the old and new name of each column that a statement renames.
-pub fn column_renames(sql: &str) -> Vec<(String, String)> {
-    let renames =
-        AlterStatement::parse(sql).into_iter().flat_map(|alter| alter.clauses).filter_map(|part| match part
-            .kind
-        {
-            ClauseKind::ChangeColumn(from, to) if !from.eq_ignore_ascii_case(&to) => Some((from, to)),
-            _ => None,
-        });
+pub(super) fn column_renames(sql: &str) -> Vec<(String, String)> {
+    let renames = clause_kinds(sql).into_iter().filter_map(|kind| match kind {
+        ClauseKind::ChangeColumn(from, to) if !from.eq_ignore_ascii_case(&to) => Some((from, to)),
+        _ => None,
+    });
     renames.collect()
 }
 

@@ -3,7 +3,8 @@
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind, add_as_modify, with_default, without_position},
     compatibility::{Incompatibility, can_be_omitted, incompatibilities, writer_conflict},
-    shard_state::{MergeTurn, ShardMergeState},
+    shard_state::{MergeTurn, ShardMergeState, clause_kinds},
+    staging::generation_of,
 };
 use crate::{
     model::{
@@ -54,7 +55,8 @@ pub struct ShardMerge {
     /// and its keys.
     extracted_columns: Vec<String>,
     pub(super) state: ShardMergeState,
-    turn: MergeTurn,
+    pub(super) turn: MergeTurn,
+    pub(super) allows_staging: bool,
     pub(super) renames: Vec<(String, String)>,
 }
 
@@ -69,18 +71,34 @@ impl ShardMerge {
         state: ShardMergeState,
     ) -> Self {
         let (create, turn) = (create.to_owned(), MergeTurn::default());
-        Self { target, create, others, extracted_columns, state, turn, renames: Vec::new() }
+        Self {
+            target,
+            create,
+            others,
+            extracted_columns,
+            state,
+            turn,
+            allows_staging: false,
+            renames: Vec::new(),
+        }
     }
 
     /// Sets the sequence numbers that order this shard's DDL among that of the other shards. Forgets the
     /// dropped columns that were since recreated on the target, because their old values are gone.
     #[must_use]
     pub fn with_turn(mut self, turn: MergeTurn) -> Self {
-        self.state
-            .dropped_columns
-            .retain(|column, seen| turn.created_columns.get(column).is_none_or(|made| *made <= *seen));
+        self.state.dropped_columns.retain(|dropped, seen| {
+            let mut newer = turn.created_columns.iter().filter(|(_, made)| **made > *seen);
+            !newer.any(|(column, _)| column == dropped || generation_of(dropped, column).is_some())
+        });
         self.turn = turn;
         self
+    }
+
+    /// Sets whether the merge may create a staging column for a column that the shard adds again.
+    #[must_use]
+    pub fn with_staging(self, allows_staging: bool) -> Self {
+        Self { allows_staging, ..self }
     }
 
     /// Returns the shard state to store after the merged statements.
@@ -112,14 +130,9 @@ impl ShardMerge {
     fn merge_clauses(&mut self, sql: &str) -> Result<Option<String>, String> {
         let mut alter = AlterStatement::parse(sql)
             .ok_or("the statement cannot be split into separate ALTER TABLE clauses")?;
-        // An index may be listed before the column that it uses.
-        alter.clauses.sort_by_key(|part| match part.kind {
-            ClauseKind::DropKey(_) | ClauseKind::DropConstraint(_) => 0,
-            ClauseKind::TableOption => 1,
-            ClauseKind::ChangeColumn(..) | ClauseKind::DropColumn(_) => 2,
-            ClauseKind::AddColumn(_) => 3,
-            _ => 4,
-        });
+        self.follow_missed_promotions(&clause_kinds(sql));
+        self.require_promotions_followed()?;
+        alter.sort_clauses();
         let mut whole = self.target.clone();
         let mut run = Vec::new();
         for part in &alter.clauses {
@@ -134,11 +147,15 @@ impl ShardMerge {
     }
 
     /// Returns the clause to run now in place of `clause`, if any. The error is the reason to wait.
-    fn merge_clause(&mut self, alter: &AlterStatement, clause: &Clause) -> Result<Option<String>, String> {
+    pub(super) fn merge_clause(
+        &mut self,
+        alter: &AlterStatement,
+        clause: &Clause,
+    ) -> Result<Option<String>, String> {
         let clause = &clause.with_target_names(&self.state.renamed);
         let text = &clause.text;
         match &clause.kind {
-            ClauseKind::AddColumn(name) => self.add_column(alter, text, name),
+            ClauseKind::AddColumn(name) => self.add_or_recreate_column(alter, text, name),
             ClauseKind::DropColumn(name) => self.drop_column(alter, text, name),
             ClauseKind::ChangeColumn(from, to) if from.eq_ignore_ascii_case(to) => {
                 self.change_column(alter, text, to)
@@ -228,7 +245,7 @@ impl ShardMerge {
     /// Returns the clause to run now, if any, for a shard's ADD COLUMN. If another shard has already added
     /// the column, the defaults must match, and the type is widened if necessary. The error is the reason to
     /// wait.
-    fn add_column(
+    pub(super) fn add_column(
         &mut self,
         alter: &AlterStatement,
         text: &str,
@@ -253,12 +270,6 @@ impl ShardMerge {
             return Ok(Some(applied));
         };
         let lower = name.to_lowercase();
-        if self.state.dropped_columns.contains_key(&lower) {
-            return Err(format!(
-                "column {lower} was dropped from this shard, but the target keeps it for other shards, so \
-                 adding it again would restore its old values"
-            ));
-        }
         // Derive the shard's definition of the column.
         let mut bare = self.target.without_columns(std::iter::once(name));
         let alone = alter.sql_with(&[without_position(text)]);
@@ -300,17 +311,17 @@ impl ShardMerge {
         let lower = name.to_lowercase();
         self.state.unreliable_columns.retain(|n| *n != lower);
         self.state.renamed.retain(|_, existing| !existing.eq_ignore_ascii_case(name));
-        if self.turn.created_columns.get(&lower).is_some_and(|made| *made >= self.turn.arrival) {
+        if self.was_created_while_waiting(&lower) {
             // While this shard was waiting, another shard dropped and recreated the column for both.
             return Ok(None);
         }
         let Some(existing) = self.target.column(name).cloned() else {
-            self.state.dropped_columns.remove(&lower);
+            self.record_removed_column(lower);
             return Ok(None);
         };
         let reason = match self.try_apply(alter, text.to_owned()) {
             Ok(text) => {
-                self.state.dropped_columns.remove(&lower);
+                self.record_removed_column(lower);
                 return Ok(Some(text));
             }
             Err(reason) => reason,
@@ -394,10 +405,15 @@ impl ShardMerge {
         }
     }
 
+    /// Returns whether a column was created on the target after this shard had reached its statement.
+    pub(super) fn was_created_while_waiting(&self, lower: &str) -> bool {
+        self.turn.created_columns.get(lower).is_some_and(|made| *made >= self.turn.arrival)
+    }
+
     /// Records that this shard has created a column on the target.
     pub(super) fn record_created_column(&mut self, column: &str) {
         let lower = column.to_lowercase();
-        self.state.dropped_columns.remove(&lower);
+        self.state.forget_dropped(column);
         self.state.created_columns.insert(lower, self.turn.latest);
     }
 

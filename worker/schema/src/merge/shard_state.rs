@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::alter_statement::{AlterStatement, ClauseKind};
-use crate::model::TableModel;
+use crate::{lex::tokenize, model::TableModel, sql_mode::SqlMode};
 
 /// How the columns of a shard differ from those of the merged table. Column names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,11 +13,11 @@ pub struct ShardMergeState {
     /// Columns that the shard has dropped but whose old values remain on the target, each with
     /// [`MergeTurn::latest`] at the time of the drop.
     pub dropped_columns: BTreeMap<String, u64>,
-    /// Columns that the shard's statements have created on the target, each with [`MergeTurn::latest`] at
-    /// that time.
+    /// Columns that the shard's statements have created or dropped on the target, each with
+    /// [`MergeTurn::latest`] at that time. The target has no older values in a column of that name.
     pub created_columns: BTreeMap<String, u64>,
     /// The target names of columns that another shard has already renamed, until this shard reaches the same
-    /// statement.
+    /// statement, and the staging columns to which this shard writes.
     pub renamed: BTreeMap<String, String>,
 }
 
@@ -41,7 +41,10 @@ impl ShardMergeState {
         for change in clause_kinds(sql) {
             match change {
                 ClauseKind::AddColumn(name) => added.push(name.to_lowercase()),
-                ClauseKind::DropColumn(name) => dropped.push(name.to_lowercase()),
+                ClauseKind::DropColumn(name) => {
+                    let target_name = self.renamed.remove(&name.to_lowercase());
+                    dropped.push(target_name.unwrap_or(name).to_lowercase());
+                }
                 ClauseKind::ChangeColumn(from, to) => {
                     dropped.push(from.to_lowercase());
                     added.push(to.to_lowercase());
@@ -56,7 +59,8 @@ impl ShardMergeState {
     }
 
     /// Returns the [`TableModel::shape`] that the shard reports while it waits at `sql`, given its definition
-    /// `after` the statement. Recreated columns are omitted, so that other shards may drop the old ones.
+    /// `after` the statement. Recreated columns have their staging names, so that other shards may drop the
+    /// old columns.
     pub fn shape_while_waiting(&self, after: &TableModel, sql: &str) -> String {
         let changes = clause_kinds(sql);
         let drops = |name: &str| {
@@ -73,16 +77,25 @@ impl ShardMergeState {
                 next_state.record_rename(from, to);
             }
         }
-        after.without_columns(recreated).with_renamed_columns(&next_state.renamed).shape()
+        next_state.renamed.extend(recreated.map(|name| (name.to_lowercase(), self.next_staging_name(name))));
+        after.with_renamed_columns(&next_state.renamed).shape()
     }
 }
 
-/// Returns the kind of each clause in a statement, or nothing if the statement cannot be split.
-fn clause_kinds(sql: &str) -> Vec<ClauseKind> {
-    AlterStatement::parse(sql)
-        .map(|alter| alter.clauses)
-        .unwrap_or_default()
-        .into_iter()
-        .map(|part| part.kind)
-        .collect()
+/// Returns the columns that the statements in `sql` add.
+pub fn added_columns(sql: &str) -> Vec<String> {
+    let added = clause_kinds(sql).into_iter().filter_map(|kind| match kind {
+        ClauseKind::AddColumn(name) => Some(name),
+        _ => None,
+    });
+    added.collect()
+}
+
+/// Returns the kind of each clause of the statements in `sql`. Omits the statements that cannot be split.
+pub(super) fn clause_kinds(sql: &str) -> Vec<ClauseKind> {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let statements = tokens
+        .split(|token| token.is_punct(';'))
+        .filter_map(|tokens| AlterStatement::parse(sql.get(tokens.first()?.start..tokens.last()?.end)?));
+    statements.flat_map(|alter| alter.clauses).map(|clause| clause.kind).collect()
 }

@@ -192,7 +192,8 @@ fn a_column_that_all_shards_dropped_can_be_recreated() {
     // All shards wait at one statement that drops and adds the column.
     let both = "ALTER TABLE `d`.`t` DROP b, ADD b INT";
     let shape = ShardMergeState::default().shape_while_waiting(&table(WITH_B), both);
-    assert_eq!(table(&shape).shape(), table(BASE_TABLE).shape(), "the other shards may drop the column");
+    assert!(table(&shape).column("b").is_none(), "the other shards may drop the column");
+    assert_eq!(recreated_column(&shape, both).as_deref(), Some("b"));
     let waiting = OtherShard { is_waiting: true, ..running_shard(&shape) };
     let first = ShardMerge::new(table(WITH_B), WITH_B, vec![waiting], Vec::new(), ShardMergeState::default());
     let mut first = first.with_turn(MergeTurn { arrival: 1, latest: 2, created_columns: BTreeMap::new() });

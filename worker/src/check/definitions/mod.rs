@@ -3,6 +3,7 @@
 //! Translation rules are never complete, so the target itself decides: each distinct definition is created as a scratch
 //! table and dropped again.
 mod shapes;
+mod shards;
 mod trial;
 
 use std::{
@@ -23,6 +24,7 @@ use dm_target::Profile;
 use mysql_async::Conn;
 use tokio::time::{Instant, timeout_at};
 
+pub use self::shards::report_shard_definitions;
 use self::{
     shapes::{DefinitionGroup, DefinitionGroups, Route},
     trial::Candidate,
@@ -174,20 +176,35 @@ async fn missing_tables(
     source: &mut Conn,
     target: &mut Conn,
 ) -> Result<Vec<Route>, Failure> {
+    let (mut routes, mut seen) = (routed_tables(rules, source).await?, HashSet::new());
+    routes.retain(|(_, to)| seen.insert(to.clone()));
+    without_existing(routes, profile, target).await
+}
+
+/// Lists the migrated tables whose target table the load may create, sorted by name.
+async fn routed_tables(rules: &Rules, source: &mut Conn) -> Result<Vec<Route>, Failure> {
     let listed = catalog::list_user_tables(source).await;
     let mut listed =
         listed.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
     listed.sort();
-    let (mut routes, mut seen) = (Vec::new(), HashSet::new());
+    let mut routes = Vec::new();
     for name in listed {
         // The user creates the tables to which a route adds columns.
         if let Some(to) = rules.target_of(&name)?
             && rules.extracted_columns(&name)?.is_empty()
-            && seen.insert(to.clone())
         {
             routes.push((name, to));
         }
     }
+    Ok(routes)
+}
+
+/// Removes the routes whose target table exists.
+async fn without_existing(
+    mut routes: Vec<Route>,
+    profile: &Profile,
+    target: &mut Conn,
+) -> Result<Vec<Route>, Failure> {
     let names: Vec<&TableName> = routes.iter().map(|(_, to)| to).collect();
     let existing = catalog::existing_tables(target, &names, profile.folds_names).await;
     let existing =

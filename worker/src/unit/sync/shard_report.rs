@@ -1,8 +1,12 @@
 //! Reports this source's shards to the masters, which use the reports to coordinate shard DDL.
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use dm_binlog::{BinlogPosition, GtidSet};
-use dm_proto::worker::{ShardDdl, ShardReport, ShardTable};
+use dm_proto::{
+    error::Code,
+    worker::{ShardDdl, ShardReport, ShardTable},
+};
+use dm_schema::{is_staging_column, quote_identifier};
 use dm_target::ExecutedSet;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -10,6 +14,9 @@ use crate::{
     checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure,
     tables::schema_tracker::SchemaTracker, unit::sync::target::SyncTarget,
 };
+
+/// Limits the staging columns that the status names.
+const MAX_FINDINGS: usize = 20;
 
 /// Publishes the definitions of this source's shards in the subtask's status.
 pub struct ShardReporter<'a> {
@@ -33,6 +40,7 @@ impl<'a> ShardReporter<'a> {
         let (_, applied) = self.context.status.sync.positions();
         let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
         self.withheld_until = withheld_until;
+        self.context.status.set_staging_columns(&staging_findings(catalog)?);
         self.context.status.set_shards(ShardReport { ddl, ..report });
         Ok(())
     }
@@ -42,6 +50,32 @@ impl<'a> ShardReporter<'a> {
         let (_, applied) = self.context.status.sync.positions();
         self.withheld_until.as_ref().is_some_and(|until| applied >= *until)
     }
+}
+
+/// Returns a finding for each staging column to which shards of this source write.
+fn staging_findings(catalog: &SchemaTracker) -> Result<Vec<Failure>, Failure> {
+    let mut staged = BTreeMap::new();
+    for shard in catalog.names().filter_map(|name| catalog.get(name)) {
+        for (column, staging) in shard.merge.renamed.iter().filter(|(_, name)| is_staging_column(name)) {
+            if let Some(target) = catalog.rules.target_of(&shard.name())? {
+                staged.entry((target, staging)).or_insert((shard.name(), column));
+            }
+        }
+    }
+    let findings = staged.into_iter().take(MAX_FINDINGS).map(|((target, staging), (shard, column))| {
+        let [staging, column] = [staging, column].map(|name| quote_identifier(name));
+        let message = format!(
+            "shard {shard} has dropped column {column} and added it again; until all shards have done so, its new \
+             values are in column {staging} of {target}, and the task is not synced"
+        );
+        Failure::new(Code::ShardColumnRecreated, message).workaround(format!(
+            "Alter the remaining shards, which `dmctl shard-ddl-lock` lists. If they will not follow, run \
+             `dmctl pause-task`, run \"ALTER TABLE {} DROP COLUMN {staging};\" on the target (rename the column \
+             instead if the table has no column {column}), then run `dmctl resume-task` and `dmctl diff --repair`.",
+            target.quoted()
+        ))
+    });
+    Ok(findings.collect())
 }
 
 /// Builds the report of all shards. Definitions that are ahead of the stream are withheld; the second result

@@ -39,7 +39,7 @@ use crate::{
     unit::sync::{
         apply_state::ApplyState,
         checkpoint::writer::CheckpointWriter,
-        operators::pending::PendingOperators,
+        operators::pending::{PendingOperators, is_operator_step},
         rows::applier::{RowApplier, is_ddl_ordering_disabled},
         target::with_detail,
     },
@@ -95,7 +95,7 @@ impl<'a> DdlExecutor<'a> {
         rows: &mut RowApplier<'a>,
         operators: &mut PendingOperators<'a>,
         event: DdlEvent<'_>,
-        injected: Vec<DdlStep>,
+        mut injected: Vec<DdlStep>,
     ) -> Result<(), Failure> {
         let DdlEvent { txn, transaction, statement } = event;
         let rows_follow = !transaction.events.is_empty();
@@ -124,10 +124,13 @@ impl<'a> DdlExecutor<'a> {
         let mut plan = self.plan(state, event).await?;
 
         // 2. Coordinate with the other shards of a merged table.
-        let mut coordinator = ShardCoordinator::new(self.context, state, &mut self.runner, operators);
-        if coordinator.coordinate_shard_ddl(&mut plan, event).await? == Coordination::Interrupted {
+        let mut coordinator = self.shard_coordinator(state, operators);
+        if coordinator.coordinate_shard_ddl(&mut plan, event, &mut injected).await?
+            == Coordination::Interrupted
+        {
             return Ok(());
         }
+        injected.extend(plan.steps.extract_if(.., |step| is_operator_step(step.ordinal)));
         let kept: Vec<_> =
             removals.into_iter().filter_map(|removal| removal.unless_executed(&plan.steps)).collect();
         if !kept.is_empty() {
@@ -153,6 +156,15 @@ impl<'a> DdlExecutor<'a> {
             state.wait_for_concurrent_ddl().await?;
         }
         Ok(())
+    }
+
+    /// Returns the coordinator for one statement that may alter a merged table.
+    pub fn shard_coordinator<'s>(
+        &'s mut self,
+        state: &'s mut ApplyState<'a>,
+        operators: &'s PendingOperators<'a>,
+    ) -> ShardCoordinator<'s, 'a> {
+        ShardCoordinator::new(self.context, state, &mut self.runner, operators)
     }
 
     /// Executes a plan on the target, then applies the transaction's row events if `rows` is given. The transaction

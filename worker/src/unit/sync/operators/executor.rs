@@ -24,7 +24,7 @@ use crate::{
     unit::sync::{
         apply_state::ApplyState,
         ddl::{
-            DdlEvent, DdlExecutor, Plan, catalog_changes_of_skipped_event, no_catalog_changes,
+            Coordination, DdlEvent, DdlExecutor, Plan, catalog_changes_of_skipped_event, no_catalog_changes,
             set_event_position,
         },
         rows::applier::RowApplier,
@@ -65,7 +65,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         self.state.wait_for_concurrent_ddl().await?;
-        let steps = match operator.kind() {
+        let (steps, parts) = match operator.kind() {
             OperatorKind::OperatorReplace | OperatorKind::OperatorInject => {
                 self.plan_statements(operator, txn, transaction).await?
             }
@@ -77,15 +77,19 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 .workaround("Run `binlog revert`, then `resume-task`."));
             }
             OperatorKind::OperatorSkip | OperatorKind::OperatorOverwrite | OperatorKind::OperatorInvalid => {
-                Vec::new()
+                (Vec::new(), Vec::new())
             }
         };
         // The risks are stored first, because a transaction in the executed set is never read again.
         let risks =
             operator_risks(self.state.tables_mut(), operator.kind(), txn, transaction, &steps).await?;
         let risks = verification::begin_events(self.context, &risks).await?;
-        self.execute(operator.kind(), txn, transaction, steps).await?;
+        self.execute(operator.kind(), txn, transaction, (steps, &parts)).await?;
         verification::finish_events(&self.context.status, risks);
+        if self.context.drain.is_cancelled() && !self.state.target().executed().contains(txn) {
+            // The subtask has stopped while it waited for other shards. Its next attempt needs the binlog operator.
+            return Ok(());
+        }
         if let Some(ddl) = &transaction.ddl {
             verification::refresh_table_list(
                 &self.context.status,
@@ -102,7 +106,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         kind: OperatorKind,
         txn: &TxnId,
         transaction: &Transaction,
-        steps: Vec<DdlStep>,
+        (steps, parts): (Vec<DdlStep>, &[DdlStatement]),
     ) -> Result<(), Failure> {
         match kind {
             OperatorKind::OperatorSkip => self.skip_transaction(txn, transaction).await?,
@@ -111,7 +115,11 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                     t.includes_transaction(transaction.gtid.as_ref(), &transaction.end)
                 });
                 self.log_intervention("binlog operator: replacing an event", txn, transaction);
-                self.ddl.execute_plan(self.state, Plan::new(steps, pending), txn, transaction, None).await?;
+                if let Some(plan) =
+                    self.coordinate(Plan::new(steps, pending), parts, txn, transaction).await?
+                {
+                    self.ddl.execute_plan(self.state, plan, txn, transaction, None).await?;
+                }
             }
             OperatorKind::OperatorInject => {
                 // Injected statements change only the target, so they do not affect the source's definitions.
@@ -127,7 +135,11 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                     }
                     None => {
                         let plan = Plan::new(steps, no_catalog_changes(txn));
-                        self.ddl.execute_plan(self.state, plan, txn, transaction, Some(self.rows)).await?;
+                        if let Some(plan) = self.coordinate(plan, parts, txn, transaction).await? {
+                            self.ddl
+                                .execute_plan(self.state, plan, txn, transaction, Some(self.rows))
+                                .await?;
+                        }
                     }
                 }
             }
@@ -148,14 +160,30 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         Ok(())
     }
 
+    /// Reduces a plan for a merged table to what other shards have not executed. Returns `None` if the subtask stops
+    /// before the shard gets its turn.
+    async fn coordinate(
+        &mut self,
+        mut plan: Plan,
+        parts: &[DdlStatement],
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<Option<Plan>, Failure> {
+        let mut coordinator = self.ddl.shard_coordinator(self.state, self.operators);
+        let outcome = Box::pin(coordinator.coordinate_operator(&mut plan, parts, txn, transaction)).await?;
+        Ok((outcome == Coordination::Ready).then_some(plan))
+    }
+
     /// Adds the transaction to the executed set without applying it. The stored definitions still follow its
     /// DDL.
     async fn skip_transaction(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
         self.state.drain().await?;
         self.log_intervention("binlog operator: skipping a transaction", txn, transaction);
-        let mut pending = catalog_changes_of_skipped_event(transaction, self.state.catalog(), txn, |t| {
+        let pending = catalog_changes_of_skipped_event(transaction, self.state.catalog(), txn, |t| {
             t.includes_transaction(transaction.gtid.as_ref(), &transaction.end)
         });
+        let plan = self.coordinate(Plan::new(Vec::new(), pending), &[], txn, transaction).await?;
+        let Some(Plan { mut pending, .. }) = plan else { return Ok(()) };
         set_event_position(&mut pending, transaction);
         self.state.record_ddl_intent(&pending).await?;
         self.state.target().skip_transaction(txn).await?;
@@ -163,15 +191,15 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         self.state.finish_ddl().await
     }
 
-    /// Returns the steps for a binlog operator's statements. The statements use the source's table names, and
-    /// are filtered and routed like those of the binlog.
+    /// Returns the steps for a binlog operator's statements, and the parsed statements. They use the source's table
+    /// names, and are filtered and routed like those of the binlog.
     async fn plan_statements(
         &mut self,
         operator: &ErrorOperator,
         txn: &TxnId,
         transaction: &Transaction,
-    ) -> Result<Vec<DdlStep>, Failure> {
-        let mut steps = Vec::new();
+    ) -> Result<(Vec<DdlStep>, Vec<DdlStatement>), Failure> {
+        let (mut steps, mut parts) = (Vec::new(), Vec::new());
         for sql in &operator.sqls {
             let invalid = |reason: &dyn std::fmt::Display| {
                 Failure::new(
@@ -192,6 +220,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 &self.parse_user_statement(sql, transaction).map_err(|reason| invalid(&reason))?;
             let event = DdlEvent { txn, transaction, statement };
             steps.extend(self.ddl.plan_user_statement(self.state, event, invalid).await?);
+            parts.extend_from_slice(&statement.statements);
         }
         for (number, step) in steps.iter_mut().enumerate() {
             step.ordinal = operator_step_ordinal(operator, number);
@@ -209,7 +238,7 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                  statements.",
             ));
         }
-        Ok(steps)
+        Ok((steps, parts))
     }
 
     /// Parses a binlog operator's statement in the event's default database. A copy of the event's own

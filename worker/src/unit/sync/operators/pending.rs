@@ -9,6 +9,9 @@ use tracing::info;
 
 use crate::{context::SubtaskContext, desired::DesiredSubtask};
 
+/// Marks the ordinals of the steps that a binlog operator has supplied.
+const OPERATOR_STEP: u32 = 1 << 30;
+
 /// The pending binlog operators, according to the leader's latest assignment.
 pub struct PendingOperators<'a> {
     context: &'a SubtaskContext,
@@ -101,7 +104,12 @@ impl<'a> PendingOperators<'a> {
 /// the ordinals of the event's own steps, and differs between binlog operators.
 pub fn operator_step_ordinal(operator: &ErrorOperator, number: usize) -> u32 {
     let id = u32::try_from(operator.id & 0x3F_FFFF).unwrap_or(0);
-    (1 << 30) | (id << 8) | u32::try_from(number.min(255)).unwrap_or(255)
+    OPERATOR_STEP | (id << 8) | u32::try_from(number.min(255)).unwrap_or(255)
+}
+
+/// Returns whether a step ordinal belongs to a statement of any binlog operator.
+pub fn is_operator_step(ordinal: u32) -> bool {
+    ordinal & OPERATOR_STEP != 0
 }
 
 /// Returns whether the step ordinal of a DDL record belongs to a statement of this binlog operator.

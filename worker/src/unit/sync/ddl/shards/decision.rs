@@ -2,8 +2,9 @@
 use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
 use dm_schema::{
     MergeTurn, OtherShard, ShardMerge, ShardMergeState, ShardSourceState, SqlMode, TableDefaults, TableModel,
-    TableName, column_renames,
+    TableName, added_columns,
     ddl::{DdlKind, parse},
+    is_staging_column, recreated_column,
 };
 use dm_target::{DdlStep, strip_auto_increment};
 
@@ -11,9 +12,12 @@ use crate::{
     checkpoint::stored::StoredTable,
     failure::Failure,
     tables::schema_tracker::SchemaTracker,
-    unit::sync::ddl::{
-        facts::{Facts, RuleError},
-        plan::Plan,
+    unit::sync::{
+        ddl::{
+            facts::{Facts, RuleError},
+            plan::Plan,
+        },
+        operators::pending::is_operator_step,
     },
 };
 
@@ -27,6 +31,12 @@ pub struct ShardDdlRequest {
     pub set_time_zone: Option<String>,
     /// The statement as it is reported to the leader.
     pub report: ShardDdl,
+    /// The decision of a binlog operator, which overrides that of `unlock`.
+    pub verdict: Option<ShardVerdict>,
+    /// Whether a binlog operator has supplied statements.
+    pub has_user_steps: bool,
+    /// The columns that a replaced event adds. The replacement may give existing rows other values.
+    pub replaced_columns: Vec<String>,
 }
 
 /// The result of one turn.
@@ -34,14 +44,16 @@ pub enum TurnOutcome {
     Execute(ShardDecision),
     /// The statement must wait for other shards, for this reason.
     Wait(String),
+    /// The statement cannot run for this reason, and the other shards cannot change that by reaching it.
+    Conflict(String),
 }
 
 /// The SQL to execute on the target, and the merge state to store.
 pub struct ShardDecision {
     /// The new SQL of each step, or `None` for a skipped step. Without the list, all steps run unchanged.
     step_sql: Option<Vec<Option<String>>>,
-    /// The shard's new merge state, or `None` if it is unchanged.
-    notes: Option<ShardMergeState>,
+    /// The shard's new merge state.
+    notes: ShardMergeState,
     /// The old and new names of the columns that are renamed on the target.
     renames: Vec<(String, String)>,
 }
@@ -55,53 +67,37 @@ pub fn decide_shard_ddl(
     steps: &[DdlStep],
     turn: &ShardTurn,
 ) -> Result<TurnOutcome, RuleError> {
-    let verdict = turn.verdict();
-    let create = facts
-        .target_create_table(&request.target, request.set_time_zone.as_deref())?
-        .map(strip_auto_increment);
-    let renames = || steps.iter().flat_map(|step| column_renames(&String::from_utf8_lossy(&step.sql)));
-    let numbers = MergeTurn { arrival: turn.since, latest: turn.seen, created_columns: turn.made.clone() };
-    if verdict == ShardVerdict::ShardSkip {
-        let mut notes = stored_merge_state(request.after.as_ref());
-        steps.iter().for_each(|step| notes.record_skipped(&String::from_utf8_lossy(&step.sql), &numbers));
-        let step_sql = Some(vec![None; steps.len()]);
-        let mut renames: Vec<_> = renames().collect();
-        if let Some(create) = create {
-            // A rename that another source has executed also applies to this source's other shards.
-            let on_target = StoredTable::from_create(&request.target, create).model()?;
-            renames.retain(|(from, to)| on_target.column(from).is_none() && on_target.column(to).is_some());
-        }
-        return Ok(TurnOutcome::Execute(ShardDecision { step_sql, notes: Some(notes), renames }));
-    }
-    let Some(create) = create else {
+    let verdict = request.verdict.unwrap_or(turn.verdict());
+    let Some(create) = facts.target_create_table(&request.target, request.set_time_zone.as_deref())? else {
         // The first shard creates the target table.
-        let notes = Some(stored_merge_state(request.after.as_ref()));
-        return Ok(TurnOutcome::Execute(ShardDecision { step_sql: None, notes, renames: Vec::new() }));
+        let step_sql = (verdict == ShardVerdict::ShardSkip).then(Vec::new);
+        let notes = stored_merge_state(request.after.as_ref());
+        return Ok(TurnOutcome::Execute(ShardDecision { step_sql, notes, renames: Vec::new() }));
     };
-    let others = if verdict == ShardVerdict::ShardExec { &[] } else { turn.others.as_slice() };
-    Ok(match merge_with_other_shards(facts.catalog, request, steps, &create, (others, &numbers))? {
-        Ok(decision) => TurnOutcome::Execute(decision),
-        Err(_) if verdict == ShardVerdict::ShardExec => {
-            // The operator has forced the execution, so the target reports any conflict.
-            TurnOutcome::Execute(ShardDecision { step_sql: None, notes: None, renames: renames().collect() })
-        }
-        Err(reason) => TurnOutcome::Wait(reason),
-    })
+    Ok(merge_with_other_shards(
+        facts.catalog,
+        request,
+        steps,
+        &strip_auto_increment(create),
+        (turn, verdict),
+    )?)
 }
 
-/// Merges the steps with the target's definition `create` and the other shards. The inner error is the reason
-/// why the statement must wait.
+/// Merges the steps with the target's definition `create` and the other shards.
 fn merge_with_other_shards(
     catalog: &SchemaTracker,
     request: &ShardDdlRequest,
     steps: &[DdlStep],
     create: &str,
-    (others, turn): (&[ShardGroup], &MergeTurn),
-) -> Result<Result<ShardDecision, String>, Failure> {
+    (turn, verdict): (&ShardTurn, ShardVerdict),
+) -> Result<TurnOutcome, Failure> {
     let target = StoredTable::from_create(&request.target, create.to_owned()).model()?;
     let extracted = catalog.rules.extracted_columns(&request.shard)?;
     let extracted: Vec<String> = extracted.into_iter().map(|e| e.column).collect();
     let mut notes = stored_merge_state(catalog.get(&request.shard));
+    if target.identity_key().is_some() {
+        notes.unreliable_columns.extend(request.replaced_columns.iter().map(|name| name.to_lowercase()));
+    }
     let mut after = request.after.clone();
     if let Some(new_shard) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
         // A new shard may still use the old names of columns that were renamed on the target.
@@ -113,36 +109,61 @@ fn merge_with_other_shards(
         notes.renamed.clone_from(&new_shard.merge.renamed);
     }
     let after = after.as_ref().map(StoredTable::model_with_target_names).transpose()?;
+    let numbers = MergeTurn { arrival: turn.since, latest: turn.seen, created_columns: turn.made.clone() };
     let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
-        let notes = notes.clone();
-        let merge = ShardMerge::new(target.clone(), create, others, extracted.clone(), notes);
-        let mut merge = merge.with_turn(turn.clone());
-        let mut run = Vec::with_capacity(steps.len());
-        for step in steps {
-            let sql = String::from_utf8_lossy(&step.sql);
-            if creates_table(&sql) {
-                after.as_ref().map_or(Ok(()), |shard| merge.check_new_shard(shard))?;
-                run.push(None);
-            } else {
-                run.push(merge.merge_alter(&sql)?);
-            }
+        let merge = ShardMerge::new(target.clone(), create, others, extracted.clone(), notes.clone());
+        let mut merge = merge.with_turn(numbers.clone()).with_staging(turn.allows_staging);
+        if steps.is_empty() {
+            merge.skip_alter(&request.report.ddl);
         }
-        let renames = merge.renames().to_vec();
-        Ok(ShardDecision { step_sql: Some(run), notes: Some(merge.into_state()), renames })
+        let run = steps.iter().map(|step| merge_step(&mut merge, step, verdict, after.as_ref()));
+        let step_sql = Some(run.collect::<Result<_, _>>()?);
+        Ok(ShardDecision { step_sql, renames: merge.renames().to_vec(), notes: merge.into_state() })
     };
     let own = &catalog.rules.source_id;
-    let decided = try_merge(others.iter().map(|group| other_shard_from_group(group, others, own)).collect());
-    let Err(reason) = decided else { return Ok(decided) };
-    // Waiting cannot resolve a conflict with a shard of this source, whose DDL comes later in the blocked
-    // binlog.
-    let without_own = others.iter().filter(|group| group.source_id != *own);
-    Ok(Err(match try_merge(without_own.map(|group| other_shard_from_group(group, others, own)).collect()) {
-        Ok(_) => format!(
-            "{reason}; waiting cannot resolve this, because that shard's DDL comes later in the binlog of \
-             the same source"
-        ),
-        Err(_) => reason,
-    }))
+    let others = turn.others.iter().map(|group| other_shard_from_group(group, &turn.others, own));
+    let reason = match try_merge(others.clone().collect()) {
+        Ok(decision) => return Ok(TurnOutcome::Execute(decision)),
+        Err(reason) => reason,
+    };
+    Ok(match try_merge(others.filter(|other| !may_catch_up(other, &request.report)).collect()) {
+        Ok(_) => TurnOutcome::Wait(reason),
+        Err(reason) => TurnOutcome::Conflict(reason),
+    })
+}
+
+/// Returns the SQL to run for one step, if any. `after` is the shard's definition after the statement. The error is the
+/// reason why the step cannot run.
+fn merge_step(
+    merge: &mut ShardMerge,
+    step: &DdlStep,
+    verdict: ShardVerdict,
+    after: Option<&TableModel>,
+) -> Result<Option<String>, String> {
+    let sql = String::from_utf8_lossy(&step.sql);
+    let verdict = if is_operator_step(step.ordinal) { ShardVerdict::ShardExec } else { verdict };
+    if creates_table(&sql) {
+        let checked = after.filter(|_| verdict == ShardVerdict::ShardOpen);
+        return checked.map_or(Ok(()), |shard| merge.check_new_shard(shard)).map(|()| None);
+    }
+    match verdict {
+        ShardVerdict::ShardOpen => merge.merge_alter(&sql),
+        ShardVerdict::ShardExec => Ok(merge.force_alter(&sql)),
+        ShardVerdict::ShardSkip => {
+            merge.skip_alter(&sql);
+            Ok(None)
+        }
+    }
+}
+
+/// Returns whether waiting gives another shard the chance to make the same change. That is not so for a shard of the
+/// same source, whose DDL comes later in the blocked binlog, or for a shard that has already added the new columns.
+fn may_catch_up(other: &OtherShard, ddl: &ShardDdl) -> bool {
+    let added = added_columns(&ddl.ddl);
+    let has_added = !added.is_empty()
+        && recreated_column(&ddl.shape, &ddl.ddl).is_none()
+        && other.shape.as_ref().is_some_and(|shape| added.iter().all(|name| shape.column(name).is_some()));
+    other.source != ShardSourceState::Same && !has_added
 }
 
 /// Returns whether the SQL is a CREATE TABLE statement.
@@ -189,6 +210,21 @@ pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
     }
 }
 
+fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
+    let merge = &mut table.merge;
+    merge.left = state.dropped_columns.keys().cloned().collect();
+    (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
+    (merge.made, merge.renamed) = (state.created_columns, state.renamed);
+}
+
+/// Makes a shard that writes to the staging column `staging` write to `column`.
+pub fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
+    let mut state = stored_merge_state(Some(shard));
+    state.end_staging(staging, column, &shard.model()?);
+    store_merge_state(shard, state);
+    Ok(())
+}
+
 impl ShardDecision {
     /// Replaces the plan's SQL by the decided SQL, and adds the new merge state to the plan's pending
     /// definitions.
@@ -213,13 +249,7 @@ impl ShardDecision {
             plan.pending.after.push(shard);
         }
         let Some(mut table) = request.after.clone() else { return Ok(()) };
-        if let Some(notes) = self.notes {
-            let merge = &mut table.merge;
-            merge.left = notes.dropped_columns.keys().cloned().collect();
-            (merge.loose, merge.left_when, merge.made) =
-                (notes.unreliable_columns, notes.dropped_columns, notes.created_columns);
-            merge.renamed = notes.renamed;
-        }
+        store_merge_state(&mut table, self.notes);
         table.merge.ddl.clone_from(&request.report.ddl);
         table.merge.ddls += 1;
         plan.pending.after.retain(|t| t.name() != table.name());
@@ -252,6 +282,10 @@ fn shards_with_old_column_names(
     request: &ShardDdlRequest,
     renames: &[(String, String)],
 ) -> Result<Vec<StoredTable>, Failure> {
+    let after = request.after.as_ref().map(StoredTable::model).transpose()?;
+    // A binlog operator may rename a column only on the target, to free its name.
+    let is_own =
+        |to: &str| !request.has_user_steps || after.as_ref().is_none_or(|after| after.column(to).is_some());
     let mut behind = Vec::new();
     for name in catalog.names().filter(|name| !renames.is_empty() && **name != request.shard) {
         if catalog.rules.target_of(name)?.as_ref() != Some(&request.target) {
@@ -259,7 +293,11 @@ fn shards_with_old_column_names(
         }
         let Some(mut shard) = catalog.get(name).cloned() else { continue };
         for (from, to) in renames {
-            shard.rename_target_column(from, to)?;
+            if is_staging_column(from) {
+                end_staging(&mut shard, from, to)?;
+            } else if is_own(to) {
+                shard.rename_target_column(from, to)?;
+            }
         }
         if catalog.get(name).is_some_and(|known| known.merge != shard.merge) {
             behind.push(shard);

@@ -1,4 +1,7 @@
 //! DDL of shards, which are source tables that the task merges into one target table.
 //! See `docs/decisions/019-shard-merge.md`.
+mod conflict;
 pub mod coordinator;
-pub mod decision;
+mod decision;
+pub mod registration;
+mod request;

@@ -51,7 +51,7 @@ pub async fn describe_contents(
 
 /// Returns the DDL statement and its default database. Viewers can read the statement, so it is omitted if it has
 /// row values or a password.
-fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
+pub fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
     let is_unparseable =
         transaction.deferred_failure.as_ref().is_some_and(|f| f.error.is(Code::DdlUnparseable));
     let is_ddl = |kind: DdlKind| kind.is_ddl() || matches!(kind, DdlKind::Unknown | DdlKind::Unsupported(_));

@@ -6,13 +6,13 @@ mod contents;
 mod duplicates;
 mod reread;
 
-use dm_proto::{error::Code, pb::FailedTransaction};
+use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
 use dm_target::{Attachment, TargetError};
 use tracing::warn;
 
 use super::stop::with_failed_transaction;
 use crate::{
-    context::SubtaskContext, failure::Failure, tables::registry::TableRegistry,
+    context::SubtaskContext, failure::Failure, tables::registry::TableRegistry, transaction::Transaction,
     unit::validate::explain_duplicate_key,
 };
 
@@ -31,11 +31,8 @@ pub async fn describe_failed_transaction(
     let error = attachment.failure();
     let is_duplicate = matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. }));
     let mut failed = FailedTransaction {
-        source: context.source_id.clone(),
-        position: format!("{}:{}", stop.file, stop.pos),
-        gtid: stop.gtid.clone(),
         can_overwrite: is_duplicate && !error.is_some_and(|error| error.is_ddl_error()),
-        ..FailedTransaction::default()
+        ..transaction_at(context, stop)
     };
     let describe = async {
         if failure.error.is(Code::SpoolFull) {
@@ -55,4 +52,26 @@ pub async fn describe_failed_transaction(
     }
     let failure = with_failed_transaction(failure, context, failed);
     if is_duplicate { Box::pin(explain_duplicate_key(context, failure)).await } else { failure }
+}
+
+/// Works like [`describe_failed_transaction`] for a DDL transaction that is still in memory.
+pub fn describe_blocked_ddl(
+    context: &SubtaskContext,
+    transaction: &Transaction,
+    failure: Failure,
+) -> Failure {
+    let Some(stop) = &failure.stop_point else { return failure };
+    let mut failed = transaction_at(context, stop);
+    (failed.statement, failed.statement_schema) = contents::ddl_statement(transaction).unwrap_or_default();
+    failed.counts_complete = transaction.events.is_empty() && !failed.statement.is_empty();
+    with_failed_transaction(failure, context, failed)
+}
+
+fn transaction_at(context: &SubtaskContext, stop: &StopPoint) -> FailedTransaction {
+    FailedTransaction {
+        source: context.source_id.clone(),
+        position: format!("{}:{}", stop.file, stop.pos),
+        gtid: stop.gtid.clone(),
+        ..FailedTransaction::default()
+    }
 }
