@@ -49,7 +49,9 @@ fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
         column.and_then(Token::identifier).is_some_and(|name| key_columns.contains(&name.to_lowercase()))
     };
     let rows = clause.split(|token| token.is_word("OR")).map(|row| {
-        let conditions = row.split(|token| token.is_word("AND")).filter(is_on_key);
+        // A range of keys is the only condition of its statement.
+        let is_range = row.get(1).is_some_and(|token| token.is_word("BETWEEN"));
+        let conditions = row.split(|token| !is_range && token.is_word("AND")).filter(is_on_key);
         conditions.map(format_condition).collect::<Vec<_>>().join(" AND ")
     });
     let mut text = rows.filter(|row| !row.is_empty()).collect::<Vec<_>>().join(" OR ");

@@ -3,10 +3,11 @@
 use super::{
     fragments::{EncodedChange, RowKind, SqlFragments, has_bit},
     generated_check::CheckStatement,
-    sorted_updates::SortedUpdates,
+    sorted_updates::{SortedUpdates, parse_integer, supports_elt},
     strict_mode::StrictModeNeeds,
     writer::{ExpectedResult, RowWriter},
 };
+use crate::model::TypeKind;
 
 /// The row limits of one INSERT and one DELETE. Larger statements are no faster.
 const MAX_INSERT_ROWS: usize = 200;
@@ -18,6 +19,8 @@ const MAX_UPDATE_VALUES: usize = 256;
 /// (docs/decisions/007-merging.md).
 const MAX_INTEGER_KEY_UPDATE_ROWS: usize = 100;
 const MAX_UPDATE_ROWS: usize = 32;
+/// The row limit of one UPDATE of consecutive keys, whose cost per row does not grow with the rows.
+const MAX_RANGE_UPDATE_ROWS: usize = 500;
 
 impl RowWriter {
     /// Returns how many changes like this one a statement should hold. With more rows, the comparisons cost
@@ -32,6 +35,34 @@ impl RowWriter {
                 (MAX_UPDATE_VALUES / change.changed_count.max(1)).clamp(4, limit)
             }
         }
+    }
+
+    /// Returns whether a statement of `rows` changes, which begins with `first`, should take `change` beyond
+    /// [`Self::max_rows_per_statement`], because it appears to update consecutive keys.
+    pub fn extends_range(
+        &self,
+        fragments: &SqlFragments,
+        first: &EncodedChange,
+        rows: usize,
+        change: &EncodedChange,
+    ) -> bool {
+        let key = |change| parse_integer(self.key_operand(fragments, change));
+        change.kind == RowKind::Update
+            && rows < MAX_RANGE_UPDATE_ROWS
+            && self.can_match_range()
+            && self.generated_check.is_none()
+            && key(first).is_some_and(|first| first >= 0 && key(change) == Some(first + rows as i128))
+            && self
+                .columns
+                .iter()
+                .enumerate()
+                .all(|(i, plan)| !has_bit(fragments.get(change.changed), i) || supports_elt(plan))
+    }
+
+    /// Returns whether consecutive keys may be matched with BETWEEN. On a secondary index, the server would wait
+    /// for the lock on the row after the range, which another lane may hold.
+    fn can_match_range(&self) -> bool {
+        self.index.as_deref() == Some(b"`PRIMARY`") && !self.matches_full_row
     }
 
     /// Appends one statement, without a `;`, and returns its expected result. The changes must be mergeable:
@@ -190,6 +221,7 @@ impl RowWriter {
         let key = self.integer_key();
         let sorted = key
             .and_then(|key| SortedUpdates::new(key, changes, |change| self.key_operand(fragments, change)));
+        let range = sorted.as_ref().and_then(SortedUpdates::consecutive_range);
         let changed = |i: usize| changes.iter().any(|c| has_bit(fragments.get(c.changed), i));
         // The source may log an update that changes nothing. Its rows must still be matched.
         let nothing_changed = changes.iter().all(|c| c.changed_count == 0);
@@ -214,30 +246,29 @@ impl RowWriter {
                 out.extend_from_slice(&plan.quoted);
                 continue;
             };
+            let value = |change: &EncodedChange| fragments.get(change.values + n);
             let case = |out: &mut Vec<u8>, changes: &mut dyn Iterator<Item = &EncodedChange>| {
-                out.extend_from_slice(b"CASE");
-                if let Some(key) = key {
-                    out.push(b' ');
-                    out.extend_from_slice(key);
-                }
-                for change in changes {
-                    out.extend_from_slice(b" WHEN ");
-                    out.extend_from_slice(self.key_operand(fragments, change));
-                    out.extend_from_slice(b" THEN ");
-                    out.extend_from_slice(fragments.get(change.values + n));
-                }
-                out.extend_from_slice(b" END");
+                self.push_case(out, fragments, changes, n);
             };
-            match &sorted {
-                Some(sorted) => sorted.push_case(out, case),
-                None => case(out, &mut changes.iter()),
+            // A CASE of signed and unsigned numbers is a DECIMAL, which a SET would round to a DOUBLE.
+            let needs_cast = plan.target_kind == TypeKind::Set
+                && changes.iter().any(|change| parse_integer(value(change)) > Some(i64::MAX.into()));
+            if needs_cast {
+                out.extend_from_slice(b"CAST(");
+            }
+            match (&sorted, range) {
+                (Some(sorted), Some((first @ 0.., _))) if supports_elt(plan) => {
+                    sorted.push_elt(out, first, value)
+                }
+                (Some(sorted), _) => sorted.push_case(out, |change| value(change) == b"NULL", case),
+                (None, _) => case(out, &mut changes.iter()),
+            }
+            if needs_cast {
+                out.extend_from_slice(b" AS UNSIGNED)");
             }
         }
         self.push_auto_datetimes(out, comma);
-        // On a secondary index, the server would wait for the lock on the row after the range, which another
-        // lane may hold.
-        let by_primary = self.index.as_deref() == Some(b"`PRIMARY`") && !self.matches_full_row;
-        match key.zip(sorted.filter(|_| by_primary).and_then(|sorted| sorted.consecutive_range())) {
+        match key.zip(range.filter(|_| self.can_match_range())) {
             Some((key, (first, last))) => {
                 for part in [b" WHERE ", key, format!(" BETWEEN {first} AND {last}").as_bytes()] {
                     out.extend_from_slice(part);
@@ -245,6 +276,28 @@ impl RowWriter {
             }
             None => self.push_where_clause(out, fragments, changes),
         }
+    }
+
+    /// Appends a CASE that selects the value with index `n` of each change by its key.
+    fn push_case(
+        &self,
+        out: &mut Vec<u8>,
+        fragments: &SqlFragments,
+        changes: &mut dyn Iterator<Item = &EncodedChange>,
+        n: usize,
+    ) {
+        out.extend_from_slice(b"CASE");
+        if let Some(key) = self.integer_key() {
+            out.push(b' ');
+            out.extend_from_slice(key);
+        }
+        for change in changes {
+            out.extend_from_slice(b" WHEN ");
+            out.extend_from_slice(self.key_operand(fragments, change));
+            out.extend_from_slice(b" THEN ");
+            out.extend_from_slice(fragments.get(change.values + n));
+        }
+        out.extend_from_slice(b" END");
     }
 
     /// Appends the assignments of target-only DATETIME columns to a SET list, unless the list is empty.

@@ -148,8 +148,10 @@ impl Merger {
             if conflict.is_none_or(after)
                 && !cascades
                 && !group.cascades
-                && first.is_some_and(|first| change.merges_with(&first, &self.fragments))
-                && group.changes.len() < table.writer.max_rows_per_statement(change)
+                && let Some(first) = first
+                && change.merges_with(&first, &self.fragments)
+                && (group.changes.len() < table.writer.max_rows_per_statement(change)
+                    || table.writer.extends_range(&self.fragments, &first, group.changes.len(), change))
                 && group.bytes + change.bytes() <= MAX_STATEMENT_BYTES
             {
                 return latest;
