@@ -155,6 +155,12 @@ enum Command {
         /// Instead, measure how time and memory grow with ten times the work.
         #[arg(long)]
         ten_times: bool,
+        /// Instead, measure only these scale goals, or all of them if the flag has no value.
+        #[arg(long, value_delimiter = ',', num_args = 0.., conflicts_with = "ten_times")]
+        goals: Option<Vec<bench::goals::Case>>,
+        /// Divide the tables and rows of `--goals` by this number, for a quick trial.
+        #[arg(long, default_value_t = 1, requires = "goals", value_parser = clap::value_parser!(u32).range(1..=100))]
+        shrink: u32,
     },
     /// Measures the time and resource usage of one full load, compared with mydumper and myloader,
     /// mariadb-dump, and LOAD DATA of prepared files.
@@ -177,7 +183,7 @@ enum Command {
         #[arg(long, value_delimiter = ',', default_value = "10,1000,10000", value_parser = clap::value_parser!(u32).range(2..))]
         tables: Vec<u32>,
     },
-    /// Measures catch-up speed, replication lag, and the worker's CPU time and memory, compared with MariaDB
+    /// Measures catch-up speed, replication lag, and the worker's CPU time and memory, compared with native
     /// replicas with 1 and 4 threads.
     BenchSync(bench::sync::Options),
 }
@@ -266,8 +272,11 @@ async fn main() -> ExitCode {
             bench::scale::run(bench::scale::Options { changes, kills }).await.map(|()| true)
         }
         Command::BenchSpeed { rows } => bench::speed::run(rows).await.map(|()| true),
-        Command::Bench { ten_times: false } => bench::all::run_comparisons().await.map(|()| true),
-        Command::Bench { ten_times: true } => bench::all::run_scaling().await.map(|()| true),
+        Command::Bench { goals: Some(cases), shrink, .. } => {
+            bench::goals::run(&cases, shrink).await.map(|()| true)
+        }
+        Command::Bench { ten_times: false, .. } => bench::all::run_comparisons().await.map(|()| true),
+        Command::Bench { ten_times: true, .. } => bench::all::run_scaling().await.map(|()| true),
         Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
         Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
         Command::BenchDiff(options) => bench::diff::run(&options).await.map(|()| true),

@@ -2,9 +2,11 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use clap::ValueEnum as _;
 
 use super::{
-    diff, failover,
+    Servers, diff, failover,
+    goals::{self, Case},
     load::{self, Shape},
     setting::Setting,
     sync,
@@ -17,7 +19,13 @@ const REMOTE_TARGET: Setting = Setting { distance: Some(REMOTE_ROUND_TRIP_MS), d
 const KILLS: u32 = 10;
 
 fn backlog_options(name: &str, rows: u32, setting: Setting) -> sync::Options {
-    sync::Options { rows, only: Some(name.to_owned()), no_rivals: false, setting }
+    sync::Options {
+        rows,
+        only: Some(name.to_owned()),
+        no_rivals: false,
+        servers: Servers::default(),
+        setting,
+    }
 }
 
 /// Measures every load shape, backlog and diff against its baseline, and prints Markdown tables.
@@ -46,12 +54,9 @@ pub async fn run_comparisons() -> Result<()> {
             .context("no result from mydumper; check that mydumper and myloader are installed")?;
         table.add_speed_ratio(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
     }
-    for (name, goal) in [("1 row of", 1.5), ("100 rows", 1.0)] {
-        let figures = sync::run(&backlog_options(name, 1_000_000, Setting::default())).await?;
-        let figures = figures.first().context("the sync benchmark returned no result")?;
-        let replica = *figures.native.last().context("no replica")?;
-        let what = format!("backlog of a million updates, in transactions of {}", figures.workload.name());
-        table.add_speed_ratio(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
+    goals::measure_backlog(&mut table, Servers::default(), "1 row of", 1.5, 1).await?;
+    for case in Case::value_variants() {
+        case.measure(&mut table, 1).await?;
     }
     table.print();
     diff::run(&diff::Options::default()).await

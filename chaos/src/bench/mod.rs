@@ -7,6 +7,7 @@ pub mod ddl;
 pub mod diff;
 pub mod elections;
 pub mod failover;
+pub mod goals;
 mod lag;
 pub mod load;
 mod replica;

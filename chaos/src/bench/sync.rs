@@ -1,13 +1,15 @@
-//! Compares sync with MariaDB replicas: catching up on several kinds of backlog, and the lag at a steady
+//! Compares sync with the target's own replication: catching up on several kinds of backlog, and the lag at a steady
 //! write rate.
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Database, Server, SourceFile, TaskFile, compare_databases, pairs, wait_until, within};
+use dm_tests::{
+    Cluster, Database, Flavor, Server, SourceFile, TaskFile, compare_databases, wait_until, within,
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
-    lag,
+    Servers, lag,
     replica::{gtid_position, start_replica, time_catch_up, wait_for_position},
     setting::{ServerLink, Setting},
     usage::ProcessUsage,
@@ -19,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(1800);
 /// The write rate while the lag is measured.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
-/// The number of parallel threads of each MariaDB replica.
+/// The number of parallel threads of each replica.
 const THREADS: [u32; 2] = [1, 4];
 
 /// The options of `dm-chaos bench-sync`.
@@ -31,10 +33,12 @@ pub struct Options {
     /// Run only the backlogs whose name contains this text, and skip the lag measurement.
     #[arg(long)]
     pub only: Option<String>,
-    /// Skip the MariaDB replicas and the lag measurement. Implied by `--distance`, which would not slow the
+    /// Skip the replicas and the lag measurement. Implied by `--distance`, which would not slow the
     /// replicas down.
     #[arg(long)]
     pub no_rivals: bool,
+    #[command(flatten)]
+    pub servers: Servers,
     #[command(flatten)]
     pub setting: Setting,
 }
@@ -48,7 +52,7 @@ pub struct BacklogResults {
     /// From `resume-task` until the first rows are committed, and until all are.
     pub start: Duration,
     pub ours: Duration,
-    /// MariaDB's replicas, by [`THREADS`].
+    /// The replicas, by [`THREADS`].
     pub native: Vec<Duration>,
     pub peak_mib: u64,
     worker_cpu: Duration,
@@ -58,12 +62,26 @@ pub struct BacklogResults {
 
 /// Prints a table of backlogs, and the lag.
 pub async fn run(options: &Options) -> Result<Vec<BacklogResults>> {
-    let server = options.setting.server(Server::MariaDb, "512M");
-    let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 1, 1, server.clone()).await?;
+    let (from, to) = options.servers.pair();
+    let has_rivals = !options.no_rivals && options.setting.distance.is_none();
+    ensure!(
+        !has_rivals || (from.flavor() == to.flavor() && to != Server::MySql57),
+        "the benchmark has no replica from {from} to {to}; add --no-rivals"
+    );
+    let (mut source, target) = (options.setting.server(from, "512M"), options.setting.server(to, "512M"));
+    if from == Server::MySql80 {
+        // By default, a replica could apply only those transactions concurrently that committed together.
+        source = source.line("binlog-transaction-dependency-tracking=WRITESET");
+    }
+    let deployment = Deployment {
+        source: Database::start(from, source).await?,
+        target: Database::start(to, target.clone()).await?,
+        cluster: Cluster::start(1, 1).await?,
+    };
     let mut replicas = Vec::new();
-    for _ in THREADS.iter().filter(|_| !options.no_rivals && options.setting.distance.is_none()) {
+    for _ in THREADS.iter().filter(|_| has_rivals) {
         // The replicas write a binlog, as raft-dm's target does.
-        replicas.push(Database::start(Server::MariaDb, server.clone().line("log-slave-updates=ON")).await?);
+        replicas.push(Database::start(to, target.clone().line("log-slave-updates=ON")).await?);
     }
     let result = measure(&deployment, &replicas, options).await;
     if result.is_err() {
@@ -95,7 +113,7 @@ async fn measure(
     let end = gtid_position(&mut conn, TIMEOUT).await?;
     for conn in &mut conns {
         within(TIMEOUT, "a replica's copy", wait_for_position(conn, &end, TIMEOUT)).await?;
-        conn.query_drop("STOP SLAVE").await?;
+        conn.query_drop("STOP REPLICA").await?;
     }
     println!(
         "{:<8} {:<32} {:>4} {:>9} {:>6} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
@@ -114,7 +132,7 @@ async fn measure(
     );
     println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU per row");
     let flushes = match (setting.default_servers, replicas.is_empty()) {
-        (true, _) => vec![("default", [1, 0], rows)],
+        (true, _) => vec![("default", [1, u8::from(deployment.target.flavor() == Flavor::MySql)], rows)],
         (false, true) => vec![("relaxed", [2, 0], rows)],
         (false, false) => vec![("relaxed", [2, 0], rows), ("durable", [1, 1], rows / 10)],
     };
@@ -196,12 +214,11 @@ async fn measure_backlog(
     for (n, conn) in conns.iter_mut().enumerate() {
         let usage = ProcessUsage::for_pid(replicas[n].pid()?);
         let before = usage.cpu()?;
-        progress("applying with the MariaDB replica");
-        native.push(
-            within(2 * TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?,
-        );
+        progress("applying with the replica");
+        native
+            .push(within(2 * TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?);
         native_cpu = usage.cpu()? - before;
-        conn.query_drop("STOP SLAVE").await?;
+        conn.query_drop("STOP REPLICA").await?;
     }
     Ok(BacklogResults {
         flush,
@@ -260,7 +277,7 @@ async fn measure_lags(deployment: &Deployment, replicas: &[Database], conns: &mu
             let mut source = deployment.source.conn().await?;
             let end = gtid_position(&mut source, TIMEOUT).await?;
             source.disconnect().await?;
-            within(2 * TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
+            within(2 * TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
             let measured = lag::measure(&deployment.source, &replicas[n], TPS, LAG_TIME);
             let lags = within(TIMEOUT, "measure a replica's lag", measured).await?;
             print(&format!("{flush}: replica, threads: {}", THREADS[n]), &lags);
@@ -269,8 +286,8 @@ async fn measure_lags(deployment: &Deployment, replicas: &[Database], conns: &mu
             let mut source = deployment.source.conn().await?;
             let end = gtid_position(&mut source, TIMEOUT).await?;
             source.disconnect().await?;
-            within(TIMEOUT, "MariaDB's replica", wait_for_position(conn, &end, TIMEOUT)).await?;
-            conn.query_drop("STOP SLAVE").await?;
+            within(TIMEOUT, "the replica", wait_for_position(conn, &end, TIMEOUT)).await?;
+            conn.query_drop("STOP REPLICA").await?;
         }
         deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
         let mut source = deployment.source.conn().await?;
@@ -282,18 +299,19 @@ async fn measure_lags(deployment: &Deployment, replicas: &[Database], conns: &mu
     let end = gtid_position(&mut source, TIMEOUT).await?;
     source.disconnect().await?;
     for (n, conn) in conns.iter_mut().enumerate() {
-        within(TIMEOUT, "MariaDB's replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
+        within(TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?;
     }
     Ok(())
 }
 
 /// Returns the sequence number and the end offset of the source's last binlog file.
 pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
-    let query = conn.query_first("SHOW MASTER STATUS");
+    let is_renamed = ((8, 2, 0)..(10, 0, 0)).contains(&conn.server_version());
+    let query = conn.query_first(if is_renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" });
     let row: Option<Row> = within(TIMEOUT, "read the binlog's end", query).await?;
     let row = row.context("the binlog is off")?;
     let (file, pos): (Option<String>, Option<u64>) = (row.get(0), row.get(1));
-    let (file, pos) = file.zip(pos).context("SHOW MASTER STATUS returned no position")?;
+    let (file, pos) = file.zip(pos).context("the source returned no binlog position")?;
     let number = file
         .rsplit('.')
         .next()

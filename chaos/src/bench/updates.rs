@@ -26,8 +26,10 @@ enum Form {
     Case,
     /// raft-dm's form: a CASE for every ten rows, nested in a CASE that selects the group.
     CaseOfCases,
-    /// raft-dm's form for consecutive ids: nested CASEs with `WHERE id BETWEEN`.
+    /// Nested CASEs with `WHERE id BETWEEN`.
     CaseOfCasesRange,
+    /// raft-dm's form for consecutive ids: `SET c = ELT(id - first + 1, ..)`, 500 rows to a statement.
+    EltRange,
     /// A multi-row INSERT into a temporary table, and a join.
     InsertAndJoin,
     /// The same with LOAD DATA.
@@ -46,10 +48,11 @@ enum Form {
 type Change = (u32, u32, String);
 
 impl Form {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::Case,
         Self::CaseOfCases,
         Self::CaseOfCasesRange,
+        Self::EltRange,
         Self::InsertAndJoin,
         Self::LoadDataAndJoin,
         Self::ValuesJoin,
@@ -83,6 +86,7 @@ impl Form {
             Self::Case | Self::CaseOfCases | Self::CaseOfCasesRange => {
                 changes.chunks(100).map(|rows| self.case_statement(rows)).collect::<Vec<_>>().join(";")
             }
+            Self::EltRange => changes.chunks(500).map(elt_statement).collect::<Vec<_>>().join(";"),
             Self::InsertAndJoin => format!("DELETE FROM n;INSERT INTO n VALUES {};{JOIN}", values()),
             Self::LoadDataAndJoin => {
                 let lines =
@@ -116,6 +120,16 @@ impl Form {
         };
         Ok(conn.query_drop(sql).await?)
     }
+}
+
+fn elt_statement(rows: &[Change]) -> String {
+    let [first, last] = [rows.first(), rows.last()].map(|row| row.map_or(0, |(id, ..)| *id));
+    let k = join_changes(rows, ",", |(_, k, _)| k.to_string());
+    let pad = join_changes(rows, ",", |(.., pad)| format!("'{pad}'"));
+    format!(
+        "UPDATE t0 FORCE INDEX (PRIMARY) SET k=ELT(id-{first}+1,{k}),pad=ELT(id-{first}+1,{pad}) \
+         WHERE id BETWEEN {first} AND {last}"
+    )
 }
 
 fn join_changes(changes: &[Change], separator: &str, text: fn(&Change) -> String) -> String {

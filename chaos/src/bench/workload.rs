@@ -89,14 +89,17 @@ impl Workload {
 pub async fn create(source: &Database) -> Result<()> {
     let mut conn = source.conn().await?;
     conn.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
-    // The sequence engine's tables are resolved in the default database.
     conn.query_drop(format!("USE {SCHEMA}")).await?;
+    // Only MariaDB has a sequence engine, and MySQL 5.7 has no recursive queries.
+    let numbers: Vec<String> = (1..=ROWS).map(|n| format!("({n})")).collect();
+    conn.query_drop("CREATE TEMPORARY TABLE numbers (seq INT PRIMARY KEY)").await?;
+    conn.query_drop(format!("INSERT INTO numbers VALUES {}", numbers.join(","))).await?;
     let small = "(id INT NOT NULL PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY k (k)) \
                  ENGINE=InnoDB DEFAULT CHARSET=latin1";
     for table in 0..WRITERS {
         conn.query_drop(format!("CREATE TABLE t{table} {small}")).await?;
         conn.query_drop(format!(
-            "INSERT INTO t{table} SELECT seq, seq * 7 % 100003, REPEAT(MD5(seq), 3), MD5(seq + 1) FROM seq_1_to_{ROWS}"
+            "INSERT INTO t{table} SELECT seq, seq * 7 % 100003, REPEAT(MD5(seq), 3), MD5(seq + 1) FROM numbers"
         ))
         .await?;
         let columns: Vec<String> =
@@ -108,7 +111,7 @@ pub async fn create(source: &Database) -> Result<()> {
         .await?;
         let values: Vec<String> = (0..WIDE_COLUMNS).map(|n| format!("REPEAT(MD5(seq + {n}), 2)")).collect();
         conn.query_drop(format!(
-            "INSERT INTO wide{table} SELECT seq, {} FROM seq_1_to_5000",
+            "INSERT INTO wide{table} SELECT seq, {} FROM numbers WHERE seq <= 5000",
             values.join(", ")
         ))
         .await?;
@@ -116,7 +119,7 @@ pub async fn create(source: &Database) -> Result<()> {
     conn.query_drop(format!("CREATE TABLE hot {small}")).await?;
     conn.query_drop("INSERT INTO hot VALUES (1, 0, 'hot', 'hot')").await?;
     conn.query_drop(
-        "CREATE TABLE lag (writer INT NOT NULL, id INT NOT NULL, pad CHAR(60) NOT NULL, PRIMARY KEY (writer, id))",
+        "CREATE TABLE `lag` (writer INT NOT NULL, id INT NOT NULL, pad CHAR(60) NOT NULL, PRIMARY KEY (writer, id))",
     )
     .await?;
     conn.disconnect().await?;
