@@ -43,6 +43,9 @@ pub async fn connect_for_scan(server: &Endpoint, scope: Scope, description: &str
         // other sessions finish, and must keep its metadata locks until then.
         "SET SESSION character_set_results = NULL, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
          wait_timeout = 31536000, net_write_timeout = 3600",
+        // To open a table, MariaDB would also lock three statistics tables, and for each lock search all locks of
+        // the session. Scans by key need no statistics.
+        "SET SESSION autocommit = 1 /*M!100001 , SESSION use_stat_tables = 'NEVER' */",
         "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
     ];
     connect_with(server, scope, description, &settings).await

@@ -13,7 +13,8 @@ use crate::failure::Failure;
 
 /// The approximate size of a chunk, based on the server's estimate of the row length.
 pub const CHUNK_BYTES: u64 = 8 << 20;
-const MIN_CHUNK_ROWS: u64 = 1_000;
+/// A table with at most this many rows is never split.
+pub const MIN_CHUNK_ROWS: u64 = 1_000;
 const MAX_CHUNK_ROWS: u64 = 50_000;
 
 /// The key ranges of one table. All ranges are computed before the first is read.
@@ -25,6 +26,11 @@ pub struct ChunkPlan {
 }
 
 impl ChunkPlan {
+    /// Returns the plan of a table that is a single chunk.
+    pub fn single_chunk() -> Self {
+        Self { conditions: vec![String::new()] }
+    }
+
     /// Splits a table into chunks of about [`CHUNK_BYTES`]. A table without a usable key is a single chunk.
     pub async fn split_by_size(
         conn: &mut Conn,
@@ -50,7 +56,7 @@ impl ChunkPlan {
         model: &TableModel,
         rows: u64,
     ) -> Result<Self, Failure> {
-        let Some(key) = SplitKey::choose(model) else { return Ok(Self { conditions: vec![String::new()] }) };
+        let Some(key) = SplitKey::choose(model) else { return Ok(Self::single_chunk()) };
         let mut conditions = Vec::new();
         let mut remaining = KeyRange::full(key);
         while let Some(bound) = find_split_point(conn, flavor, quoted_table, &remaining, rows).await? {

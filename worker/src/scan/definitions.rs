@@ -51,6 +51,15 @@ impl TableDefinition {
     ) -> Result<Self, Failure> {
         // For a new table, reading one row reveals whether the snapshot contains the table.
         lock_definition(conn, source, u8::from(!fingerprints.contains(source))).await?;
+        Self::read_locked(conn, fingerprints, source).await
+    }
+
+    /// Works like [`Self::read`] for a table that `conn` has already opened in its snapshot.
+    pub async fn read_locked(
+        conn: &mut Conn,
+        fingerprints: &TableFingerprints,
+        source: &TableName,
+    ) -> Result<Self, Failure> {
         let printed = show_create(conn, "TABLE", &source.quoted()).await?;
         fingerprints.verify_unchanged(source, &printed)?;
         let message =
@@ -180,11 +189,22 @@ pub async fn list_tables(conn: &mut Conn) -> Result<Vec<TableSize>, Failure> {
 /// Reads up to `rows` rows. A table that was created after the snapshot is detected only if `rows` is at
 /// least 1.
 pub async fn lock_definition(conn: &mut Conn, source: &TableName, rows: u8) -> Result<(), Failure> {
+    open_table(conn, source, &rows.to_string()).await.map(drop)
+}
+
+/// Takes a table's metadata lock like [`lock_definition`], and returns whether the table has more than `rows`
+/// rows in the snapshot.
+pub async fn lock_and_probe_size(conn: &mut Conn, source: &TableName, rows: u64) -> Result<bool, Failure> {
+    open_table(conn, source, &format!("1 OFFSET {rows}")).await
+}
+
+/// Selects from a table with the given LIMIT clause, and returns whether the result has a row.
+async fn open_table(conn: &mut Conn, source: &TableName, limit: &str) -> Result<bool, Failure> {
     let message = format!("cannot open table {source} on the source");
     let opening = async {
-        let sql = format!("SELECT HIGH_PRIORITY 1 FROM {} LIMIT {rows}", source.quoted());
-        match conn.query_drop(sql).await {
-            Ok(()) => Ok(()),
+        let sql = format!("SELECT HIGH_PRIORITY 1 FROM {} LIMIT {limit}", source.quoted());
+        match conn.query_first::<u8, _>(sql).await {
+            Ok(row) => Ok(row.is_some()),
             Err(mysql_async::Error::Server(e))
                 if is_missing_object_code(e.code) || e.code == TABLE_DEFINITION_CHANGED =>
             {

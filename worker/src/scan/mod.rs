@@ -18,10 +18,10 @@ use dm_proto::error::Code;
 use crate::connection::QueryTimeout;
 
 pub use self::{
-    chunks::{CHUNK_BYTES, ChunkPlan},
+    chunks::{CHUNK_BYTES, ChunkPlan, MIN_CHUNK_ROWS},
     definitions::{
-        DatabaseList, TableDefinition, list_tables, lock_definition, parse_definition, show_create,
-        table_changed_error,
+        DatabaseList, TableDefinition, list_tables, lock_and_probe_size, lock_definition, parse_definition,
+        show_create, table_changed_error,
     },
     key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},

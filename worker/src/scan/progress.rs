@@ -157,6 +157,11 @@ impl Progress {
         set_remaining_times(&mut report, rate(all_new, elapsed));
         report
     }
+
+    /// Returns the number of tables that a report lists.
+    pub fn table_count(&self) -> usize {
+        self.inner.lock().tables.len()
+    }
 }
 
 impl TableCounters {

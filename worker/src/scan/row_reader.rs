@@ -1,10 +1,14 @@
 //! Streams the rows of a table, or of one key range, from the source.
-use std::time::Duration;
+use std::{
+    pin::{Pin, pin},
+    time::Duration,
+};
 
 use dm_binlog::Flavor;
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
+use futures::FutureExt as _;
 use mysql_async::{Conn, QueryResult, Row, TextProtocol, Value};
 
 use crate::{
@@ -45,9 +49,17 @@ impl RowQuery<'_> {
     }
 
     /// Awaits the source's next response to this query, and converts a timeout or a driver error into a failure.
-    async fn receive<T>(&self, response: impl Future<Output = mysql_async::Result<T>>) -> Result<T, Failure> {
+    async fn receive<T>(
+        &self,
+        mut response: Pin<&mut impl Future<Output = mysql_async::Result<T>>>,
+    ) -> Result<T, Failure> {
         let message = || format!("cannot read the rows of table {} from the source", self.table);
-        let Ok(result) = tokio::time::timeout(ROW_TIMEOUT.duration(), response).await else {
+        // Most rows are already buffered and need no timer.
+        let result = match response.as_mut().now_or_never() {
+            Some(result) => Ok(result),
+            None => tokio::time::timeout(ROW_TIMEOUT.duration(), response).await,
+        };
+        let Ok(result) = result else {
             return Err(ROW_TIMEOUT.with_code(self.timeout_code).expired(message()));
         };
         result.map_err(|error| {
@@ -73,13 +85,13 @@ pub struct RowReader<'a> {
 impl<'a> RowReader<'a> {
     /// Sends the query and waits for the start of its result.
     pub async fn start(conn: &'a mut Conn, query: RowQuery<'a>) -> Result<Self, Failure> {
-        let result = query.receive(conn.query_iter(query.to_sql())).await?;
+        let result = query.receive(pin!(conn.query_iter(query.to_sql()))).await?;
         Ok(Self { query, result })
     }
 
     /// Returns the next row, or `None` once the source has sent the end of the result.
     pub async fn next_row(&mut self) -> Result<Option<Row>, Failure> {
-        self.query.receive(self.result.next()).await
+        self.query.receive(pin!(self.result.next())).await
     }
 }
 

@@ -102,6 +102,14 @@ impl Throttle {
         (limit, self.debt.lock().required_delay(Instant::now(), &limit))
     }
 
+    /// Returns whether the operator has limited the rate or the target's latency.
+    pub fn is_limited(&self) -> bool {
+        let limit = current_limit(&self.context);
+        limit.rows_per_second > 0
+            || limit.bytes_per_second > 0
+            || self.context.subtask.loader.max_target_latency.is_some()
+    }
+
     /// Waits until the target's latency and the rate limit allow another batch, then counts the batch against
     /// the limit.
     pub async fn acquire(&self, rows: u64, bytes: u64) {

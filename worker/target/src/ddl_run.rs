@@ -5,10 +5,11 @@ use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    attachment::ddl_pool::PooledDdl,
     ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep},
     ddl_jobs::session_moved_error,
     error::TargetError,
-    link::Link,
+    link::{Link, RequestError},
     literal::{self, text_literal},
     meta_rows::{definitions_text, origins_marker_sql, session_text},
     names::CONTROL_LANE,
@@ -20,21 +21,27 @@ use crate::{
     txn::TxnId,
 };
 
+/// The statements in the SQL of one DDL record.
+pub(crate) enum DdlLayout<'a> {
+    /// The statements begin at these byte offsets, and run on the DDL connection.
+    Serial(&'a [usize]),
+    Pooled(PooledDdl<'a>),
+}
+
 impl Shared {
     /// Stores the intent, executes the statement and records it as done. The caller must have drained the
     /// affected tables, and must not write to them until this function returns.
     pub(crate) async fn run_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
-        self.run_ddl_statements(step, &[0]).await
+        self.run_ddl_statements(step, DdlLayout::Serial(&[0])).await
     }
 
-    /// Works like [`Self::run_ddl`] for SQL with several statements, which begin at the byte offsets
-    /// `starts`.
+    /// Works like [`Self::run_ddl`] for SQL with several statements.
     pub(crate) async fn run_ddl_statements(
         &self,
         step: DdlStep,
-        starts: &[usize],
+        layout: DdlLayout<'_>,
     ) -> Result<(), TargetError> {
-        self.with_ddl_link(async |shared, link| shared.run_with_intent(link, step, starts).await).await
+        self.with_ddl_link(async |shared, link| shared.run_with_intent(link, step, layout).await).await
     }
 
     /// Stores an intent record with the current definitions, executes `step` on `link` and marks the record
@@ -43,7 +50,7 @@ impl Shared {
         &self,
         link: &mut Link,
         step: DdlStep,
-        starts: &[usize],
+        layout: DdlLayout<'_>,
     ) -> Result<(), TargetError> {
         let txn_text = match &step.txn {
             Some(txn) => txn.to_string(),
@@ -87,7 +94,7 @@ impl Shared {
         stored?;
         hold(Failpoint::AfterIntent);
         set?;
-        self.run_statement(link, &record, starts).await?;
+        self.run_statement(link, &record, layout).await?;
         hold(Failpoint::AfterStatement);
         let (done, restored) =
             tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
@@ -196,7 +203,7 @@ impl Shared {
             hold(Failpoint::AfterIntent);
         }
         self.set_session(link, &record).await?;
-        self.run_statement(link, &record, &[0]).await?;
+        self.run_statement(link, &record, DdlLayout::Serial(&[0])).await?;
         self.restore_session(link, &record).await
     }
 
@@ -222,13 +229,14 @@ impl Shared {
         &self,
         link: &mut Link,
         record: &DdlRecord,
-        starts: &[usize],
+        layout: DdlLayout<'_>,
     ) -> Result<(), TargetError> {
         hold(Failpoint::BeforeDdl);
         let started = tokio::time::Instant::now();
-        match &record.jobs {
-            None => self.send_ddl(link, record, &record.sql, starts).await?,
-            Some(jobs) => {
+        match (&record.jobs, layout) {
+            (None, DdlLayout::Pooled(ddl)) => Box::pin(self.run_pooled(link, record, ddl)).await?,
+            (None, DdlLayout::Serial(starts)) => self.send_ddl(link, record, &record.sql, starts).await?,
+            (Some(jobs), _) => {
                 for (part, request) in
                     (jobs.executed..).zip(jobs.remaining_requests(&record.sql, self.spec.profile.guard))
                 {
@@ -242,8 +250,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Sends `sql`, whose statements begin at the offsets `starts`. After a lock conflict it retries from the
-    /// failed statement, unless the server runs DDL as jobs.
+    /// Sends `sql`, whose statements begin at the offsets `starts`, and records which of them is rejected.
     async fn send_ddl(
         &self,
         link: &mut Link,
@@ -251,17 +258,32 @@ impl Shared {
         sql: &[u8],
         starts: &[usize],
     ) -> Result<(), TargetError> {
+        let sent = self.send_ddl_with_retries(link, record, sql, starts, false).await;
+        self.state().rejected_statement = sent.as_ref().err().map_or(0, |e| e.statement);
+        sent.map_err(|e| e.error)
+    }
+
+    /// Sends `sql`, whose statements begin at the offsets `starts`, each with a guard if `guarded` is set. After
+    /// a lock conflict it retries from the failed statement, unless the server runs DDL as jobs.
+    pub(crate) async fn send_ddl_with_retries(
+        &self,
+        link: &mut Link,
+        record: &DdlRecord,
+        sql: &[u8],
+        starts: &[usize],
+        guarded: bool,
+    ) -> Result<(), RequestError> {
+        let results_per_statement = 1 + usize::from(guarded);
         let started = tokio::time::Instant::now();
         let (mut executed, mut warned_of) = (0, None);
         loop {
             let remaining = &sql[starts.get(executed).copied().unwrap_or(0)..];
             let results = link.send_request(remaining, &Bytes::new(), self.spec.limits.ddl).await;
-            executed += results.as_ref().err().map_or(0, |e| e.statement);
-            self.state().rejected_statement = executed;
+            executed += results.as_ref().err().map_or(0, |e| e.statement / results_per_statement);
             match results.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
                 Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => {
-                    return Err(session_moved_error(link));
+                    return Err(RequestError { statement: executed, error: session_moved_error(link) });
                 }
                 // Another session locks the table, and the statement has changed nothing. With DDL jobs a
                 // retry is unsafe, because only the job list shows whether a job has started.
@@ -273,6 +295,10 @@ impl Shared {
                     self.state().stats.retries += 1;
                     if warned_of.replace(executed) != Some(executed) {
                         let waiting = &sql[starts.get(executed).copied().unwrap_or(0)..];
+                        let waiting = waiting
+                            .splitn(results_per_statement, |byte| *byte == b';')
+                            .last()
+                            .unwrap_or(waiting);
                         self.warn_of_lock(link, &loggable_prefix(waiting), &error);
                     }
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
@@ -281,7 +307,7 @@ impl Shared {
                     if let (TargetError::Sql { .. }, true) = (&error, *self.ddl_open.borrow()) {
                         self.state().rejected_transactions = record.txn.iter().cloned().collect();
                     }
-                    return Err(error);
+                    return Err(RequestError { statement: executed, error });
                 }
             }
         }

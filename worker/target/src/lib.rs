@@ -58,7 +58,7 @@ mod txn;
 
 pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
-pub use attachment::Attachment;
+pub use attachment::{Attachment, ddl_pool::DdlPool};
 pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark, time_zone_statement};
 #[cfg(feature = "broken")]
 pub use broken::Broken;

@@ -30,6 +30,8 @@ const SETTINGS: [(&str, u8); 4] = [
 /// MariaDB logs a statement's text together with its rows, which doubles the binlog of a load. Some versions
 /// require a privilege to disable that.
 const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
+/// With MySQL's default of 1 MiB, an index build merges many small sorted runs. More than 16 MiB is no faster.
+const LARGER_DDL_BUFFER: &str = "SET SESSION innodb_ddl_buffer_size = 16777216";
 
 /// Without this setting a `TIMESTAMP NOT NULL` column gains a default and `ON UPDATE`. MySQL 5.7 can require SUPER for it.
 const EXPLICIT_TIMESTAMPS: &str = "SET SESSION explicit_defaults_for_timestamp = 1";
@@ -158,7 +160,9 @@ impl Probe {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
             "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'log_bin', {}, \
-             'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', 'tidb_txn_mode'{names})",
+             'binlog_transaction_dependency_tracking', 'binlog_transaction_dependency_history_size', \
+             'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', \
+             'tidb_txn_mode'{names})",
             ServerIdentity::VARIABLES
         );
         let queries = [
@@ -210,6 +214,15 @@ impl Probe {
         } else {
             "SELECT NAME FROM information_schema.INNODB_TABLESPACES_BRIEF WHERE NAME NOT LIKE '%/%'"
         };
+        let load_setting = match profile.mariadb {
+            true => Some(NO_ANNOTATIONS),
+            false => (value("innodb_ddl_buffer_size") == "1048576").then_some(LARGER_DDL_BUFFER),
+        };
+        let load_setting = load_setting.filter(|_| !tidb);
+        // MySQL 8.4 always tracks writesets, and has no variable that selects the method.
+        if profile.has_binlog && value("binlog_transaction_dependency_tracking") != "COMMIT_ORDER" {
+            profile.writeset_history = value("binlog_transaction_dependency_history_size").parse().ok();
+        }
         let queries = [
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
             tablespaces,
@@ -217,10 +230,10 @@ impl Probe {
             // Since MariaDB 10.10, a collation can apply to several character sets, and only this table has
             // the full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
-            NO_ANNOTATIONS,
+            load_setting.unwrap_or("DO 0"),
             &format!("SELECT {vector}('[1]') IS NOT NULL"),
         ];
-        let [collations, tablespaces, explicit, full_names, unannotated, vectors] =
+        let [collations, tablespaces, explicit, full_names, tuned, vectors] =
             query_each(&mut self.link, queries).await?;
         profile.tablespaces = convert_rows(if_supported(tablespaces)?.unwrap_or_default())?;
         match if_supported(explicit)? {
@@ -228,8 +241,8 @@ impl Probe {
             _ => profile.implicit_timestamps = implicit_timestamps,
         }
         profile.collations = convert_rows(if_supported(full_names)?.map_or(collations, Ok)?)?;
-        if profile.mariadb && !tidb && if_supported(unannotated)?.is_some() {
-            profile.load_settings.push(NO_ANNOTATIONS.to_owned());
+        if if_supported(tuned)?.is_some() {
+            profile.load_settings.extend(load_setting.map(str::to_owned));
         }
         profile.vectors = is_true(vectors)?;
         Ok((profile, is_true(table)?))

@@ -102,6 +102,9 @@ pub struct Profile {
     pub load_data_locks: bool,
     /// Statements that load sessions need in addition to [`Self::settings`].
     pub load_settings: Vec<String>,
+    /// Set if the server compares the keys of each transaction with a history of this many keys, to log the
+    /// transaction's dependencies. It does not add the keys of a larger transaction to the history.
+    pub writeset_history: Option<u64>,
     /// The row size limit in bytes, if it is below the packet limit.
     pub max_row: Option<usize>,
     /// The server converts literals from character sets other than UTF-8.
@@ -140,6 +143,7 @@ impl Default for Profile {
             local_infile: false,
             load_data_locks: false,
             load_settings: Vec::new(),
+            writeset_history: None,
             max_row: None,
             converts_text: true,
             applies_collations: true,

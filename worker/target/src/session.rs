@@ -32,8 +32,9 @@ pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> 
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
     let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
-    let own = spec.profile.settings.iter().chain(of_load).cloned().collect();
-    [session_statements(&spec.address, spec.foreign_key_checks), own].concat()
+    // The load's settings only save time, so the user's variables override them.
+    let session = session_statements(&spec.address, spec.foreign_key_checks);
+    [of_load.cloned().collect(), session, spec.profile.settings.clone()].concat()
 }
 
 /// Variables that a DDL statement can set to the values of its session on the source.

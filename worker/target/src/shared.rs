@@ -22,7 +22,7 @@ use crate::{
     request::Request,
     resume::TargetStats,
     round_trip::RoundTripTime,
-    spec::TargetSpec,
+    spec::{LOAD_STREAM, TargetSpec},
     times::ExecutionTimes,
     tracker::AckTracker,
     txn::TxnId,
@@ -132,7 +132,10 @@ impl Shared {
         control: ControlLane,
         ddl: Link,
     ) -> Self {
-        let queue_bytes = spec.limits.queue_bytes.saturating_mul(round_trip_time.size_factor());
+        // Such a load writes entire chunks as batches, and four of them must fit into the queue.
+        let has_large_batches = spec.stream == LOAD_STREAM && spec.profile.writeset_history.is_some();
+        let factor = round_trip_time.size_factor().max(if has_large_batches { 2 } else { 1 });
+        let queue_bytes = spec.limits.queue_bytes.saturating_mul(factor);
         let queue_bytes = queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
             lane_acked: state.lane_done.iter().map(|_| watch::Sender::new(0)).collect(),

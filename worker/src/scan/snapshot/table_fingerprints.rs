@@ -13,10 +13,13 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    catalog::TableSize,
+    catalog::{TableSize, list_base_tables},
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
-    scan::definitions::{list_tables, show_create, table_changed_error},
+    scan::{
+        SCAN_TIMEOUT,
+        definitions::{show_create, table_changed_error},
+    },
     source::connect_for_scan,
 };
 
@@ -45,7 +48,10 @@ impl TableFingerprints {
         // during the first.
         for _ in 0..2 {
             let mut existing = BTreeSet::new();
-            for TableSize { name: source, .. } in list_tables(&mut conn).await? {
+            for source in SCAN_TIMEOUT
+                .query("cannot list the tables on the source", list_base_tables(&mut conn))
+                .await?
+            {
                 if wanted(&source)? {
                     existing.insert(source);
                 }

@@ -50,6 +50,8 @@ use crate::{
 };
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// A report lists every table, so at a fixed interval the reports' total cost would grow quadratically.
+const TABLES_PER_PROGRESS_INTERVAL: usize = 1000;
 
 /// The unit that does the work of both DM's dump unit and its load unit.
 pub struct LoadUnit {
@@ -148,6 +150,7 @@ impl Load<'_> {
             throttle,
             rules,
             max_packet: resume.max_allowed_packet,
+            is_resumed: resume.load.as_ref().is_some_and(|load| !load.finished),
             lock: &read_lock,
             created_tables: created_receiver,
             copied_tables: copied_sender,
@@ -196,11 +199,12 @@ impl Load<'_> {
         failure.retry_policy(RetryPolicy::Retry)
     }
 
-    /// Publishes the progress at a fixed interval until the future is dropped.
+    /// Publishes the progress periodically until the future is dropped.
     async fn report_periodically(&self) -> Infallible {
         loop {
             self.publish_progress();
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            let intervals = (self.progress.table_count() / TABLES_PER_PROGRESS_INTERVAL).clamp(1, 10);
+            tokio::time::sleep(PROGRESS_INTERVAL * intervals as u32).await;
         }
     }
 

@@ -13,8 +13,8 @@ use crate::{
     failure::Failure,
     rules::Rules,
     scan::{
-        CHUNK_BYTES, ChunkPlan, DatabaseList, Snapshot, TableDefinition, TableFingerprints, list_tables,
-        table_changed_error,
+        CHUNK_BYTES, ChunkPlan, DatabaseList, MIN_CHUNK_ROWS, Snapshot, TableDefinition, TableFingerprints,
+        list_tables, lock_and_probe_size, table_changed_error,
     },
 };
 
@@ -97,7 +97,11 @@ impl LoadPlan {
             loop {
                 let next = queue.lock().pop(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(ranges) };
-                let LoadTable { source, definition, row_bytes, .. } = &tables[index];
+                let LoadTable { source, definition, row_bytes, is_small, .. } = &tables[index];
+                if *is_small {
+                    ranges.push((index, ChunkPlan::single_chunk()));
+                    continue;
+                }
                 ranges.push((
                     index,
                     ChunkPlan::split_by_size(conn, flavor, &source.quoted(), &definition.model, *row_bytes)
@@ -179,6 +183,8 @@ pub struct LoadTable {
     pub rows_estimate: u64,
     /// The average row length, according to the source's statistics.
     pub row_bytes: u64,
+    /// Whether the table is known to have too few rows in the snapshot to be split.
+    pub is_small: bool,
     pub chunks: Vec<Chunk>,
     /// The rows that earlier attempts have copied.
     pub previous_rows: u64,
@@ -204,6 +210,7 @@ impl LoadTable {
             extracted: Vec::new(),
             rows_estimate: 0,
             row_bytes: 0,
+            is_small: false,
             chunks: Vec::new(),
             previous_rows: 0,
             defers_indexes: false,
@@ -223,8 +230,15 @@ impl LoadTable {
         size: &TableSize,
         target: TableName,
     ) -> Result<Self, Failure> {
-        let definition = TableDefinition::read(conn, fingerprints, &size.name).await?;
+        // Among thousands of tables, a later query for a split point would have to open the table again.
+        let is_small =
+            size.rows <= MIN_CHUNK_ROWS && !lock_and_probe_size(conn, &size.name, MIN_CHUNK_ROWS).await?;
+        let definition = match is_small {
+            true => TableDefinition::read_locked(conn, fingerprints, &size.name).await?,
+            false => TableDefinition::read(conn, fingerprints, &size.name).await?,
+        };
         Ok(Self {
+            is_small,
             extracted: rules.extracted_columns(&size.name)?,
             rows_estimate: size.rows,
             row_bytes: size.row_bytes,

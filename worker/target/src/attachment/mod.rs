@@ -2,6 +2,7 @@
 
 mod concurrent_ddl;
 mod connections;
+pub(crate) mod ddl_pool;
 mod fence_self_test;
 mod placement;
 mod previous_owner;
@@ -23,6 +24,7 @@ use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, remember_lane};
 use crate::{
     batch::Batch,
     ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep},
+    ddl_run::DdlLayout,
     error::TargetError,
     executed::ExecutedSet,
     lane::QueuedBatch,
@@ -210,7 +212,7 @@ impl Attachment {
             starts.push(sql.len());
             sql.extend_from_slice(statement.as_bytes());
         }
-        self.shared.run_ddl_statements(DdlStep { sql, ..step }, &starts).await
+        self.shared.run_ddl_statements(DdlStep { sql, ..step }, DdlLayout::Serial(&starts)).await
     }
 
     /// Returns the names of the target's databases.

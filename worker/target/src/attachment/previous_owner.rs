@@ -12,7 +12,7 @@ use crate::{
     link::Link,
     literal::text_literal,
     meta_rows::{self, LaneRow},
-    names::{MetaNames, ddl_lock_name, lock_name},
+    names::{MetaNames, ddl_lock_name, ddl_pool_lock_names, lock_name},
     profile::DdlTracking,
     results::ResultSets,
     spec::TargetSpec,
@@ -46,9 +46,9 @@ pub(super) async fn kill_previous_lanes(
     kill_connections(spec, &ids).await
 }
 
-/// Takes the user lock that permits DDL on `link`. Kills the previous holder and waits for it to exit, so no
-/// earlier DDL is running when this function succeeds. Fails after `limits.previous_ddl`, or if another
-/// takeover supersedes this one during the wait.
+/// Takes the user lock that permits DDL on `link`. Kills the previous holder and its [`crate::DdlPool`], and
+/// waits for them to exit, so no earlier DDL is running when this function succeeds. Fails after
+/// `limits.previous_ddl`, or if another takeover supersedes this one during the wait.
 pub(super) async fn acquire_ddl_lock(
     link: &mut Link,
     spec: &TargetSpec,
@@ -58,12 +58,12 @@ pub(super) async fn acquire_ddl_lock(
     if spec.breaks_ddl_wait() {
         return Ok(());
     }
-    let name = ddl_lock_name(spec);
     let started = Instant::now();
     let mut pause = Duration::from_millis(5);
     let mut last_warning = Instant::now();
     loop {
-        if lock_acquired(&mut link.query_many(&[lock_query(&name)], spec.limits.statement).await?)? {
+        let (acquired, holders) = try_ddl_lock(link, spec).await?;
+        if acquired && holders.is_empty() {
             return Ok(());
         }
         // A worker that has been superseded must not kill its successor's connection.
@@ -71,11 +71,9 @@ pub(super) async fn acquire_ddl_lock(
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(superseded_error(spec, &row));
         }
-        if let Some(id) =
-            link.first::<Option<u64>>(&lock_holder_query(&name), spec.limits.statement).await?.flatten()
-        {
+        if let Some(&id) = holders.first() {
             if !spec.breaks_ddl_kill() {
-                kill_connections(spec, &[id]).await?;
+                kill_connections(spec, &holders).await?;
             }
             if started.elapsed() > spec.limits.previous_ddl {
                 return Err(TargetError::DdlStillRunning { connection_id: id, waited: started.elapsed() });
@@ -88,6 +86,21 @@ pub(super) async fn acquire_ddl_lock(
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(Duration::from_millis(200));
     }
+}
+
+/// Tries to take the user lock for DDL. Returns whether `link` holds it, and the ids of the other connections
+/// that hold this lock or a lock of a pool.
+async fn try_ddl_lock(link: &mut Link, spec: &TargetSpec) -> Result<(bool, Vec<u64>), TargetError> {
+    let name = ddl_lock_name(spec);
+    let mut queries = vec![lock_query(&name), lock_holder_query(&name)];
+    queries.extend(ddl_pool_lock_names(spec).map(|name| lock_holder_query(&name)));
+    let mut results = link.query_many(&queries, spec.limits.statement).await?;
+    let acquired = lock_acquired(&mut results)?;
+    let mut holders = Vec::from_iter(results.first::<Option<u64>>()?.flatten().filter(|_| !acquired));
+    for _ in 2..queries.len() {
+        holders.extend(results.first::<Option<u64>>()?.flatten());
+    }
+    Ok((acquired, holders))
 }
 
 /// Waits up to `limits.previous_ddl` until an unfinished DDL has no running job and cannot start another one,
@@ -140,7 +153,7 @@ pub(super) fn lock_acquired(results: &mut ResultSets) -> Result<bool, TargetErro
     Ok(results.first::<Option<i64>>()?.flatten() == Some(1))
 }
 
-fn lock_holder_query(name: &str) -> String {
+pub(super) fn lock_holder_query(name: &str) -> String {
     format!("SELECT IS_USED_LOCK({})", text_literal(name))
 }
 

@@ -7,7 +7,7 @@ use mysql_async::Row;
 
 use crate::{
     failure::{Failure, RetryPolicy},
-    scan::text_values,
+    scan::{CHUNK_BYTES, text_values},
     unit::load::{
         errors::table_write_error,
         plan::{Chunk, LoadTable},
@@ -120,6 +120,11 @@ impl<'a> BatchBuilder<'a> {
     /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
     pub fn start_with_small_batch(&mut self) {
         self.small = true;
+    }
+
+    /// Lets one `LOAD DATA` batch hold an entire chunk of the usual size.
+    pub fn use_chunk_sized_batches(&mut self) {
+        self.load_data_batch_bytes = CHUNK_BYTES as usize;
     }
 
     /// Adds a row, and returns a batch if one is full.

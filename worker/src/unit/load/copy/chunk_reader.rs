@@ -54,6 +54,7 @@ pub struct ChunkReader {
     /// The factor by which batches are enlarged for a target with high latency.
     pub growth: usize,
     pub small_first_batch: bool,
+    pub chunk_sized_batches: bool,
     /// Receives all batches except the last.
     pub batches: Sender<ChunkBatch>,
 }
@@ -75,7 +76,9 @@ impl ChunkReader {
         };
         let mut builder =
             BatchBuilder::new(chunk, table, copy.progress_index, &copy.writers, self.max_packet, self.growth);
-        if self.small_first_batch {
+        if self.chunk_sized_batches {
+            builder.use_chunk_sized_batches();
+        } else if self.small_first_batch {
             builder.start_with_small_batch();
         }
         let mut rows = RowReader::start(&mut conn, query).await?;

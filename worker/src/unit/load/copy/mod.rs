@@ -35,8 +35,13 @@ use crate::{
     failure::Failure,
     guards::loops::{LoopGuard, OriginMarker},
     rules::Rules,
-    scan::{Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
+    scan::{ChunkPlan, Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
 };
+
+/// Each reader holds a batch, so more readers with chunk-sized batches would need too much memory.
+const MAX_READERS_OF_LARGE_BATCHES: u32 = 4;
+/// In a table with fewer chunks, large batches would leave the target idle while the first are read.
+const MIN_CHUNKS_FOR_LARGE_BATCHES: usize = 8;
 
 /// The amount of data that was read.
 #[derive(Default)]
@@ -54,6 +59,8 @@ pub struct Copier<'a> {
     pub max_packet: usize,
     pub throttle: &'a Throttle,
     pub rules: &'a Rules,
+    /// Whether an earlier attempt of the load was interrupted.
+    pub is_resumed: bool,
     /// Blocks writes to some non-transactional tables until they have been read.
     pub lock: &'a ReadLock,
     /// Announces each table that has been read completely. The channel closes when the copy ends.
@@ -221,6 +228,7 @@ impl Copier<'_> {
             max_packet: self.max_packet,
             growth: self.attachment.round_trip_time().size_factor(),
             small_first_batch: self.attachment.stats().requests == 0,
+            chunk_sized_batches: self.prefers_chunk_sized_batches(table.table()),
             batches,
         };
         // Each reader runs in its own task, so that rows are formatted on several cores.
@@ -236,6 +244,22 @@ impl Copier<'_> {
         }
         self.submit_batch(table.progress_index, last, &origins, copied).await?;
         Ok(conn)
+    }
+
+    /// Returns whether to commit each chunk at once, which spares the target from adding every key to its
+    /// writeset history (docs/decisions/012-load-data.md).
+    ///
+    /// Batches stay small if the load is throttled, if the link or secondary indexes may make them slow, and after
+    /// an interruption, which a large transaction may have caused.
+    fn prefers_chunk_sized_batches(&self, table: &LoadTable) -> bool {
+        let history = self.context.profile.writeset_history;
+        history.is_some_and(|keys| ChunkPlan::rows_per_chunk(table.row_bytes) > keys)
+            && table.chunks.len() >= MIN_CHUNKS_FOR_LARGE_BATCHES
+            && self.context.subtask.mydumper.threads <= MAX_READERS_OF_LARGE_BATCHES
+            && self.attachment.round_trip_time().size_factor() == 1
+            && !self.throttle.is_limited()
+            && (table.defers_indexes || table.model().keys.len() <= 1)
+            && !self.is_resumed
     }
 
     /// Queues a batch for the target and counts its rows. Waits for the throttle, and while too many bytes

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
-use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking, Recovery, TargetError};
+use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
 
 use self::sequences::{has_sequence_default, sequences_unsupported_error};
 use super::{
@@ -26,6 +26,8 @@ use crate::{
 /// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
 const MAX_BATCH_STATEMENTS: usize = 100;
 const MAX_BATCH_BYTES: usize = 128 << 10;
+/// For fewer tables, extra connections cost more than they save.
+const MIN_POOLED_TABLES: usize = 100;
 /// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [1044, 1142];
 
@@ -52,10 +54,14 @@ pub async fn create_tables(
             .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
         done.extend(databases.into_iter().map(TableName::schema_only));
     }
+    let missing: HashSet<&TableName> =
+        plan.targets().into_iter().filter(|name| !done.contains(*name)).collect();
+    let mut needs_pool = missing.len() >= MIN_POOLED_TABLES;
     let mut batcher = DdlBatcher {
         context,
         attachment,
         ordinal: 0,
+        pool: DdlPool::default(),
         queued: Vec::new(),
         handled_tables: 0,
         on_created: &on_created,
@@ -82,6 +88,9 @@ pub async fn create_tables(
             batcher.handled_tables = plan_index;
             // Create the sequences before the first table, because a column default may use them.
             batcher.execute_steps(std::mem::take(&mut sequences)).await?;
+            if std::mem::take(&mut needs_pool) {
+                batcher.open_pool().await?;
+            }
         }
         if !done.insert(to.clone()) {
             continue;
@@ -105,6 +114,7 @@ pub async fn create_tables(
     batcher.execute_steps(sequences).await?;
     batcher.flush().await?;
     on_created(plan.tables.len());
+    batcher.pool.close().await;
     Ok(())
 }
 
@@ -128,11 +138,12 @@ fn create_manually_workaround(table: &TableName) -> String {
     )
 }
 
-/// Executes `CREATE` statements in order, several per DDL record.
+/// Executes `CREATE` statements, several per DDL record.
 struct DdlBatcher<'a> {
     context: &'a SubtaskContext,
     attachment: &'a Attachment,
     ordinal: u32,
+    pool: DdlPool,
     /// The queued idempotent statements, each with the object that it creates.
     queued: Vec<(TableName, String)>,
     /// The number of tables, from the start of the plan, that exist or are queued.
@@ -141,6 +152,14 @@ struct DdlBatcher<'a> {
 }
 
 impl DdlBatcher<'_> {
+    /// Executes the queued statements, which create the databases, then opens the extra connections for tables.
+    async fn open_pool(&mut self) -> Result<(), Failure> {
+        self.flush().await?;
+        let opened = self.attachment.open_ddl_pool(&DEFINITION_SESSION.map(str::to_owned)).await;
+        self.pool = opened.map_err(|e| target_error(self.context, &e))?;
+        Ok(())
+    }
+
     /// Queues the statement that creates `name`. If the batch is full, executes the batch first.
     async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
         // A TiDB DDL job can be found again only if its statement has its own record.
@@ -189,7 +208,12 @@ impl DdlBatcher<'_> {
     async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;
-        attachment.execute_load_ddl(DdlStep { ordinal, ..step }, more).await.map_err(|e| {
+        // A server validates a foreign key against the related table only if that table exists already.
+        let has_foreign_key = |sql: &str| sql.to_ascii_uppercase().contains("REFERENCES ");
+        let in_order = has_foreign_key(&String::from_utf8_lossy(&step.sql))
+            || more.iter().any(|sql| has_foreign_key(sql));
+        let step = DdlStep { ordinal, ..step };
+        Box::pin(attachment.execute_pooled_ddl(step, more, &mut self.pool, in_order)).await.map_err(|e| {
             let name = names.get(attachment.rejected_statement()).or(names.first());
             let object = name.map(TableName::quoted).unwrap_or_default();
             let failure = ddl_error(context, &e, format!("cannot create {object} on the target"));
