@@ -54,7 +54,7 @@ pub struct Failure {
     pub grants: Vec<MissingGrant>,
     /// Whether skipping the transaction would only lose its changes, because the next one would fail in the same way.
     pub forbids_skip: bool,
-    /// What has to be repaired, and the part of the workaround that the exact statement replaces.
+    /// The cause that a statement can repair, and the part of the workaround that this statement replaces.
     pub repair: Option<Box<(Repair, String)>>,
 }
 

@@ -52,6 +52,7 @@ mod update_task;
 mod validation;
 mod validation_resolve;
 mod validation_selection;
+mod validation_start_time;
 mod wait;
 
 pub use binlog_ends::BinlogEnds;

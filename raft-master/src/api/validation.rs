@@ -23,6 +23,7 @@ use super::{
     source_results::source_success,
     validation_resolve::add_resolve_results,
     validation_selection::{SelectedSource, select_tasks},
+    validation_start_time::start_time_warnings,
 };
 use crate::{context::LeaderContext, handler_error::HandlerError, status::ObservedSource};
 
@@ -82,6 +83,10 @@ pub async fn start(
             return Err(Code::ValidationRuns.error(message).with_workaround(remedy).into());
         }
     }
+    let sources = match time {
+        Some(time) => start_time_warnings(ctx, &tasks, time).await?,
+        None => Vec::new(),
+    };
     for task in tasks {
         let set = SetValidation {
             task: task.name.clone(),
@@ -93,7 +98,7 @@ pub async fn start(
         ctx.propose_repeatable(Body::SetValidation(set)).await?;
         info!(task = %task.name, ?mode, start_time = ?time, "started validation");
     }
-    Ok(StartValidationResponse { result: true, msg: "success".to_owned(), sources: Vec::new() })
+    Ok(StartValidationResponse { result: true, msg: "success".to_owned(), sources })
 }
 
 /// Stops validation and keeps its results.

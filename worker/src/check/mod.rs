@@ -100,6 +100,9 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         if let Some(conn) = &mut source_conn {
             start_point::check_relay_start_position(&source, conn, items).await;
         }
+        if let Some(identity) = &identity {
+            start_point::check_validation_start_time(request, &source, identity, items).await;
+        }
         return;
     };
     if let Some(conn) = &mut source_conn {

@@ -85,3 +85,19 @@ pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, 
         ),
     }
 }
+
+/// Checks that the source's binlog covers the start time of a request without a task, if it has one.
+pub async fn check_validation_start_time(
+    request: &CheckRequest,
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    items: &mut CheckItems,
+) {
+    if request.start_time.is_empty() {
+        return;
+    }
+    match resolve_start_time(source, identity, &request.start_time).await {
+        Ok(_) => items.pass(START_TIME_ITEM),
+        Err(failure) => items.fail(START_TIME_ITEM, &failure),
+    }
+}

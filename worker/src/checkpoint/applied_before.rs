@@ -15,7 +15,8 @@ pub struct SafeModeWindow {
     pub strict: bool,
 }
 
-/// Describes a load that used several snapshots. The stream starts at the first snapshot.
+/// Describes a load that used several snapshots. The stream starts at the first snapshot. A record without
+/// tables only preserves the GTIDs at which the stream started.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadOverlap {
     /// The binlog locations of the snapshots. Each snapshot includes all changes of the previous one.
@@ -57,6 +58,21 @@ pub enum AppliedBefore {
 }
 
 impl AppliedBefore {
+    /// Creates the record of a stream that starts after `gtids`.
+    pub fn started_after(gtids: &str) -> Self {
+        let mut point = ServerLocation::default();
+        gtids.clone_into(&mut point.at.gtids);
+        Self::Loaded(LoadOverlap { points: vec![point], ..LoadOverlap::default() })
+    }
+
+    /// Returns the GTIDs after which the stream started, if this record has them.
+    pub fn start_gtids(&self) -> Option<&str> {
+        match self {
+            Self::Loaded(LoadOverlap { points, added: None, .. }) => Some(&points.first()?.at.gtids),
+            _ => None,
+        }
+    }
+
     pub fn to_text(&self) -> String {
         serde_json::json!(self).to_string()
     }

@@ -3,8 +3,10 @@
 pub mod applied_before;
 pub mod compression;
 pub mod dm_checkpoint;
+mod earlier_gtids;
 pub mod lookalikes;
 pub mod reload_advice;
+pub mod resume_location;
 pub mod rule_history;
 pub mod source_continuity;
 pub mod start;

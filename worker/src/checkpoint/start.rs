@@ -7,8 +7,8 @@ use tracing::info;
 
 use crate::{
     checkpoint::{
-        StoredTables, compression::compress_if_large, lookalikes::lookalike_entries,
-        rule_history::StoredRules,
+        StoredTables, applied_before::AppliedBefore, compression::compress_if_large,
+        lookalikes::lookalike_entries, rule_history::StoredRules,
     },
     context::SubtaskContext,
     failure::Failure,
@@ -72,7 +72,10 @@ pub async fn build_start_point(
         source_identity: context.identity.unique_id(),
         source_fingerprint: fingerprint,
         schemas: compress_if_large(stored.encode(), attachment.max_packet()),
-        windows: String::new(),
+        windows: match context.gtid_mode() {
+            true => AppliedBefore::started_after(&at.gtids).to_text(),
+            false => String::new(),
+        },
         rules: StoredRules::from_config(&context.subtask).encode(),
         extra_statements: Vec::new(),
     })

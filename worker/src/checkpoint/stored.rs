@@ -36,6 +36,12 @@ pub struct StoredTable {
     pub known_file: String,
     #[serde(default)]
     pub known_pos: u64,
+    /// The identity of the server that `known_file` belongs to. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub known_server: String,
+    /// Whether the stream reads the binlog of `known_server`.
+    #[serde(skip)]
+    pub is_from_current_server: bool,
     /// The default character set of the database when a binlog statement created the table.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub charset: String,
@@ -241,16 +247,24 @@ impl StoredTable {
     /// Returns whether this definition was read from the source after the transaction that has `gtid` and
     /// ends at `end`.
     pub fn includes_transaction(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
-        let Some(gtid) = gtid else {
+        // MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
+        let Some(gtid) = gtid.filter(|gtid| gtid.flavor() == Flavor::MySql || !self.is_from_current_server)
+        else {
             let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
             return !known.file.is_empty() && known >= *end;
         };
-        let flavor = match gtid {
-            Gtid::MySql { .. } => Flavor::MySql,
-            Gtid::MariaDb { .. } => Flavor::MariaDb,
-        };
         !self.known_gtids.is_empty()
-            && GtidSet::parse(flavor, &self.known_gtids).is_ok_and(|set| set.contains(gtid))
+            && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid))
+    }
+
+    /// Records which server the stream reads. A stream that has switched to positions has passed the
+    /// locations of previous servers, and could not compare them with its own.
+    pub fn set_current_server(&mut self, server: &str, by_position: bool) {
+        self.is_from_current_server = self.known_server == server;
+        if by_position && !self.is_from_current_server && !self.known_server.is_empty() {
+            self.known_gtids.clear();
+            self.known_file.clear();
+        }
     }
 
     /// Creates a definition from a CREATE TABLE statement, without a binlog location.

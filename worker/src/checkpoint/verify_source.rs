@@ -163,7 +163,11 @@ async fn verify_on_same_server(
 }
 
 /// Returns the creation time of a binlog file and the hash of its event at `pos`, if the relay log has them.
-async fn read_from_relay_log(context: &SubtaskContext, file: &str, pos: u64) -> Option<BinlogStart> {
+pub(super) async fn read_from_relay_log(
+    context: &SubtaskContext,
+    file: &str,
+    pos: u64,
+) -> Option<BinlogStart> {
     let log = context.process.statuses.relay(&context.source_id)?.log()?;
     let kept = log.event_at(&context.identity.unique_id(), &BinlogPosition::new(file, pos)).await.ok()??;
     let header = EventHeader::parse(&kept.event).ok()?;

@@ -1,7 +1,7 @@
 //! The source fingerprint, which detects that a source no longer has the binlog that the task has read.
 use std::time::Duration;
 
-use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
+use dm_binlog::{BinlogLocation, ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
 use dm_proto::{config::SourceConfig, error::Code};
 use dm_replication::{ReplicationError, StartAt};
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,9 @@ pub struct SourceFingerprint {
     /// A later file to which an idle source has rotated. It is checked after `file` has been purged.
     #[serde(default)]
     pub reached: Option<ReachedFile>,
+    /// On MariaDB, a file position up to which everything is applied, with its GTID position.
+    #[serde(default)]
+    pub resume_at: Option<BinlogLocation>,
 }
 
 /// A binlog file that the stream has reached.
@@ -117,6 +120,9 @@ impl SourceFingerprint {
             json!({"server": self.server, "file": self.file, "created": self.created, "applied": applied});
         if let Some(reached) = &self.reached {
             text["reached"] = json!(reached);
+        }
+        if let Some(resume_at) = &self.resume_at {
+            text["resume_at"] = json!(resume_at);
         }
         text.to_string()
     }

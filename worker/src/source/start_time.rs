@@ -68,6 +68,15 @@ pub async fn position_at_start_time(
     Ok(position)
 }
 
+/// Returns the position of the first transaction that the source still has, or the end of its binlog.
+pub async fn oldest_position(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+) -> Result<BinlogPosition, Failure> {
+    // An empty name requests the oldest file.
+    scan_to_time(source, identity, "", 0).await
+}
+
 /// Returns the start time in `text` as a Unix time, together with the source's binlog files.
 ///
 /// Fails if the time is in the future or precedes the oldest file. Starting at that file would silently skip

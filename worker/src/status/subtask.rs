@@ -1,6 +1,7 @@
 //! The observed state of one subtask.
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_binlog::{BinlogLocation, GtidSet};
 use dm_proto::UnitKind;
 use dm_proto::error::{Error, Scope, with_subtask};
 use dm_proto::pb::LockWait;
@@ -43,6 +44,8 @@ struct State {
     /// The id of the last drain request that is fulfilled.
     drained: u64,
     load: Option<LoadProgress>,
+    load_start: BinlogLocation,
+    tolerated_gtids: Option<GtidSet>,
     stopped_at: Option<StopPoint>,
     lock_wait: Option<LockWait>,
     needed_binlog: NeededBinlog,
@@ -291,6 +294,24 @@ impl SubtaskStatus {
         self.lock().load = Some(progress);
     }
 
+    pub fn has_load_progress(&self) -> bool {
+        self.lock().load.is_some()
+    }
+
+    /// Sets the location from which an incremental task can follow the load. Either part may be empty.
+    pub fn set_load_start(&self, start: BinlogLocation) {
+        self.lock().load_start = start;
+    }
+
+    /// Records the GTIDs from before the task's start that the source lacks.
+    pub fn set_tolerated_gtids(&self, gtids: Option<GtidSet>) {
+        self.lock().tolerated_gtids = gtids;
+    }
+
+    pub fn tolerated_gtids(&self) -> Option<GtidSet> {
+        self.lock().tolerated_gtids.clone()
+    }
+
     /// Replaces the report of the merged tables and the DDL statement that the subtask has reached.
     pub fn set_shards(&self, shards: ShardReport) {
         if self.lock().shards.as_ref() != Some(&shards) {
@@ -377,11 +398,18 @@ impl SubtaskStatus {
             meta_owner: s.meta_owner.clone(),
             target_profile: s.target_profile.clone(),
             epoch_found: s.epoch_found,
-            load: s.load.clone(),
-            sync: (s.unit == Some(UnitKind::Sync)).then(|| match s.stage {
-                // A switched task no longer keeps its target equal to its source.
-                Stage::Finished => SyncProgress { synced: false, reached_end: false, ..self.sync.progress() },
-                _ => self.sync.progress(),
+            load: s.load.clone().map(|load| {
+                let BinlogLocation { position, gtids } = &s.load_start;
+                let start_binlog = if position.is_none() { String::new() } else { position.text() };
+                LoadProgress { start_binlog, start_binlog_gtid: gtids.clone(), ..load }
+            }),
+            sync: (s.unit == Some(UnitKind::Sync)).then(|| {
+                // A switched task no longer keeps its target equal to its source. A failed task may be at an
+                // event that no GTID accounts for.
+                match s.stage == Stage::Finished || !s.errors.is_empty() {
+                    true => SyncProgress { synced: false, reached_end: false, ..self.sync.progress() },
+                    false => self.sync.progress(),
+                }
             }),
             verification: summary.verification,
             released: s.released,

@@ -12,6 +12,8 @@ pub struct LiveCatalogs {
     pub source: SourceCatalog,
     pub target: TargetCatalog,
     pub others: OtherSources,
+    /// The identity of the source server.
+    server: String,
 }
 
 impl LiveCatalogs {
@@ -20,6 +22,7 @@ impl LiveCatalogs {
             source: SourceCatalog::new(std::sync::Arc::clone(&context.source)),
             target: TargetCatalog::new(context),
             others: OtherSources::new(context),
+            server: context.identity.unique_id(),
         }
     }
 
@@ -31,6 +34,8 @@ impl LiveCatalogs {
             known_gtids: definition.at.gtids,
             known_file: definition.at.position.file,
             known_pos: definition.at.position.pos,
+            known_server: self.server.clone(),
+            is_from_current_server: true,
             ..StoredTable::from_create(name, definition.create)
         }))
     }

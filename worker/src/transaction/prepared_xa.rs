@@ -129,6 +129,11 @@ impl PreparedXa {
         Some(self.waiting.remove(at))
     }
 
+    /// Returns the buffered transactions.
+    pub fn transactions(&self) -> impl Iterator<Item = &Transaction> {
+        self.waiting.iter().map(|p| &p.transaction)
+    }
+
     /// Returns the binlog position at which a prepared transaction starts.
     pub fn start_of(&self, xid: &Xid) -> Option<&BinlogPosition> {
         self.waiting.iter().find(|p| p.xid == *xid).map(|p| &p.transaction.start)

@@ -26,38 +26,79 @@ impl Shared {
         start: StartPoint,
         finish: bool,
     ) -> Result<u64, TargetError> {
-        let (generation, executed, roster) = {
-            let state = self.state();
-            let generation = state.generation + 1;
-            let executed = start.executed.with_generation(generation);
-            if executed.mode() != self.spec.mode {
-                return Err(TargetError::Misuse {
-                    message: "the start position and the task use different GTID modes".to_owned(),
-                });
-            }
-            let mut cleared = LaneProgress::empty(self.spec.mode, generation);
-            cleared.roster.clone_from(&state.control_done.roster);
-            if finish {
-                cleared.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
-            }
-            (generation, executed, cleared)
-        };
-        let source = literal::text_literal(&self.spec.source_id);
-        let names = &self.names;
-        let mut checkpoint = format!(
+        if start.executed.mode() != self.spec.mode {
+            return Err(TargetError::Misuse {
+                message: "the start position and the task use different GTID modes".to_owned(),
+            });
+        }
+        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
+        let write_checkpoint = |request: &mut Request, generation: u64, executed: &ExecutedSet| {
+            let mut checkpoint = format!(
             "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
-             `table_schemas`, `windows`) VALUES ({source}, {MAIN_STREAM}, {generation}, ",
+                 `table_schemas`, `windows`) VALUES ({source}, {MAIN_STREAM}, {generation}, ",
             names.checkpoint
         )
         .into_bytes();
-        literal::text(&mut checkpoint, &executed.to_string());
-        checkpoint.extend_from_slice(b", ");
-        literal::text(&mut checkpoint, &start.source_identity);
-        checkpoint.extend_from_slice(b", ");
-        literal::text(&mut checkpoint, &start.source_fingerprint);
-        checkpoint.extend_from_slice(b", ");
-        literal::blob(&mut checkpoint, &definitions::moved_placeholder(&self.spec));
-        checkpoint.extend_from_slice(b", '')");
+            literal::text(&mut checkpoint, &executed.to_string());
+            checkpoint.extend_from_slice(b", ");
+            literal::text(&mut checkpoint, &start.source_identity);
+            checkpoint.extend_from_slice(b", ");
+            literal::text(&mut checkpoint, &start.source_fingerprint);
+            checkpoint.extend_from_slice(b", ");
+            literal::blob(&mut checkpoint, &definitions::moved_placeholder(&self.spec));
+            checkpoint.extend_from_slice(b", '')");
+            request.record(&checkpoint);
+            if !start.rules.is_empty() {
+                request.record(&meta_rows::extra_row_sql(&self.spec, names, RULES_ROW, &start.rules));
+            }
+            definitions::write_all(request, &self.spec, names, &start.schemas, &start.windows);
+            for statement in &start.extra_statements {
+                request.record(statement.as_bytes());
+            }
+        };
+        let generation = self.start_generation(control, &start.executed, finish, write_checkpoint).await?;
+        self.state().windows = start.windows;
+        Ok(generation)
+    }
+
+    /// Starts a new generation with another executed set and fingerprint, and keeps the rest of the checkpoint.
+    pub(crate) async fn replace_executed(
+        &self,
+        control: &mut ControlLane,
+        executed: &ExecutedSet,
+        fingerprint: &str,
+    ) -> Result<(), TargetError> {
+        let write_checkpoint = |request: &mut Request, generation: u64, executed: &ExecutedSet| {
+            let sql = format!(
+                "UPDATE {} SET `generation` = {generation}, `executed` = {}, `position_proof` = {} \
+                 WHERE `source_id` = {} AND `stream` = {MAIN_STREAM}",
+                self.names.checkpoint,
+                literal::text_literal(&executed.to_string()),
+                literal::text_literal(fingerprint),
+                literal::text_literal(&self.spec.source_id),
+            );
+            request.record_exactly(sql.as_bytes(), 1);
+        };
+        self.start_generation(control, executed, false, write_checkpoint).await.map(drop)
+    }
+
+    /// Clears the lanes and the DDL records in the transaction in which `write_checkpoint` stores the next
+    /// generation and its executed set. Returns that generation.
+    async fn start_generation(
+        &self,
+        control: &mut ControlLane,
+        executed: &ExecutedSet,
+        finish: bool,
+        write_checkpoint: impl FnOnce(&mut Request, u64, &ExecutedSet),
+    ) -> Result<u64, TargetError> {
+        let (mode, generation) = (executed.mode(), self.state().generation + 1);
+        let executed = executed.with_generation(generation);
+        let mut roster = LaneProgress::empty(mode, generation);
+        roster.roster.clone_from(&self.state().control_done.roster);
+        if finish {
+            roster.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
+        }
+        let (source, names) = (literal::text_literal(&self.spec.source_id), &self.names);
         let clear = format!(
             "UPDATE {} SET `generation` = {generation}, `low` = '', `done` = IF(`lane` = {CONTROL_LANE}, {}, '') \
              WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
@@ -67,14 +108,7 @@ impl Shared {
         hold(Failpoint::BeforeBegin);
         self.send_control_request(control, &[], |request| {
             request.record(clear.as_bytes());
-            request.record(&checkpoint);
-            if !start.rules.is_empty() {
-                request.record(&meta_rows::extra_row_sql(&self.spec, names, RULES_ROW, &start.rules));
-            }
-            definitions::write_all(request, &self.spec, names, &start.schemas, &start.windows);
-            for statement in &start.extra_statements {
-                request.record(statement.as_bytes());
-            }
+            write_checkpoint(request, generation, &executed);
             request.record(
                 format!(
                     "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
@@ -90,11 +124,10 @@ impl Shared {
         hold(Failpoint::AfterBegin);
         let mut state = self.state();
         state.generation = generation;
-        state.windows = start.windows;
         state.checkpointed = executed.clone();
         state.tracker.restart(executed);
         for done in &mut state.lane_done {
-            *done = LaneProgress::empty(self.spec.mode, generation);
+            *done = LaneProgress::empty(mode, generation);
         }
         state.control_done = roster;
         state.ddl_done.clear();

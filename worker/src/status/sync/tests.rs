@@ -125,6 +125,10 @@ fn synced_requires_reaching_the_polled_binlog_end() {
     assert!(stats.has_reached_end());
     stats.set_end(end("other", 50, "0-1-9,1-1-1"));
     assert!(!stats.has_reached_end(), "a domain that is not applied");
+    for (server, gtids) in [("s", "0-1-8"), ("s", "0-1-9"), ("other", "0-1-8")] {
+        stats.set_end(end(server, 300, gtids));
+        assert!(!stats.has_reached_end(), "{gtids} on {server} may be a new transaction");
+    }
 }
 
 #[test]

@@ -7,12 +7,14 @@ use tracing::info;
 use super::{
     errors::target_error,
     manifest::{LoadManifest, SnapshotPoint},
+    start_location::report_start_location,
 };
 use crate::{
     checkpoint::{
         build_start_point,
         compression::compress_if_large,
         lookalikes::lookalike_entries,
+        resume_location::set_first_resume_location,
         rule_history::{BaseStream, StoredRules},
         stored::StoredOnlineDdl,
         verify_source::check_binlog_retained,
@@ -49,15 +51,23 @@ pub async fn finish_load(
     let with_file = if context.gtid_mode() { last } else { first };
     let begin =
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
+    let first = first.point.clone();
     if let Some(until) = copy_end {
         manifest.record_copy_end(SnapshotPoint::new(context, &until));
+        report_start_location(context, &manifest);
     }
     if let Some((added, checkpoint)) = added.zip(checkpoint) {
         add_tables_to_checkpoint(context, attachment, &manifest, added, checkpoint).await?;
     } else {
         let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
         let mut start: StartPoint = build_start_point(context, attachment, &begin, models).await?;
-        start.windows = manifest.applied_before_text();
+        let overlap = manifest.applied_before_text();
+        if !overlap.is_empty() {
+            start.windows = overlap;
+        }
+        if first.server == start.source_identity {
+            set_first_resume_location(context, &mut start, &first.at)?;
+        }
         attachment.finish_load(start).await.map_err(|e| target_error(context, &e))?;
     }
     info!(snapshots = manifest.snapshots.len(), "load finished");

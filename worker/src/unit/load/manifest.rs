@@ -49,17 +49,18 @@ pub struct SnapshotPoint {
     /// rows that already contain them.
     #[serde(rename = "whole_rows")]
     pub full_row_images: bool,
+    /// The GTIDs of a snapshot that the task identifies by position. They are only reported.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unused_gtids: String,
 }
 
 impl SnapshotPoint {
-    /// Records a position on the subtask's current source server. The GTIDs are kept only in GTID mode.
+    /// Records a position on the subtask's current source server. The GTIDs are used only in GTID mode.
     pub fn new(context: &SubtaskContext, at: &BinlogLocation) -> Self {
         let mut at = at.clone();
-        if !context.gtid_mode() {
-            at.gtids.clear();
-        }
+        let unused_gtids = if context.gtid_mode() { String::new() } else { std::mem::take(&mut at.gtids) };
         let point = ServerLocation { server: context.identity.unique_id(), at };
-        Self { point, full_row_images: logs_full_row_images(context) }
+        Self { point, full_row_images: logs_full_row_images(context), unused_gtids }
     }
 }
 
@@ -159,6 +160,16 @@ impl LoadManifest {
             .iter_mut()
             .filter(|t| t.changes_during_read && !t.dropped)
             .for_each(|t| t.last_snapshot = end);
+    }
+
+    /// Repeats [`Self::record_copy_end`] for a finished load. Only the checkpoint's `windows` store that position.
+    pub fn restore_copy_end(&mut self, windows: &str) -> Result<(), Failure> {
+        if let Some(AppliedBefore::Loaded(loaded)) = AppliedBefore::parse(windows)?.pop()
+            && let Some(point) = loaded.points.into_iter().nth(self.snapshots.len())
+        {
+            self.record_copy_end(SnapshotPoint { point, ..SnapshotPoint::default() });
+        }
+        Ok(())
     }
 
     /// Returns the checkpoint text that tells replication which changes each table already contains. The text

@@ -21,6 +21,7 @@ mod overwrite;
 mod plan;
 mod prepare;
 mod restore;
+mod start_location;
 
 use std::{convert::Infallible, time::Duration};
 
@@ -29,6 +30,7 @@ use dm_target::{Attachment, Feature, ResumeState, TargetError};
 use tokio::sync::{mpsc::unbounded_channel, watch};
 use tracing::warn;
 
+pub use self::start_location::report_finished_load;
 use self::{
     copy::Copier,
     create_tables::create_tables,
@@ -139,6 +141,7 @@ impl Load<'_> {
         let preparer = Preparer { context, attachment, rules, progress, throttle, replaces, added };
         let PreparedLoad { snapshot, plan, manifest, read_lock, binlog_hold } =
             Box::pin(preparer.run(resume)).await?;
+        start_location::report_start_location(context, &manifest);
 
         // A table is copied as soon as it is created, and indexed as soon as it is copied.
         let (created_sender, created_receiver) = watch::channel(0);

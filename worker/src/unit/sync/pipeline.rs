@@ -7,22 +7,27 @@
 //! | [`FingerprintCandidates`] | transactions that can serve as the source fingerprint |
 //! | [`RowApplier`] | row events |
 //! | [`DdlExecutor`] | DDL statements |
-//! | [`OperatorExecutor`] | transactions for which a binlog operator is set |
+//! | `OperatorExecutor` | transactions for which a binlog operator is set |
+mod dispatch;
+mod heartbeats;
+mod mariadb_gtids;
+
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event};
-use dm_proto::{error::Code, worker::OperatorKind};
+use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet};
+use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_target::{ExecutedSet, ResumeState, TxnId};
+use dm_target::{ExecutedSet, ResumeState};
 use tracing::warn;
 
+use self::mariadb_gtids::PositionSwitch;
 use super::{
     apply_state::ApplyState,
     checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
-    ddl::{DdlEvent, DdlExecutor, DdlOrigins, register_shards},
+    ddl::{DdlExecutor, DdlOrigins, register_shards},
     hold::HoldPoint,
-    operators::{executor::OperatorExecutor, pending::PendingOperators, stop::with_stop_point},
+    operators::{pending::PendingOperators, stop::with_stop_point},
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::StreamStart,
     target::{SyncTarget, with_detail},
@@ -39,18 +44,12 @@ use crate::{
         assembler::{Assembler, Transaction},
         excluded::ExcludedTables,
         gtid_order::GtidOrder,
-        location::TransactionLocation,
-        operators::{is_caused_by_event, replaces_event},
+        operators::is_caused_by_event,
         prepared_xa::PreparedXa,
         recent::RecentTransactions,
         spool_space::SpoolSpace,
-        xid::{XaStep, Xid},
     },
 };
-
-/// The number of heartbeats between two queries for the end of the binlog. An idle source sends one per
-/// second.
-const HEARTBEATS_PER_RESET_CHECK: u32 = 10;
 
 /// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
 const SHARD_DDL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,11 +63,16 @@ pub struct Pipeline<'a> {
     recent: &'a RecentTransactions,
     decoder: Decoder,
     assembler: Assembler,
+    /// The file position at which the stream was requested. Its file is empty for a request by GTID.
+    begin: BinlogPosition,
     /// The executed set when the stream started. Its transactions are skipped.
     executed_at_start: ExecutedSet,
     fingerprint_candidates: FingerprintCandidates,
     prepared_xa: PreparedXa,
-    gtid_order: GtidOrder,
+    /// The order of the GTIDs, if the task identifies transactions by MariaDB GTID.
+    gtid_order: Option<GtidOrder>,
+    /// The switch for which the pipeline has stopped.
+    position_switch: Option<PositionSwitch>,
     state: ApplyState<'a>,
     rows: RowApplier<'a>,
     ddl: DdlExecutor<'a>,
@@ -96,9 +100,12 @@ impl<'a> Pipeline<'a> {
             StartAt::Position(position) => position.clone(),
             StartAt::Gtid(_) => BinlogPosition::new("", 4),
         };
-        let gtid_order = GtidOrder::starting_after(&start.at);
+        let gtid_order = match &start.at {
+            StartAt::Gtid(GtidSet::MariaDb(gtids)) => Some(GtidOrder::starting_after(gtids.clone())),
+            _ => start.gtids_at_start.map(GtidOrder::starting_at),
+        };
         let space = SpoolSpace::for_subtask(context);
-        let mut assembler = Assembler::new(begin, Arc::clone(&space));
+        let mut assembler = Assembler::new(begin.clone(), Arc::clone(&space));
         assembler.set_source(&context.identity);
         assembler.set_excluded_tables(ExcludedTables::new(Rules::for_attempt(context)?));
         let batcher = Batcher::new(target, context, resume);
@@ -112,10 +119,12 @@ impl<'a> Pipeline<'a> {
             recent,
             decoder: Decoder::new(context.identity.flavor),
             assembler,
+            begin,
             fingerprint_candidates: FingerprintCandidates::new(&context.identity, &start.executed),
             executed_at_start: start.executed,
             prepared_xa: PreparedXa::new(space),
             gtid_order,
+            position_switch: None,
             state: ApplyState::new(context, target, checkpoint, start.tables, batcher),
             rows: RowApplier::new(context, metrics, start.safe_mode),
             ddl: DdlExecutor::new(context, metrics, checkpoint, recent, start.done_ddl),
@@ -128,11 +137,11 @@ impl<'a> Pipeline<'a> {
         })
     }
 
-    /// Applies the binlog until an error occurs or `context.drain` is cancelled. Submits all completely read
-    /// transactions to the target before it returns.
+    /// Applies the binlog until an error occurs, `context.drain` is cancelled or a GTID is out of order. Submits
+    /// all earlier transactions to the target before it returns.
     pub async fn run(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
         if reader.started_from_relay {
-            self.gtid_order.allow_events_before_start();
+            self.allow_events_before_start();
         }
         self.operators.consume_executed(&self.target.executed());
         self.assembler.author.collations =
@@ -233,6 +242,11 @@ impl<'a> Pipeline<'a> {
             }
             self.context.status.sync.set_relayed(reader.is_relayed());
             self.handle_event(&event).await?;
+            // A stop can interrupt a transaction, such as DDL that waits for other shards. Another round would
+            // report the stream as drained, and so that transaction as applied.
+            if self.position_switch.is_some() || self.context.drain.is_cancelled() {
+                return self.state.flush().await;
+            }
             match self.state.has_concurrent_ddl() {
                 true => self.last_event.record_event(&event),
                 false => self.last_event = LastEvent::default(),
@@ -261,7 +275,7 @@ impl<'a> Pipeline<'a> {
         };
         std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
         // The new stream starts at a file position, so the source does not omit the applied transactions.
-        self.gtid_order.allow_events_before_start();
+        self.allow_events_before_start();
         Ok(())
     }
 
@@ -274,21 +288,13 @@ impl<'a> Pipeline<'a> {
         })?;
         self.metrics.event_size.observe(raw.len() as f64);
         self.fingerprint_candidates.record_times(&header, &event);
-        if let Event::MariaGtidList(list) = &event {
-            self.gtid_order.record_gtid_list(&list.gtids);
+        if let Event::MariaGtidList(list) = &event
+            && let Some(order) = &mut self.gtid_order
+        {
+            order.record_gtid_list(&list.gtids);
         }
         if let Event::Heartbeat(file) = &event {
-            let mut position = self.assembler.position().clone();
-            let pos = u64::from(header.log_pos);
-            if *file == position.file.as_bytes() && pos >= position.pos && !self.assembler.in_transaction() {
-                // The source has sent every event before this position, or has omitted it as already applied.
-                position.pos = pos;
-                self.advance_idle_position(&position);
-                self.hold.record_idle_position(&position);
-            }
-            self.context.status.sync.record_event(0, &position);
-            self.state.refresh_shard_report()?;
-            return self.check_for_binlog_reset().await;
+            return self.handle_heartbeat(file, header.log_pos.into()).await;
         }
         if let Some(list) = self.operators.refresh() {
             self.assembler.set_operators(list.clone());
@@ -318,13 +324,26 @@ impl<'a> Pipeline<'a> {
         }
         self.context.status.sync.record_event(header.timestamp, self.assembler.position());
         let Some(transaction) = finished else { return Ok(()) };
+        let end = (begin, hash_event(&header, raw, self.decoder.checksum()));
+        self.handle_transaction(transaction, end).await
+    }
+
+    /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
+    /// of its last event.
+    async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
         self.context.status.sync.begin_transaction(transaction.timestamp);
         self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
-        let txn = transaction.txn_id(&self.executed_at_start)?;
-        if let TxnId::Gtid(gtid) = &txn {
-            self.gtid_order.check(gtid, &transaction.start).map_err(|f| f.context(transaction.location()))?;
+        if self.gtid_order.is_some() && transaction.gtid.is_none() && transaction.start == self.begin {
+            // The start position is after this transaction's GTID event, so the start GTIDs include it.
+            self.context.status.sync.end_transaction();
+            return Ok(());
         }
-        let end = (begin, hash_event(&header, raw, self.decoder.checksum()));
+        let txn = transaction.txn_id(&self.executed_at_start)?;
+        if let (Some(order), Some(gtid)) = (&mut self.gtid_order, &transaction.gtid)
+            && let Err(previous) = order.check(gtid)
+        {
+            return Box::pin(self.prepare_position_switch(&transaction, gtid, &previous)).await;
+        }
         let source = self.state.tables_mut().source_catalog();
         let candidate = self
             .fingerprint_candidates
@@ -339,173 +358,8 @@ impl<'a> Pipeline<'a> {
             && !(self.state.has_concurrent_ddl() && self.recent.ddl_of(&candidate.txn).is_some())
         {
             self.checkpoint.fingerprint.offer(candidate);
+            self.offer_location(self.assembler.position());
         }
         Ok(())
     }
-
-    /// Advances the checkpoint to the end of an idle source's binlog, so that earlier files can be purged
-    /// even if no transaction arrives.
-    fn advance_idle_position(&self, position: &BinlogPosition) {
-        let checkpoint = self.checkpoint;
-        checkpoint
-            .positions
-            .record_sent_up_to(position, !matches!(self.executed_at_start, ExecutedSet::Position(_)));
-        let read = BinlogPosition::new(&position.file, self.assembler.position().pos);
-        if !self.state.has_open_batch() && self.target.advance_resume_position(&read) {
-            checkpoint.positions.record_idle_position(position);
-            checkpoint
-                .fingerprint
-                .record_rotation(&position.file, self.fingerprint_candidates.file_created_at());
-        }
-    }
-
-    /// Counts a heartbeat, and periodically fails if the source's binlog ends before the position already
-    /// read. After a reset of the binlog, the dump thread can keep sending heartbeats as if the source were
-    /// idle.
-    async fn check_for_binlog_reset(&mut self) -> Result<(), Failure> {
-        self.heartbeats += 1;
-        if self.context.status.sync.is_relayed() || self.heartbeats < HEARTBEATS_PER_RESET_CHECK {
-            return Ok(());
-        }
-        self.heartbeats = 0;
-        let end = self.state.tables_mut().source_catalog().binlog_end().await?.position;
-        let read_position = self.assembler.position();
-        if end >= *read_position {
-            return Ok(());
-        }
-        // The next attempt checks whether the source still has the applied transactions.
-        Err(Failure::new(
-            Code::BinlogRead,
-            format!(
-                "the source's binlog may have been reset: it ends at {}, but the task has already read up \
-                 to {}",
-                end.text(),
-                read_position.text()
-            ),
-        )
-        .workaround(
-            "The task retries, and checks that the source still has the applied transactions. Find out whether \
-             the binlog was reset or the server was replaced.",
-        )
-        .retry_policy(RetryPolicy::Retry))
-    }
-
-    /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
-    /// transaction that is already in the executed set, and holds an XA PREPARE until its commit or rollback.
-    async fn apply_transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
-        let operator = transaction.operator.take();
-        let is_executed = self.executed_at_start.contains(&txn);
-        self.checkpoint.positions.record_end(&txn, &transaction.end, is_executed);
-        if is_executed {
-            if let Some(operator) = operator {
-                self.operators.mark_consumed(&operator, "its event is in the executed set");
-            }
-            return Ok(());
-        }
-        let replaced = operator.as_ref().is_some_and(replaces_event);
-        if let Some(failure) = transaction.deferred_failure.take()
-            && !replaced
-        {
-            return Err(with_stop_point(
-                *failure,
-                self.context,
-                transaction.position(),
-                transaction.gtid.as_ref(),
-            ));
-        }
-        self.state.poll_concurrent_ddl().await?;
-        let location = TransactionLocation::from_transaction(&transaction);
-        let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
-        let stop =
-            |failure: Failure| with_stop_point(location.locate(failure), self.context, &start, gtid.as_ref());
-        if let Some(statement) = &transaction.ddl {
-            self.ddl.admit_lookalikes(&mut self.state, statement).await.map_err(stop)?;
-        }
-        self.ddl_origins
-            .check_and_mark(&self.state, self.rows.loop_guard(), &txn, &transaction)
-            .map_err(stop)?;
-        self.side_effects
-            .check_statement_writes(self.state.tables_mut(), &transaction)
-            .await
-            .map_err(stop)?;
-        let prepare_txn = match transaction.xa.take() {
-            // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
-            Some(XaStep::Prepare(xid)) if !replaced => {
-                return match operator {
-                    None => self.hold_prepared_xa(xid, txn, transaction).map_err(stop),
-                    Some(operator) => Err(stop(xa_prepare_operator_error(operator.kind()))),
-                };
-            }
-            Some(XaStep::Prepare(_)) | None => None,
-            Some(xa) => {
-                let decided = self.prepared_xa.resolve(&xa, &mut transaction, replaced);
-                self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
-                decided.map_err(stop)?
-            }
-        };
-        self.recent.record(&txn, &start, transaction.end.pos);
-        if let Some(prepare_txn) = prepare_txn {
-            if replaced {
-                // Record the XA PREPARE first. If the worker crashes afterwards, the binlog operator is still
-                // pending.
-                self.state.wait_for_concurrent_ddl().await?;
-                self.state.flush().await?;
-                self.target.skip_transaction(&prepare_txn).await?;
-            } else {
-                self.state.batcher_mut().attach_to_next(prepare_txn);
-            }
-        }
-        if replaced {
-            // The transaction still took effect on the source, and may have been DDL.
-            self.side_effects.clear_caches(self.state.tables_mut());
-        } else {
-            self.side_effects
-                .check_side_effects(self.state.tables_mut(), &transaction)
-                .await
-                .map_err(stop)?;
-        }
-        let Self { state, rows, ddl, operators, .. } = self;
-        let result = match (&operator, &transaction.ddl) {
-            (Some(operator), _) => {
-                let mut executor = OperatorExecutor::new(self.context, state, rows, ddl, operators);
-                executor.apply_operator(operator, &txn, &transaction).await
-            }
-            (None, Some(statement)) => {
-                let event = DdlEvent { txn: &txn, transaction: &transaction, statement };
-                ddl.apply_ddl(state, rows, operators, event, Vec::new()).await
-            }
-            (None, None) => rows.apply_rows(state, &txn, &transaction).await,
-        };
-        if !self.operators.list().is_empty() {
-            let ddl = self.recent.ddl_start().filter(|_| self.target.is_ddl_running());
-            let open = ddl.iter().flatten().chain(self.prepared_xa.start_positions());
-            self.operators.consume_passed(&transaction.end, operator.as_ref(), open);
-        }
-        result.map_err(stop)
-    }
-
-    /// Keeps a prepared XA transaction until its commit or rollback. It remains a gap in the executed set
-    /// until then.
-    fn hold_prepared_xa(&mut self, xid: Xid, txn: TxnId, transaction: Transaction) -> Result<(), Failure> {
-        let start = transaction.start.clone();
-        self.prepared_xa.insert(xid, txn.clone(), transaction)?;
-        self.target.hold_transaction(&txn, &start)?;
-        self.checkpoint.positions.mark_hole(&txn);
-        self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
-        Ok(())
-    }
-}
-
-fn xa_prepare_operator_error(kind: OperatorKind) -> Failure {
-    if kind == OperatorKind::OperatorOverwrite {
-        return Failure::new(
-            Code::InvalidOperation,
-            "cannot overwrite rows at the XA PREPARE of a transaction",
-        )
-        .workaround(
-            "Run `binlog revert` and `resume-task`. A duplicate key stops the task at the XA COMMIT.",
-        );
-    }
-    Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
-        .workaround("Run binlog inject at the position of the transaction's XA COMMIT.")
 }

@@ -20,7 +20,10 @@ use super::{
     target::{SyncTarget, with_detail},
 };
 use crate::{
-    checkpoint::verify_source::{SourceVerification, verify_source_fingerprint},
+    checkpoint::{
+        resume_location::ResumeLocation,
+        verify_source::{SourceVerification, verify_source_fingerprint},
+    },
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
     metrics::SubtaskSyncMetrics,
@@ -43,10 +46,11 @@ const CLOSE_AFTER_ERROR_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping unit waits for its submitted batches. Closing the attachment has its own timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The unit that replicates the binlog.
+/// The unit that replicates the binlog. It finishes only when it has switched from GTIDs to positions, and
+/// another sync unit must then follow.
 pub struct SyncUnit;
 
-/// What outlives [`replicate`], which is cancelled when the attachment fails.
+/// The pipeline and its failure. They must outlive [`replicate`], which is cancelled when the attachment fails.
 #[derive(Default)]
 struct PipelineSlot<'a> {
     pipeline: Option<Box<Pipeline<'a>>>,
@@ -92,6 +96,7 @@ impl Unit for SyncUnit {
                 end
             }) => end,
         };
+        let switch = slot.pipeline.as_mut().and_then(|pipeline| pipeline.take_position_switch());
         let tables = slot.pipeline.take().map(|pipeline| pipeline.into_tables());
         validation.stop().await;
         match end {
@@ -101,10 +106,16 @@ impl Unit for SyncUnit {
                     drained.map_err(target)?;
                 }
                 checkpoint.write().await?;
+                if let Some(switch) = &switch {
+                    attachment
+                        .replace_executed(&switch.executed, &switch.fingerprint)
+                        .await
+                        .map_err(target)?;
+                }
                 attachment.close().await.map_err(target)?;
                 verification::flush(context).await;
                 report_progress(context, &attachment, &checkpoint, &metrics, &counted);
-                Ok(UnitEnd::Drained)
+                Ok(if switch.is_some() { UnitEnd::Finished } else { UnitEnd::Drained })
             }
             Err(failure) => {
                 if let Ok(Err(error)) =
@@ -198,7 +209,13 @@ fn locate_rejected_transaction(
 /// Opens the binlog at the applied file position if that is known and valid on this server, and otherwise by
 /// the executed set. The second way can take seconds, because the server scans a binlog file.
 async fn open_binlog(context: &SubtaskContext, start: &mut StreamStart) -> Result<BinlogReader, Failure> {
-    if let Some(known) = start.applied_up_to.take() {
+    if let Some(ResumeLocation { position, gtids }) =
+        ResumeLocation::find(context, start.fingerprint.as_ref()).await?
+    {
+        info!(place = %position.text(), "reading the binlog from the last applied position");
+        start.at = StartAt::Position(position.clone());
+        (start.position, start.gtids_at_start) = (Some(position), Some(gtids));
+    } else if let Some(known) = start.applied_up_to.take() {
         let at = StartAt::at_or_before(known.clone());
         // The error can be ignored: opening by the executed set reports any real problem.
         if let Ok(feed) = BinlogFeed::open(context, at.clone()).await {

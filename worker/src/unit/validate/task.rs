@@ -26,7 +26,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    source::{gtids_at, position_at_start_time},
+    source::{gtids_at, oldest_position, position_at_start_time},
     target,
 };
 
@@ -206,7 +206,15 @@ async fn choose_start(
     origin: &SyncOrigin,
 ) -> Result<(StartAt, Watermark), Failure> {
     if !wanted.start_time.is_empty() && stored.is_none_or(|s| s.revision != wanted.revision) {
-        let position = position_at_start_time(&context.source, &context.identity, &wanted.start_time).await?;
+        let position =
+            match position_at_start_time(&context.source, &context.identity, &wanted.start_time).await {
+                // Unlike replication, a validation loses no data by starting late. The command has warned the user.
+                Err(failure) if failure.error.is(Code::SourceLacksTransactions) => {
+                    warn!("{}; the validation starts there", failure.error.message);
+                    oldest_position(&context.source, &context.identity).await?
+                }
+                position => position?,
+            };
         return Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids: None }));
     }
     let now = context.identity.unique_id();

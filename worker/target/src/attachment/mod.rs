@@ -289,6 +289,23 @@ impl Attachment {
         self.start(start, false).await
     }
 
+    /// Starts a new generation whose executed set identifies the applied transactions in another mode. The
+    /// table definitions are kept. The caller must then close this attachment and take over again.
+    pub async fn replace_executed(
+        &self,
+        executed: &ExecutedSet,
+        fingerprint: &str,
+    ) -> Result<(), TargetError> {
+        let _order = self.shared.order.lock().await;
+        check_accepts_writes(&self.shared.state())?;
+        self.shared.drained().await?;
+        self.shared
+            .with_control_lane(async |shared, control| {
+                shared.replace_executed(control, executed, fingerprint).await
+            })
+            .await
+    }
+
     /// Atomically marks the load as finished and starts the main stream at `start`. Fails unless every chunk
     /// is recorded as done. Returns the new generation.
     ///

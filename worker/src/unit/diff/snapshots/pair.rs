@@ -253,7 +253,8 @@ impl<'a> Pair<'a> {
             (&self.servers.context.process, &self.servers.sources[index], &self.bounds[&index]);
         let executed = &bounds.target.executed;
         let is_own = index == self.servers.own;
-        if (is_own && self.has_rejected_source()) || !bounds.is_source_complete(source).await? {
+        let tolerated = self.servers.context.status.tolerated_gtids().filter(|_| is_own);
+        if (is_own && self.has_rejected_source()) || !bounds.is_source_complete(source, tolerated).await? {
             return Ok((
                 Arc::new(Window::unknown(
                     "the source lacks transactions that the task has applied or still needs",

@@ -4,7 +4,7 @@ use std::{
     sync::Arc,
 };
 
-use dm_binlog::{BinlogPosition, TableMap};
+use dm_binlog::{BinlogPosition, GtidSet, TableMap};
 use dm_replication::StartAt;
 use dm_schema::{TableName, diff::ChangeKeys};
 use dm_target::{AppliedState, ExecutedSet, ResumePoint};
@@ -55,9 +55,17 @@ impl PairBounds {
     }
 
     /// Returns whether the source still has everything that the target has applied. After a failover to a replica that
-    /// lags, the target is the newer server, and a repair would destroy its changes.
-    pub async fn is_source_complete(&self, source: &Source) -> Result<bool, Failure> {
-        let applied = self.target.executed.resume_point();
+    /// lags, the target is the newer server, and a repair would destroy its changes. The source may lack the `tolerated`
+    /// GTIDs.
+    pub async fn is_source_complete(
+        &self,
+        source: &Source,
+        tolerated: Option<GtidSet>,
+    ) -> Result<bool, Failure> {
+        let mut applied = self.target.executed.resume_point();
+        if let (ResumePoint::Gtid(applied), Some(tolerated)) = (&mut applied, tolerated) {
+            applied.subtract(&tolerated);
+        }
         if matches!((&applied, &self.source.logged_gtids), (ResumePoint::Gtid(applied), Some(logged)) if applied.is_subset_of(logged))
         {
             return Ok(true);

@@ -242,7 +242,8 @@ impl ResumePlanner<'_> {
         if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
             return Err(server_changed());
         }
-        if new.at.gtids.is_empty() {
+        // Without `gtid_strict_mode`, a later snapshot of MariaDB can have lower GTIDs.
+        if new.at.gtids.is_empty() || (new.server == old.server && !self.context.identity.enforces_gtids()) {
             let later = new.at.position >= old.at.position;
             return if new.server == old.server && later { Ok(()) } else { Err(server_changed()) };
         }

@@ -51,6 +51,7 @@ impl Restore<'_> {
         let Self { context, attachment, progress, throttle, rules, replaces } = *self;
         let directory = DumpDirectory::open(context).await?;
         info!(folder = %directory.path.display(), place = %directory.describe_position(), "loading a dump");
+        context.status.set_load_start(directory.snapshot.clone());
         progress.set_snapshot(format!(
             "files of {}: {}",
             directory.path.display(),

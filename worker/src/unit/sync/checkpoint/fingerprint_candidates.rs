@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    source::{SourceCatalog, SourceIdentity},
+    source::{SourceCatalog, SourceFingerprint, SourceIdentity},
     transaction::{
         assembler::{Assembler, Transaction},
         xid::XaStep,
@@ -44,6 +44,16 @@ impl FingerprintCandidates {
     /// Returns the creation time of the current binlog file, or 0 before its first event.
     pub fn file_created_at(&self) -> u32 {
         self.created
+    }
+
+    /// Returns the fingerprint of the current binlog file, whose name is `file`.
+    pub fn file_fingerprint(&self, file: &str) -> SourceFingerprint {
+        SourceFingerprint {
+            server: self.server.clone(),
+            file: file.to_owned(),
+            created: self.created,
+            ..SourceFingerprint::default()
+        }
     }
 
     /// Records the file creation time or the commit time that an event carries.
@@ -106,7 +116,7 @@ impl FingerprintCandidates {
 
     /// Returns whether the tracked positions in `file` are exact. Events have only the low 32 bits, so after
     /// omitted transactions this depends on the size of the file, which is queried from the source.
-    async fn has_exact_positions(
+    pub async fn has_exact_positions(
         &mut self,
         file: &str,
         assembler: &mut Assembler,

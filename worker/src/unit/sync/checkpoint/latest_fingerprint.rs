@@ -1,10 +1,13 @@
 //! Chooses the source fingerprint for the next checkpoint: that of a recently applied transaction.
 
-use dm_binlog::Gtid;
+use dm_binlog::{BinlogLocation, Gtid};
 use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::source::{AppliedEvent, ReachedFile, SourceFingerprint};
+use crate::{
+    checkpoint::resume_location::ResumeLocation,
+    source::{AppliedEvent, ReachedFile, SourceFingerprint},
+};
 
 /// A completely read transaction that can become the source fingerprint once it is applied.
 #[derive(Debug, Clone)]
@@ -38,6 +41,7 @@ impl FingerprintCandidate {
                 settled: false,
             }),
             reached: None,
+            resume_at: None,
         }
     }
 }
@@ -48,10 +52,25 @@ struct Slots {
     waiting: Option<FingerprintCandidate>,
     /// The newest candidate, which waits next.
     newest: Option<FingerprintCandidate>,
+    /// The oldest and the newest resume location that are not stored yet.
+    locations: Vec<ResumeLocation>,
     /// The current fingerprint.
     last: Option<SourceFingerprint>,
     /// Whether the current fingerprint has not been stored yet.
     changed: bool,
+}
+
+impl Slots {
+    /// Moves the newest location that is applied into the fingerprint.
+    fn promote_location(&mut self, executed: &ExecutedSet) {
+        let Some(last) = &mut self.last else { return };
+        let applied = self.locations.iter().take_while(|location| location.is_applied(executed)).count();
+        if let Some(ResumeLocation { position, gtids }) = self.locations.drain(..applied).next_back() {
+            let resume_at = Some(BinlogLocation { position, gtids: gtids.to_string() });
+            self.changed |= last.resume_at != resume_at;
+            last.resume_at = resume_at;
+        }
+    }
 }
 
 /// The current source fingerprint and two candidates for the next, which is enough to keep up with the
@@ -86,6 +105,18 @@ impl LatestFingerprint {
         *slot = Some(candidate);
     }
 
+    /// Adds the stream's current location, which is stored once everything before it is applied.
+    pub fn offer_location(&self, location: ResumeLocation) {
+        let mut slots = self.lock();
+        slots.locations.truncate(1);
+        slots.locations.push(location);
+    }
+
+    /// Sets the fingerprint unless there is one of the current server.
+    pub fn set_if_missing(&self, fingerprint: SourceFingerprint) {
+        self.lock().last.get_or_insert(fingerprint);
+    }
+
     /// Promotes the candidates that are in `executed`, and returns the fingerprint if it has changed since
     /// the last call.
     ///
@@ -94,10 +125,12 @@ impl LatestFingerprint {
     pub fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
         let mut slots = self.lock();
         while let Some(waiting) = slots.waiting.take_if(|c| executed.contains(&c.txn)) {
-            slots.last = Some(waiting.into_fingerprint());
+            let resume_at = slots.last.take().and_then(|last| last.resume_at);
+            slots.last = Some(SourceFingerprint { resume_at, ..waiting.into_fingerprint() });
             slots.changed = true;
             slots.waiting = slots.newest.take();
         }
+        slots.promote_location(executed);
         let changed = std::mem::take(&mut slots.changed);
         slots.last.clone().filter(|_| changed)
     }

@@ -52,7 +52,7 @@ impl LoadSnapshots {
         let mut points = Vec::new();
         for point in loaded.points {
             let gtids = match point.at.gtids.as_str() {
-                "" => None,
+                _ if !point.is_compared_by_gtid(&context.identity) => None,
                 text => Some(GtidSet::parse(context.identity.flavor, text).map_err(|e| {
                     Failure::new(
                         Code::CheckpointBroken,

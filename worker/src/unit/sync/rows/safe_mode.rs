@@ -38,11 +38,12 @@ impl SafeMode {
         for applied in before {
             match applied {
                 AppliedBefore::Window(found) => window = Some(found),
+                AppliedBefore::Loaded(loaded) if loaded.tables.is_empty() && loaded.added.is_none() => {}
                 AppliedBefore::Loaded(loaded) => loads.push((LoadSnapshots::new(context, loaded)?, None)),
             }
         }
         let window = match window {
-            Some(window) if window.end.at.gtids.is_empty() => Some((window, None)),
+            Some(window) if !window.end.is_compared_by_gtid(&context.identity) => Some((window, None)),
             Some(window) => {
                 let gtids = GtidSet::parse(context.identity.flavor, &window.end.at.gtids).map_err(|e| {
                     Failure::new(

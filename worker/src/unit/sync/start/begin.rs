@@ -18,6 +18,7 @@ use crate::{
         build_start_point,
         dm_checkpoint::{DmCheckpoint, DmTables},
         lookalikes::{find_initial_lookalikes, lookalike_entries},
+        resume_location::set_first_resume_location,
         stored::StoredTables,
     },
     context::SubtaskContext,
@@ -113,7 +114,10 @@ async fn start_at_position(
     let none: [(TableName, String); 0] = [];
     let mut point = build_start_point(context, attachment, &first, none).await?;
     let before = window.map(AppliedBefore::Window);
-    point.windows = before.as_ref().map(AppliedBefore::to_text).unwrap_or_default();
+    if let Some(before) = &before {
+        point.windows = format!("{}\n{}", before.to_text(), point.windows).trim_end().to_owned();
+    }
+    set_first_resume_location(context, &mut point, &first)?;
     // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
     point.extra_statements = dm.mark_as_seen_sql(context);
     let fresh = before.is_none();
@@ -137,6 +141,7 @@ async fn start_at_position(
     let position = Some(position).filter(|p| !p.is_none());
     Ok(StreamStart {
         at,
+        gtids_at_start: None,
         executed,
         done_ddl: Vec::new(),
         tables,

@@ -3,7 +3,7 @@ pub(super) mod begin;
 pub(super) mod resume;
 pub(super) mod unfinished_ddl;
 
-use dm_binlog::BinlogPosition;
+use dm_binlog::{BinlogPosition, MariaDbGtidPos};
 use dm_replication::StartAt;
 use dm_target::{DdlRecord, ExecutedSet};
 
@@ -16,6 +16,8 @@ use crate::{
 /// The initial state of the pipeline.
 pub struct StreamStart {
     pub at: StartAt,
+    /// The GTID position at `at`, if a MariaDB GTID stream starts at a file position.
+    pub gtids_at_start: Option<MariaDbGtidPos>,
     /// The transactions to skip, because they are applied.
     pub executed: ExecutedSet,
     /// The executed DDL statements of transactions that are not in `executed` yet.
@@ -25,7 +27,7 @@ pub struct StreamStart {
     pub persisted: PersistedDefinitions,
     /// The source fingerprint of the checkpoint.
     pub fingerprint: Option<SourceFingerprint>,
-    /// The position up to which the fingerprint shows this server's binlog to be applied. A GTID stream can
+    /// The position up to which the fingerprint shows this server's binlog to be applied. A MySQL GTID stream can
     /// start there, which saves the server's search for the position.
     pub applied_up_to: Option<BinlogPosition>,
     /// Tracks the changes that may have been applied before the stream started.

@@ -2,7 +2,7 @@
 use dm_binlog::{BinlogPosition, LAST_32_BIT_POSITION};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
-use dm_target::{Attachment, DdlRecord, ResumePoint, ResumeState, TargetError, TxnId};
+use dm_target::{Attachment, DdlRecord, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
 use tracing::warn;
 
 use super::{
@@ -72,7 +72,11 @@ pub async fn prepare_stream_start(
         }
     }
     let was_pending = stored.pending.is_some();
-    let (stored, _) = resolve_pending_definitions(stored, &executed);
+    let (mut stored, _) = resolve_pending_definitions(stored, &executed);
+    let (server, by_position) = (context.identity.unique_id(), matches!(executed, ExecutedSet::Position(_)));
+    for table in &mut stored.tables {
+        table.set_current_server(&server, by_position);
+    }
     let mut tables = TableRegistry::new(context, stored)?;
     tables.tracker.publish_lookalikes();
     if was_pending {
@@ -82,9 +86,9 @@ pub async fn prepare_stream_start(
     }
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let gtids = check_source_continuity(context, checkpoint, &executed).await?;
-    // If GTIDs may be out of order, only the server's own search finds the transactions that the set lacks.
-    let sure = gtids
-        .is_some_and(|source| context.identity.enforces_gtids() && !source.has_purged_unapplied(&executed));
+    // A MariaDB stream starts at its `ResumeLocation` instead, which also has the GTIDs at that position.
+    let sure = matches!(executed, ExecutedSet::MySql(_))
+        && gtids.is_some_and(|source| !source.has_purged_unapplied(&executed));
     let applied_up_to =
         fingerprint.as_ref().and_then(|p| contiguous_applied_position(context, p)).filter(|_| sure);
     let at = match executed.resume_point() {
@@ -101,6 +105,7 @@ pub async fn prepare_stream_start(
     let safe_mode = SafeMode::new(context, AppliedBefore::parse(&checkpoint.windows)?)?;
     Ok(StreamStart {
         at,
+        gtids_at_start: None,
         executed,
         done_ddl,
         tables,

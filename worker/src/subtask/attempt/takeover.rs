@@ -1,0 +1,95 @@
+//! Takes over the target for a unit, or only to fence earlier writers.
+use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
+use tracing::warn;
+
+use super::Attempt;
+use crate::{
+    checkpoint::lookalikes::restore_lookalikes,
+    context::{SubtaskContext, lane_count, target_spec},
+    failure::Failure,
+    guards::damage,
+    status::NeededBinlog,
+    unit::UnitEnd,
+    verification,
+};
+
+impl Attempt {
+    /// Takes over the target only to fence earlier writers, then closes the connections.
+    ///
+    /// A paused subtask runs no unit that would do so. The source's previous worker, if partitioned from the
+    /// masters, could keep writing while the task is reported as paused. So could a commit of this worker
+    /// that was in flight when its connection was lost.
+    pub async fn fence(self) -> Result<UnitEnd, Failure> {
+        let Some(attachment) = self.until_drained(self.take_over_again()).await? else {
+            return Ok(UnitEnd::Drained);
+        };
+        // This attachment has sent nothing that could arrive late.
+        self.takeovers.settle();
+        if let Err(error) = attachment.close().await {
+            warn!(%error, "cannot close the target connections after a takeover");
+        }
+        Ok(UnitEnd::Drained)
+    }
+
+    /// Takes over the target for fencing. If the last takeover was in this epoch and its connections did not
+    /// close gracefully, reuses its parameters, so that the source need not be reachable.
+    async fn take_over_again(&self) -> Result<Attachment, Failure> {
+        let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
+        let taken = match known {
+            Some(spec) => self.take_over(spec).await,
+            None => self.take_over_main_stream(&self.build_context().await?).await,
+        };
+        Ok(taken?.0)
+    }
+
+    /// Takes over the target for the full load, with `pool-size` lanes and without foreign key checks.
+    pub(super) async fn take_over_load_stream(
+        &self,
+        context: &SubtaskContext,
+    ) -> Result<(Attachment, ResumeState), Failure> {
+        let mut spec = target_spec(context);
+        spec.stream = LOAD_STREAM;
+        spec.lanes = lane_count(context.subtask.loader.pool_size);
+        // Tables are loaded in any order, and the snapshot is already consistent.
+        spec.foreign_key_checks = false;
+        self.take_over(spec).await
+    }
+
+    /// Takes over the target for binlog replication. If there is a checkpoint, records in the status which
+    /// part of the binlog the subtask still needs.
+    pub(super) async fn take_over_main_stream(
+        &self,
+        context: &SubtaskContext,
+    ) -> Result<(Attachment, ResumeState), Failure> {
+        let taken = self.take_over(target_spec(context)).await?;
+        if let Some(checkpoint) = &taken.1.checkpoint {
+            self.status
+                .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
+            restore_lookalikes(context, checkpoint);
+            self.set_loaded(context, taken.1.load.as_ref().is_none_or(|load| load.finished));
+            verification::start_reporting(context);
+        }
+        Ok(taken)
+    }
+
+    /// Takes over the target and records the takeover. If the target has a record that rows may be wrong,
+    /// reports it and keeps `synced` false.
+    async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, ResumeState), Failure> {
+        // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
+        let mut allowed = spec.clone();
+        allowed.former_clusters.extend(self.reclaimable_cluster());
+        allowed.address.activity = self.status.target_activity.clone();
+        let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
+        self.takeovers.add(spec, &taken.0);
+        if let Some(record) = &taken.1.damage {
+            damage::restore_damage(&self.status, record);
+        }
+        Ok(taken)
+    }
+
+    /// Returns the other cluster that took over the target, if the operator has resumed the task since.
+    pub(super) fn reclaimable_cluster(&self) -> Option<String> {
+        let serial = self.changes.borrow().as_ref().map_or(self.desired.resume_serial, |d| d.resume_serial);
+        self.takeovers.reclaimable_cluster(serial)
+    }
+}
