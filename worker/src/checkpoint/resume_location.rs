@@ -15,7 +15,7 @@ use super::verify_source::read_from_relay_log;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    source::{SourceCatalog, SourceFingerprint, connect_binlog, corrupt_event_failure, next_event},
+    source::{SourceCatalog, SourceFingerprint, connect_binlog, corrupt_event_failure, gtids_at, next_event},
 };
 
 /// A file position between two transactions, and the last GTID of each domain before it.
@@ -26,15 +26,19 @@ pub struct ResumeLocation {
 }
 
 impl ResumeLocation {
-    /// Returns the location that `fingerprint` stores, if the current server or its relay log still has it.
+    /// Returns the location in the `fingerprint` of a MariaDB GTID stream, if the current server or its relay
+    /// log still has it.
     pub async fn find(
         context: &SubtaskContext,
         fingerprint: Option<&SourceFingerprint>,
     ) -> Result<Option<Self>, Failure> {
         let own = fingerprint.filter(|fingerprint| fingerprint.server == context.identity.unique_id());
-        let Some(BinlogLocation { position, gtids }) = own.and_then(|own| own.resume_at.clone()) else {
-            return Ok(None);
+        let Some(own) = own else { return Ok(None) };
+        let stored = match &own.resume_at {
+            Some(stored) => Some(stored.clone()),
+            None => location_after_applied_event(context, own).await?,
         };
+        let Some(BinlogLocation { position, gtids }) = stored else { return Ok(None) };
         let gtids = MariaDbGtidPos::parse(&gtids).map_err(|e| {
             Failure::new(
                 Code::CheckpointBroken,
@@ -81,6 +85,22 @@ impl ResumeLocation {
         }
         client.close().await;
         Ok(wanted.is_empty())
+    }
+}
+
+/// Derives the location from a fingerprint that stores none, like those of earlier releases.
+async fn location_after_applied_event(
+    context: &SubtaskContext,
+    fingerprint: &SourceFingerprint,
+) -> Result<Option<BinlogLocation>, Failure> {
+    let Some(applied) = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)
+    else {
+        return Ok(None);
+    };
+    let position = BinlogPosition::new(&fingerprint.file, applied.end);
+    match gtids_at(&context.source, &context.identity, &position).await {
+        Err(failure) if failure.error.is(Code::PositionBeyondEnd) => Ok(None),
+        gtids => Ok(Some(BinlogLocation { position, gtids: gtids? })),
     }
 }
 

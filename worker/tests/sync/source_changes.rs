@@ -323,17 +323,9 @@ async fn gtids_without_strict_mode_are_used_until_they_are_out_of_order() -> Res
     fixture.source.run(&["SET gtid_seq_no = 1000", "INSERT INTO shop.t VALUES (2)"]).await?;
     fixture.wait_caught_up().await?;
     fixture.source.run(&["SET gtid_seq_no = 500", "INSERT INTO shop.t VALUES (3)"]).await?;
-    let message = wait_for_error_text(&leader, 51042).await?;
-    for part in ["-500 after 0-", "enable-gtid: false", "binlog-pos: "] {
-        assert!(message.contains(part), "{part}: {message}");
-    }
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 2);
-    // Follow the workaround.
-    let (_, position) = message.split_once("meta: {binlog-name: ").context("no position")?;
-    let (position, _) = position.split_once('}').context("no position")?;
-    fixture.start_at(&format!("({})", position.replace("binlog-pos: ", "")))?;
-    fixture.source_lines = "";
-    fixture.recreate_task(&leader, 2, |s| s.remove_meta = true).await?;
+    leader
+        .wait_for_subtask("the warning", CATCH_UP_TIMEOUT, |s| s.findings.iter().any(|f| f.code == 51145))
+        .await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }

@@ -124,14 +124,14 @@ async fn assert_purged_start_time_rejected(flavor: Flavor) -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
     fixture.wait_caught_up().await?;
     assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
-    // Validation rejects the purged start time too.
+    // Validation starts at the oldest binlog instead.
     let validation =
         Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };
     leader.update_subtask(|s| s.validation = Some(validation)).await?;
-    let failed = |s: &SubtaskReport| s.validation.as_ref().is_some_and(|v| v.error.is_some());
-    let seen = leader.wait_for_subtask("the validation reports an error", TIMEOUT, failed).await?;
-    let error = seen.validation.and_then(|v| v.error).context("no error")?;
-    assert!(error.code == 51009 && error.message.contains(&file), "{error:?}");
+    let started = |s: &SubtaskReport| {
+        s.validation.as_ref().is_some_and(|v| v.error.is_none() && v.binlog.contains(&file))
+    };
+    leader.wait_for_subtask("the validation reads the oldest binlog", TIMEOUT, started).await?;
     Ok(())
 }
 

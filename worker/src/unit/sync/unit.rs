@@ -209,8 +209,9 @@ fn locate_rejected_transaction(
 /// Opens the binlog at the applied file position if that is known and valid on this server, and otherwise by
 /// the executed set. The second way can take seconds, because the server scans a binlog file.
 async fn open_binlog(context: &SubtaskContext, start: &mut StreamStart) -> Result<BinlogReader, Failure> {
-    if let Some(ResumeLocation { position, gtids }) =
-        ResumeLocation::find(context, start.fingerprint.as_ref()).await?
+    if matches!(start.executed, ExecutedSet::MariaDb(_))
+        && let Some(ResumeLocation { position, gtids }) =
+            ResumeLocation::find(context, start.fingerprint.as_ref()).await?
     {
         info!(place = %position.text(), "reading the binlog from the last applied position");
         start.at = StartAt::Position(position.clone());
