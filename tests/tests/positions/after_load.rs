@@ -72,7 +72,8 @@ async fn an_incremental_task_follows_a_finished_load() -> Result<()> {
 async fn load_from_two_snapshots(key: &str) -> Result<(Fixture, Json)> {
     let mut f = prepare(Server::MariaDb, true).await?;
     let fill = format!(
-        "DROP TABLE shop.log; CREATE TABLE shop.big (id INT {key}, v INT); INSERT INTO shop.big SELECT seq, 0 FROM shop.seq_1_to_20000"
+        "DROP TABLE shop.log; CREATE TABLE shop.big (id INT {key}, v INT, pad TEXT); \
+         INSERT INTO shop.big SELECT seq, 0, REPEAT('x', 500) FROM shop.seq_1_to_20000"
     );
     run(&f.source, &fill).await?;
     f.create_source(SOURCE).await?;
@@ -83,9 +84,10 @@ async fn load_from_two_snapshots(key: &str) -> Result<(Fixture, Json)> {
     })
     .await?;
     f.cluster.kill9("w1")?;
+    assert_ne!(query(&f.target, "SELECT COUNT(*) FROM shop.big").await?, "20000");
     run(
         &f.source,
-        "UPDATE shop.big SET v = 1 WHERE id % 1000 = 1; INSERT INTO shop.big VALUES (0, 0), (30000, 0)",
+        "UPDATE shop.big SET v = 1 WHERE id % 1000 = 1; INSERT INTO shop.big (id, v) VALUES (0, 0), (30000, 0)",
     )
     .await?;
     f.cluster.restart("w1")?;
@@ -105,7 +107,7 @@ async fn a_resumed_load_reports_its_first_snapshot() -> Result<()> {
 async fn a_resumed_load_without_a_key_is_followed_only_by_its_own_task() -> Result<()> {
     let (f, status) = load_from_two_snapshots("").await?;
     assert!(status["load"]["metaBinlog"] == "" && status["load"]["metaBinlogGTID"] == "", "{status}");
-    run(&f.source, "INSERT INTO shop.big VALUES (-1, 0)").await?;
+    run(&f.source, "INSERT INTO shop.big (id, v) VALUES (-1, 0)").await?;
     dmctl(&f, &["stop-task", TASK]).await?;
     replicate(&f).await
 }

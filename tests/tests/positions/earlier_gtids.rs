@@ -12,7 +12,9 @@ const UUID: &str = "aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
 /// Logs the transaction `n` with the same GTID and commit time on any server, as a replica would.
 async fn commit(server: &Database, n: u32) -> Result<()> {
     let origin = match server.server() {
-        Server::MariaDb => format!("gtid_domain_id = 5, server_id = 1, gtid_seq_no = {n}, timestamp = {n}"),
+        Server::MariaDb => {
+            format!("gtid_domain_id = 5, server_id = 1; SET gtid_seq_no = {n}, timestamp = {n}")
+        }
         Server::MySql57 => format!("gtid_next = '{UUID}:{n}'"),
         _ => format!("original_commit_timestamp = {n}, gtid_next = '{UUID}:{n}'"),
     };

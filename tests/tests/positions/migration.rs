@@ -17,7 +17,12 @@ pub const TABLES: &str = "CREATE DATABASE shop CHARACTER SET latin1; CREATE TABL
 
 /// Starts the servers and a cluster, and creates the tables. `gtid` is `gtid_mode` or `gtid_strict_mode`.
 pub async fn prepare(source: Server, gtid: bool) -> Result<Fixture> {
-    let cluster = ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() };
+    let cluster = ClusterOptions {
+        masters: 1,
+        workers: 1,
+        master_args: vec!["--openapi".to_owned()],
+        ..ClusterOptions::default()
+    };
     let source = (source, DatabaseOptions { gtid, ..DatabaseOptions::default() });
     let f = Box::pin(Fixture::start_with(FixtureOptions { source, ..FixtureOptions::new(cluster) })).await?;
     run(&f.source, TABLES).await?;
@@ -74,7 +79,7 @@ pub async fn assert_equal_when_synced(f: &Fixture) -> Result<()> {
 /// Damages a row on the target, and checks that a diff repairs it.
 pub async fn assert_diff_repairs(f: &Fixture) -> Result<()> {
     run(&f.target, "UPDATE shop.t SET v = -1 ORDER BY id LIMIT 1").await?;
-    let output = f.cluster.dmctl(&["diff", TASK, "--repair"]).await?;
+    let output = f.cluster.dmctl(&["diff", TASK, "--repair", "--yes"]).await?;
     ensure!(output.code == 0, "{}{}", output.stdout, output.stderr);
     assert_equal_when_synced(f).await
 }

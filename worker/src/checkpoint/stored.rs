@@ -1,7 +1,7 @@
 //! The format in which the checkpoint stores table definitions.
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
-use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Gtid, GtidSet};
 use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use serde::{Deserialize, Serialize};
@@ -36,7 +36,7 @@ pub struct StoredTable {
     pub known_file: String,
     #[serde(default)]
     pub known_pos: u64,
-    /// The identity of the server that `known_file` belongs to. Earlier releases did not store it.
+    /// The identity of the MariaDB server that `known_file` belongs to. Earlier releases did not store it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub known_server: String,
     /// Whether the stream reads the binlog of `known_server`.
@@ -248,8 +248,7 @@ impl StoredTable {
     /// ends at `end`.
     pub fn includes_transaction(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
         // MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
-        let Some(gtid) = gtid.filter(|gtid| gtid.flavor() == Flavor::MySql || !self.is_from_current_server)
-        else {
+        let Some(gtid) = gtid.filter(|_| !self.is_from_current_server) else {
             let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
             return !known.file.is_empty() && known >= *end;
         };
@@ -257,11 +256,11 @@ impl StoredTable {
             && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid))
     }
 
-    /// Records which server the stream reads. A stream that has switched to positions has passed the
+    /// Compares `known_server` with the current `server`. A stream that has switched to positions has passed the
     /// locations of previous servers, and could not compare them with its own.
     pub fn set_current_server(&mut self, server: &str, by_position: bool) {
         self.is_from_current_server = self.known_server == server;
-        if by_position && !self.is_from_current_server && !self.known_server.is_empty() {
+        if by_position && !self.is_from_current_server {
             self.known_gtids.clear();
             self.known_file.clear();
         }

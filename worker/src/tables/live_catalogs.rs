@@ -1,4 +1,5 @@
 //! Reads the current table definitions from the source and the target.
+use dm_binlog::Flavor;
 use dm_schema::{TableModel, TableName};
 
 use super::other_sources::OtherSources;
@@ -12,7 +13,7 @@ pub struct LiveCatalogs {
     pub source: SourceCatalog,
     pub target: TargetCatalog,
     pub others: OtherSources,
-    /// The identity of the source server.
+    /// The identity of a MariaDB source. It is empty for MySQL, whose GTIDs are always comparable.
     server: String,
 }
 
@@ -22,7 +23,10 @@ impl LiveCatalogs {
             source: SourceCatalog::new(std::sync::Arc::clone(&context.source)),
             target: TargetCatalog::new(context),
             others: OtherSources::new(context),
-            server: context.identity.unique_id(),
+            server: match context.identity.flavor {
+                Flavor::MariaDb => context.identity.unique_id(),
+                Flavor::MySql => String::new(),
+            },
         }
     }
 
@@ -35,7 +39,7 @@ impl LiveCatalogs {
             known_file: definition.at.position.file,
             known_pos: definition.at.position.pos,
             known_server: self.server.clone(),
-            is_from_current_server: true,
+            is_from_current_server: !self.server.is_empty(),
             ..StoredTable::from_create(name, definition.create)
         }))
     }

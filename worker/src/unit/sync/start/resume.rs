@@ -1,4 +1,6 @@
 //! Resumes a binlog stream from its checkpoint.
+use std::sync::Arc;
+
 use dm_binlog::{BinlogPosition, LAST_32_BIT_POSITION};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
@@ -74,8 +76,8 @@ pub async fn prepare_stream_start(
     let was_pending = stored.pending.is_some();
     let (mut stored, _) = resolve_pending_definitions(stored, &executed);
     let (server, by_position) = (context.identity.unique_id(), matches!(executed, ExecutedSet::Position(_)));
-    for table in &mut stored.tables {
-        table.set_current_server(&server, by_position);
+    for table in stored.tables.iter_mut().filter(|table| !table.known_server.is_empty()) {
+        Arc::make_mut(table).set_current_server(&server, by_position);
     }
     let mut tables = TableRegistry::new(context, stored)?;
     tables.tracker.publish_lookalikes();
