@@ -1,11 +1,11 @@
 //! A MariaDB source without `gtid_strict_mode` logs a sequence number that is not higher than the previous one.
-use anyhow::{Result, ensure};
-use dm_tests::{Fixture, Proxy, Server, SourceFile, wait_until};
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Fixture, Proxy, Server, SourceFile, TaskFile, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::migration::{
-    SOURCE, TASK, TIMEOUT, assert_diff_repairs, assert_equal_when_synced, dmctl, has_code, pause, prepare,
-    query, replicate, run, wait_for_status, wait_validated,
+    SOURCE, TABLES, TASK, TIMEOUT, assert_diff_repairs, assert_equal_when_synced, dmctl, has_code, pause,
+    prepare, query, replicate, run, wait_for_status, wait_validated,
 };
 
 const LOWER_GTID: &str = "SET gtid_seq_no = 2; INSERT INTO shop.log VALUES (2)";
@@ -120,5 +120,36 @@ async fn a_lower_gtid_is_applied_after_a_reconnect_during_ddl() -> Result<()> {
     holder.query_drop("COMMIT").await?;
     assert_switched(&f).await?;
     run(&f.source, "INSERT INTO shop.t VALUES (1, 2, 3)").await?;
+    assert_equal_when_synced(&f).await
+}
+
+/// The start GTIDs include a transaction of another domain that follows the lower GTID in the binlog.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lower_gtid_before_an_applied_transaction_stops_the_task() -> Result<()> {
+    let f = prepare(Server::MariaDb, false).await?;
+    let start = query(&f.source, "SELECT CONCAT(@@gtid_binlog_pos, ',7-', @@server_id, '-1')").await?;
+    let applied = "SET gtid_domain_id = 7; INSERT INTO shop.t VALUES (7, 7)";
+    let later = "SET gtid_seq_no = 2; INSERT INTO shop.t VALUES (2, 2); INSERT INTO shop.t VALUES (3, 3)";
+    run(&f.source, &format!("{later}; {applied}")).await?;
+    run(&f.target, &format!("{TABLES}; {applied}")).await?;
+    f.create_source(SOURCE).await?;
+    let write_task = |instance| {
+        let task =
+            TaskFile { mode: "incremental".to_owned(), instance, ..f.task_file(TASK, SOURCE, &["shop"]) };
+        f.cluster.write("task.yaml", &task.yaml()).map(|path| path.display().to_string())
+    };
+    f.cluster.dmctl(&["start-task", &write_task(vec![format!("meta: {{binlog-gtid: '{start}'}}")])?]).await?;
+    let status =
+        wait_for_status(&f, "the error", |status| has_code(&status["result"]["errors"], 51042)).await?;
+    assert_eq!(status["sync"]["synced"], false);
+
+    let advice = status["result"]["errors"][0]["Workaround"].to_string();
+    let meta = advice.split('`').find(|part| part.starts_with("meta:")).context("no position")?;
+    dmctl(&f, &["stop-task", TASK]).await?;
+    let source =
+        f.cluster.write("source.yaml", &SourceFile { gtid: false, ..f.source_file(SOURCE) }.yaml())?;
+    dmctl(&f, &["operate-source", "update", &source.display().to_string()]).await?;
+    let task = write_task(vec![meta.to_owned(), "syncer: {safe-mode: true}".to_owned()])?;
+    dmctl(&f, &["start-task", &task, "--remove-meta"]).await?;
     assert_equal_when_synced(&f).await
 }

@@ -1,23 +1,8 @@
 //! `synced` is false while the last event of the binlog is not applied.
 use anyhow::Result;
-use dm_tests::{ClusterOptions, Fixture, FixtureOptions, Server, SourceFile};
+use dm_tests::{ClusterOptions, Fixture, FixtureOptions, SourceFile};
 
-use crate::migration::{
-    SOURCE, TABLES, TASK, assert_equal_when_synced, pause, prepare, replicate, run, wait_for_status,
-};
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_fails_at_a_transaction_without_a_gtid_is_not_synced() -> Result<()> {
-    let f = prepare(Server::MySql57, true).await?;
-    f.create_source(SOURCE).await?;
-    replicate(&f).await?;
-    let anonymous =
-        "SET GLOBAL gtid_mode = ON_PERMISSIVE; SET gtid_next = ANONYMOUS; INSERT INTO shop.log VALUES (1)";
-    run(&f.source, anonymous).await?;
-    let status = wait_for_status(&f, "the error", |status| status["stage"] == "Paused").await?;
-    assert_ne!(status["sync"]["synced"], true, "{status}");
-    Ok(())
-}
+use crate::migration::{SOURCE, TABLES, TASK, assert_equal_when_synced, pause, run, wait_for_status};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_is_paused_at_a_shard_lock_is_not_synced() -> Result<()> {

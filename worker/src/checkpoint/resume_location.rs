@@ -32,6 +32,10 @@ impl ResumeLocation {
         context: &SubtaskContext,
         fingerprint: Option<&SourceFingerprint>,
     ) -> Result<Option<Self>, Failure> {
+        #[cfg(feature = "test-switches")]
+        if crate::test_switches::ignores_source_reset() {
+            return Ok(None);
+        }
         let own = fingerprint.filter(|fingerprint| fingerprint.server == context.identity.unique_id());
         let Some(own) = own else { return Ok(None) };
         let stored = match &own.resume_at {

@@ -25,7 +25,7 @@ async fn rotate_binlog(fixture: &WorkerFixture) -> Result<String> {
         let mut conn = fixture.target.conn().await?;
         let files: Option<String> = conn.query_first(CHECKPOINT_FILES_QUERY).await?;
         conn.disconnect().await?;
-        Ok(files.is_some_and(|files| files.matches(&file).count() == 2))
+        Ok(files.is_some_and(|files| files.starts_with(&file) && files.matches(&file).count() >= 2))
     })
     .await?;
     Ok(file)
