@@ -38,7 +38,7 @@ pub struct TargetAddress {
     pub tls: Option<dm_dial::Tls>,
     /// Session variables of the task's `target-database.session`, set before ours.
     pub session: Vec<(String, String)>,
-    /// Where the connections to this address record their requests.
+    /// The connections to this address record their requests here.
     pub activity: crate::TargetActivity,
 }
 
