@@ -1,8 +1,10 @@
 //! `synced` is false while the last event of the binlog is not applied.
 use anyhow::Result;
-use dm_tests::{ClusterOptions, Fixture, FixtureOptions, SourceFile};
+use dm_tests::{ClusterOptions, Fixture, FixtureOptions, Server, SourceFile};
 
-use crate::migration::{SOURCE, TABLES, TASK, assert_equal_when_synced, pause, run, wait_for_status};
+use crate::migration::{
+    SOURCE, TABLES, TASK, assert_equal_when_synced, pause, prepare, replicate, run, wait_for_status,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_is_paused_at_a_shard_lock_is_not_synced() -> Result<()> {
@@ -25,6 +27,18 @@ async fn a_task_that_is_paused_at_a_shard_lock_is_not_synced() -> Result<()> {
     })
     .await?;
     pause(&f).await?;
+    assert_eq!(f.sync_status(TASK, SOURCE).await?["synced"], false);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_is_paused_before_an_anonymous_transaction_is_not_synced() -> Result<()> {
+    let f = prepare(Server::MySql57, true).await?;
+    f.cluster.create_source(&SourceFile { gtid: true, ..SourceFile::new(SOURCE, &f.source) }).await?;
+    replicate(&f).await?;
+    pause(&f).await?;
+    run(&f.source, "SET GLOBAL gtid_mode = ON_PERMISSIVE; SET GLOBAL gtid_mode = OFF_PERMISSIVE").await?;
+    run(&f.source, "INSERT INTO shop.log VALUES (1)").await?;
     assert_eq!(f.sync_status(TASK, SOURCE).await?["synced"], false);
     Ok(())
 }

@@ -440,7 +440,7 @@ impl State {
 
     fn has_reached(&self, server: &str, position: &BinlogPosition, gtids: Option<&GtidSet>) -> bool {
         (server == self.server && self.has_applied(position))
-            || gtids.is_some_and(|gtids| self.has_executed(server, gtids))
+            || gtids.is_some_and(|gtids| self.has_executed(server, position, gtids))
     }
 
     /// Returns whether the polled end of the binlog has passed a guard check, or needs none.
@@ -451,14 +451,17 @@ impl State {
             .is_some_and(|guarded| guarded.server == end.server && guarded.position == end.position)
     }
 
-    /// Returns whether the `gtids` of `server` are non-empty and completely applied. Unlike a position, this
-    /// holds across servers.
-    fn has_executed(&self, server: &str, gtids: &GtidSet) -> bool {
+    /// Returns whether the `gtids` that `server` has at `position` are non-empty and completely applied. Unlike a
+    /// position, this holds across servers.
+    fn has_executed(&self, server: &str, position: &BinlogPosition, gtids: &GtidSet) -> bool {
         // Before its first event, the attempt has not verified that the source has the applied history.
         self.source_is_current
             && !gtids.is_empty()
             && match (&self.low, gtids) {
-                (Some(ExecutedSet::MySql(low)), _) => gtids.is_subset_of(low),
+                // A change of `gtid_mode` starts a new file, which can have transactions without a GTID.
+                (Some(ExecutedSet::MySql(low)), _) => {
+                    gtids.is_subset_of(low) && (server != self.server || position.file == self.source.file)
+                }
                 // A new MariaDB transaction can have a lower sequence number, or repeat the last one.
                 (Some(ExecutedSet::MariaDb(low)), GtidSet::MariaDb(end)) => {
                     server != self.server && end.iter().all(|gtid| low.low().iter().any(|last| last == gtid))
