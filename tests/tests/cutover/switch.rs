@@ -180,6 +180,8 @@ async fn switched_task_never_runs_again() -> Result<()> {
 
         let file = m.cluster.write("again.yaml", &m.task.yaml())?.display().to_string();
         m.assert_rejected(&["resume-task", TASK], 51124).await?;
+        // A repair starts only if a row differs.
+        m.target.run(&["INSERT INTO shop.ticks VALUES ()"]).await?;
         m.assert_rejected(&["diff", TASK, "--repair", "--yes"], 51124).await?;
         m.assert_rejected(&["cutover", TASK, "--undo"], 51121).await?;
         ensure!(m.try_switch(&["--back"]).await?.code != 0);
