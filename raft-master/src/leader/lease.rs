@@ -10,8 +10,6 @@ use crate::settings::LivenessTimeouts;
 const ROUND_TRIP_FACTOR: u32 = 8;
 /// A round trip counts for one to two such periods.
 const SAMPLE_PERIOD: Duration = Duration::from_secs(30);
-/// The number of round trips that must be measured before the lease is shortened.
-const MIN_SAMPLES: u32 = 3;
 
 /// The time for which a worker counts as alive without further messages.
 #[derive(Clone, Debug)]
@@ -21,8 +19,8 @@ pub struct Lease {
     duration: Duration,
     /// Pings that were sent before this time measure an outage instead of a round trip.
     measured_since: Instant,
-    /// The number of round trips since `measured_since`.
-    samples: u32,
+    /// Whether a round trip has been measured since `measured_since`.
+    is_measured: bool,
     period_start: Instant,
     /// The slowest round trips of the previous and the current period.
     slowest: [Duration; 2],
@@ -36,7 +34,7 @@ impl Lease {
             start,
             duration: limits.lease,
             measured_since: start,
-            samples: 0,
+            is_measured: false,
             period_start: start,
             slowest: Default::default(),
         }
@@ -58,25 +56,29 @@ impl Lease {
     /// Renews the lease for a message that arrives `now` and shows that the worker was responsive at `alive_at`.
     pub fn renew(&mut self, alive_at: Instant, now: Instant) {
         if self.is_expired(now) {
-            // The link may have become slower than the lease, so the next round trips get the full lease.
-            (self.measured_since, self.samples) = (now, 0);
+            // The link may have become slower than the lease, so the next round trip gets the full lease.
+            (self.measured_since, self.is_measured) = (now, false);
         }
         self.start = self.start.max(alive_at);
     }
 
-    /// Adapts the lease to a ping that was sent at `sent` and is acknowledged `now`.
-    pub fn adapt(&mut self, sent: Instant, now: Instant) {
+    /// Records a ping that was sent at `sent` and is acknowledged `now`.
+    pub fn record_round_trip(&mut self, sent: Instant, now: Instant) {
         if now.duration_since(self.period_start) >= SAMPLE_PERIOD {
             (self.period_start, self.slowest) = (now, [self.slowest[1], Duration::ZERO]);
         }
         if sent >= self.measured_since {
             self.slowest[1] = self.slowest[1].max(now.duration_since(sent));
-            self.samples = self.samples.saturating_add(1);
+            self.is_measured = true;
         }
+    }
+
+    /// Sets the duration of the lease from the recorded round trips.
+    pub fn adapt(&mut self) {
         let LivenessTimeouts { lease, min_lease } = self.limits;
-        self.duration = match self.samples < MIN_SAMPLES {
-            true => lease,
-            false => (self.slowest[0].max(self.slowest[1]) * ROUND_TRIP_FACTOR).clamp(min_lease, lease),
+        self.duration = match self.is_measured {
+            true => (self.slowest[0].max(self.slowest[1]) * ROUND_TRIP_FACTOR).clamp(min_lease, lease),
+            false => lease,
         };
     }
 
@@ -107,14 +109,16 @@ mod tests {
             let sent = lease.start() + ms(200);
             let now = sent + ms(round_trip_ms);
             lease.renew(now, now);
-            lease.adapt(sent, now);
+            lease.record_round_trip(sent, now);
+            lease.adapt();
         }
         lease.duration().as_millis()
     }
 
     fn short_lease() -> Lease {
         let mut lease = Lease::new(LivenessTimeouts::default(), Instant::now());
-        assert_eq!(ping(&mut lease, 2, 1), 3000, "too few round trips are known");
+        lease.adapt();
+        assert_eq!(lease.duration(), ms(3000), "no round trip is known");
         assert_eq!(ping(&mut lease, 1, 1), 1200);
         lease
     }

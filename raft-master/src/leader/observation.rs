@@ -94,7 +94,11 @@ impl Observation {
         }
         self.lease.renew(alive_at, now);
         if let PingState::Acknowledged(sent) = ping {
-            self.lease.adapt(sent, now);
+            self.lease.record_round_trip(sent, now);
+        }
+        // A pending ping may be slower than all recorded round trips.
+        if !matches!(ping, PingState::Pending(_)) {
+            self.lease.adapt();
         }
         if self.needs_full_lease() {
             self.lease.extend_to_full(now);
@@ -207,10 +211,8 @@ mod tests {
             };
             let now = Instant::now();
             let mut observation = Observation { sent_revision, ..observation(now) };
+            observation.record_message(None, PingState::Acknowledged(now), now);
             observation.record_message(Some(report), PingState::Idle, now);
-            for _ in 0..5 {
-                observation.record_message(None, PingState::Acknowledged(now), now);
-            }
             observation.lease.duration().as_millis()
         };
         assert_eq!(lease_ms(UnitKind::Sync, "", 7), 1200);
