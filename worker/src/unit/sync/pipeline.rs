@@ -152,7 +152,7 @@ impl<'a> Pipeline<'a> {
             self.checkpoint.write().await?;
         }
         let mut result = match register_shards(self.context, &mut self.state).await {
-            Ok(()) => self.event_loop(reader).await,
+            Ok(()) => Box::pin(self.event_loop(reader)).await,
             failed => failed,
         };
         if result.is_ok() && self.state.catalog().merges_shards {
