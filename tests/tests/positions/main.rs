@@ -2,6 +2,7 @@
 
 mod after_load;
 mod earlier_gtids;
+mod early_checkpoint;
 mod migration;
 mod out_of_order;
 mod start_time;

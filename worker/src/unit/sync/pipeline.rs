@@ -54,6 +54,10 @@ use crate::{
 /// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
 const SHARD_DDL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// After skipping this many applied transactions, an attempt stores its position at once. Otherwise each of several
+/// failovers in quick succession would read more of the binlog again than the previous one.
+const SKIPS_BEFORE_EARLY_CHECKPOINT: u64 = 1000;
+
 /// Reads and applies the binlog during one attempt of the sync unit.
 pub struct Pipeline<'a> {
     context: &'a SubtaskContext,
@@ -67,6 +71,8 @@ pub struct Pipeline<'a> {
     begin: BinlogPosition,
     /// The executed set when the stream started. Its transactions are skipped.
     executed_at_start: ExecutedSet,
+    /// The transactions that were skipped since the start or the last early checkpoint.
+    skipped: u64,
     fingerprint_candidates: FingerprintCandidates,
     prepared_xa: PreparedXa,
     /// The order of the GTIDs, if the task identifies transactions by MariaDB GTID.
@@ -122,6 +128,7 @@ impl<'a> Pipeline<'a> {
             begin,
             fingerprint_candidates: FingerprintCandidates::new(&context.identity, &start.executed),
             executed_at_start: start.executed,
+            skipped: 0,
             prepared_xa: PreparedXa::new(space),
             gtid_order,
             position_switch: None,
@@ -349,7 +356,9 @@ impl<'a> Pipeline<'a> {
             .fingerprint_candidates
             .candidate_for(&transaction, &txn, end, &mut self.assembler, source)
             .await?;
-        self.apply_transaction(txn, transaction).await?;
+        let is_executed = self.executed_at_start.contains(&txn);
+        self.skipped += u64::from(is_executed);
+        self.apply_transaction(txn, transaction, is_executed).await?;
         self.context.status.sync.end_transaction();
         self.state.refresh_shard_report()?;
         // A submitted transaction becomes the source fingerprint once it is applied. A concurrent DDL
@@ -359,7 +368,18 @@ impl<'a> Pipeline<'a> {
         {
             self.checkpoint.fingerprint.offer(candidate);
             self.offer_location(self.assembler.position());
+            if !is_executed && self.skipped >= SKIPS_BEFORE_EARLY_CHECKPOINT {
+                Box::pin(self.write_early_checkpoint()).await?;
+            }
         }
         Ok(())
+    }
+
+    /// Waits until the transactions that were read are applied, and stores the position after them.
+    async fn write_early_checkpoint(&mut self) -> Result<(), Failure> {
+        self.skipped = 0;
+        self.state.flush().await?;
+        self.context.drain.run_until_cancelled(self.target.drain_rows()).await.transpose()?;
+        self.checkpoint.write().await
     }
 }

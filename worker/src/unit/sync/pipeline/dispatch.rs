@@ -24,9 +24,9 @@ impl Pipeline<'_> {
         &mut self,
         txn: TxnId,
         mut transaction: Transaction,
+        is_executed: bool,
     ) -> Result<(), Failure> {
         let operator = transaction.operator.take();
-        let is_executed = self.executed_at_start.contains(&txn);
         self.checkpoint.positions.record_end(&txn, &transaction.end, is_executed);
         if is_executed {
             if let Some(operator) = operator {
