@@ -22,6 +22,23 @@ pub fn quote_string(value: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
+/// Returns the offset of the first byte that `escape` replaces, which must be a control character, a quote or a
+/// backslash.
+fn find_escaped(value: &[u8], escape: impl Fn(u8) -> Option<u8>) -> Option<usize> {
+    const BLOCK: usize = 16;
+    let find = |bytes: &[u8]| bytes.iter().position(|byte| escape(*byte).is_some());
+    let (blocks, rest) = value.as_chunks::<BLOCK>();
+    for (index, block) in blocks.iter().enumerate() {
+        // Without branches, the compiler tests the whole block with a few vector instructions.
+        if block.iter().fold(false, |found, &b| found | (b < b' ') | (b == b'\'') | (b == b'\\'))
+            && let Some(at) = find(block)
+        {
+            return Some(index * BLOCK + at);
+        }
+    }
+    find(rest).map(|at| blocks.len() * BLOCK + at)
+}
+
 /// Appends a single-quoted literal of any bytes.
 ///
 /// `\0 \n \r \Z \\ \'` are escaped; every other byte stands for itself, which holds in a session with
@@ -30,7 +47,7 @@ pub(crate) fn push_quoted_bytes(out: &mut Vec<u8>, value: &[u8]) {
     out.reserve(value.len() + 2);
     out.push(b'\'');
     let mut rest = value;
-    while let Some(at) = rest.iter().position(|b| escape_character(*b).is_some()) {
+    while let Some(at) = find_escaped(rest, escape_character) {
         out.extend_from_slice(&rest[..at]);
         out.push(b'\\');
         out.push(escape_character(rest[at]).unwrap_or(rest[at]));
@@ -48,7 +65,7 @@ pub(crate) fn push_load_data_field(out: &mut Vec<u8>, value: &[u8]) {
         other => escape_character(other),
     };
     let mut rest = value;
-    while let Some(at) = rest.iter().position(|b| escaped(*b).is_some()) {
+    while let Some(at) = find_escaped(rest, escaped) {
         out.extend_from_slice(&rest[..at]);
         out.extend([b'\\', escaped(rest[at]).unwrap_or(rest[at])]);
         rest = &rest[at + 1..];
@@ -72,6 +89,19 @@ pub(crate) fn escape_character(byte: u8) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_escaped_byte_is_found_at_every_offset() {
+        for (byte, offset) in (0..=u8::MAX).flat_map(|byte| (0..40).map(move |offset| (byte, offset))) {
+            let mut value = [b'a'; 40];
+            value[offset] = byte;
+            assert_eq!(
+                find_escaped(&value, escape_character),
+                escape_character(byte).map(|_| offset),
+                "{byte}"
+            );
+        }
+    }
 
     #[test]
     fn identifiers_and_strings_are_escaped() {

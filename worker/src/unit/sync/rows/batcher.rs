@@ -6,7 +6,10 @@ use dm_target::{Batch, PartMark, ResumeState, RoundTripTime, TxnId};
 
 use super::{changes::TransactionChanges, merge::Merger};
 use crate::{
-    context::SubtaskContext, failure::Failure, guards::loops::OriginMarker, status::SyncStats,
+    context::{SubtaskContext, lane_count},
+    failure::Failure,
+    guards::loops::OriginMarker,
+    status::SyncStats,
     unit::sync::target::SyncTarget,
 };
 
@@ -19,6 +22,9 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 /// the lanes' queue.
 const COLLECT_BYTES: usize = 2 << 20;
 
+/// The full batches per lane that may be in flight. In a longer queue, more batches conflict with each other, and
+/// their conflict tokens no longer fit into the CPU's cache.
+const BATCHES_PER_LANE: u64 = 4;
 /// The parts of a large transaction that may be in flight: one executing and one queued.
 const PARTS_IN_FLIGHT: u64 = 2;
 
@@ -47,6 +53,7 @@ pub struct Batcher<'a> {
     /// Whether a change that matches no row stops the task even in a table with a key.
     strict: bool,
     max_rows: u64,
+    max_in_flight: u64,
     /// The latency to the target. Higher latency enlarges the batches.
     distance: RoundTripTime,
     /// The number of upcoming transactions whose batches are not enlarged.
@@ -73,6 +80,7 @@ impl<'a> Batcher<'a> {
             merger: Merger::default(),
             marker: OriginMarker::default(),
             strict: syncer.strict,
+            max_in_flight: BATCHES_PER_LANE * u64::from(lane_count(context.subtask.syncer.worker_count)),
             max_rows: base_row_limit(context),
             distance: target.distance(),
             base_size_remaining: if context.retry_hints.take_usual_batches() {
@@ -176,7 +184,11 @@ impl<'a> Batcher<'a> {
         self.stats.add_to_batch(rows);
         let alone = self.unbatched_remaining > 0;
         self.unbatched_remaining = self.unbatched_remaining.saturating_sub(1);
-        if alone || large || self.merger.row_count() >= max_rows || self.txns.len() as u64 >= max_rows {
+        let is_full = self.merger.row_count() >= max_rows;
+        if is_full {
+            self.target.wait_for_in_flight_below(self.max_in_flight).await;
+        }
+        if alone || large || is_full || self.txns.len() as u64 >= max_rows {
             self.flush().await?;
         }
         Ok(())
