@@ -4,6 +4,7 @@
 mod large_table;
 mod many_tables;
 mod range_updates;
+mod snapshot_connections;
 
 use std::time::Duration;
 

@@ -11,13 +11,18 @@ const CREATE: &str = "CREATE TABLE IF NOT EXISTS `shop`.";
 
 async fn start_with_tables(pair: Pair, workers: usize) -> Result<Fixture> {
     let fixture = start(pair, workers).await?;
+    create_tables(&fixture, TABLES).await?;
+    Ok(fixture)
+}
+
+/// Creates `count` tables of one row on the source.
+pub async fn create_tables(fixture: &Fixture, count: u64) -> Result<()> {
     let table = |n| {
         format!(
             "CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) COMMENT 'é;'; INSERT INTO shop.t{n:03} VALUES ({n})"
         )
     };
-    fixture.source.run(&[&(0..TABLES).map(table).collect::<Vec<_>>().join(";")]).await?;
-    Ok(fixture)
+    fixture.source.run(&[&(0..count).map(table).collect::<Vec<_>>().join(";")]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,6 +32,9 @@ async fn small_tables_are_opened_twice_and_created_concurrently() -> Result<()> 
         load(&fixture).await?;
         let (source, target) = (&fixture.source, &fixture.target);
         assert_eq!(logged(source, "COUNT(*)", "SELECT %HIGH_PRIORITY % FROM `shop`.%").await?, 2 * TABLES);
+        // Each of the four readers commits once or twice for each of the two batches of CREATE TABLE.
+        let commits = logged(target, "COUNT(*)", "%SET `pieces` = `pieces` + 1%").await?;
+        assert!((5..=16).contains(&commits), "{commits}");
         // The intent record contains the statements too.
         let creators = "COUNT(DISTINCT IF(argument LIKE '%intent%', NULL, thread_id))";
         assert_eq!(logged(target, creators, &format!("%{CREATE}%")).await?, 4);
@@ -35,6 +43,33 @@ async fn small_tables_are_opened_twice_and_created_concurrently() -> Result<()> 
         fixture.wait_equal(TIMEOUT, &["shop"]).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_table_of_a_group_is_named_and_the_resumed_load_copies_each_row_once() -> Result<()> {
+    let fixture = start_with_tables(pairs::MYSQL_57_TO_80, 1).await?;
+    let varied = [
+        "ALTER TABLE shop.t010 DROP PRIMARY KEY",
+        "INSERT INTO shop.t010 VALUES (1), (1)",
+        "DELETE FROM shop.t014",
+        "ALTER TABLE shop.t018 ADD twice INT AS (2 * id) STORED",
+        "ALTER TABLE shop.t022 ADD e ENUM('a'), ENGINE=MyISAM",
+        "UPDATE IGNORE shop.t022 SET e = ''",
+        "ALTER TABLE shop.t026 ADD body MEDIUMTEXT",
+        "UPDATE shop.t026 SET body = REPEAT('x', 300000)",
+    ];
+    fixture.source.run(&varied).await?;
+    let rejecting = "CREATE TABLE shop.t050 (id INT PRIMARY KEY, CONSTRAINT small CHECK (id < 5))";
+    fixture.target.run(&["CREATE DATABASE shop", rejecting]).await?;
+    fixture.start_task("t", "s", &["shop"]).await?;
+    let status = fixture.cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Paused", "Load")).await?;
+    assert!(status["result"]["errors"].to_string().contains("`shop`.`t050`"), "{status}");
+    fixture.target.run(&["ALTER TABLE shop.t050 DROP CHECK small"]).await?;
+    fixture.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
+    fixture.wait_replicating(TIMEOUT, "t", "s").await?;
+    let recorded = "SELECT SUM(row_count) FROM dm_meta.t_load WHERE chunk >= 0";
+    assert_eq!(query_number(&fixture.target, recorded).await?, TABLES + 1);
+    fixture.wait_equal(TIMEOUT, &["shop"]).await
 }
 
 /// Starts a load that cannot create `t005`, the second table of an extra connection, until the returned

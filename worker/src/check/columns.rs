@@ -15,7 +15,7 @@ use dm_target::Profile;
 use mysql_async::Conn;
 use tokio::time::Instant;
 
-use super::CheckItems;
+use super::{CheckItems, DefinitionCache};
 use crate::{
     catalog::{self, definition_from_result, show_create_table_sql},
     failure::{Failure, from_mysql, server_role},
@@ -47,7 +47,7 @@ pub async fn check_columns(
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
-    source: &mut Conn,
+    source: (&mut Conn, &mut DefinitionCache),
     target: (&mut Conn, &Profile),
     items: &mut CheckItems,
 ) {
@@ -66,7 +66,7 @@ async fn compare_tables(
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
-    source: &mut Conn,
+    (source, cache): (&mut Conn, &mut DefinitionCache),
     (target, profile): (&mut Conn, &Profile),
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
@@ -95,6 +95,7 @@ async fn compare_tables(
         let Some((model, create)) = read_model_and_sql(source, name, Scope::Upstream).await? else {
             continue;
         };
+        cache.insert(name, &create);
         if let Some(reason) = unsupported_table_reason(&model) {
             let rejected =
                 if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };

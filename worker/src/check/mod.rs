@@ -6,6 +6,7 @@ mod checkpoint;
 mod collations;
 mod columns;
 mod connections;
+mod definition_cache;
 mod definitions;
 pub mod doctor;
 mod dump_lock;
@@ -33,6 +34,7 @@ use dm_proto::{
     worker::{CheckRequest, CheckResponse},
 };
 
+use definition_cache::DefinitionCache;
 pub use items::CheckItems;
 use items::PRE_CHECK_TIMEOUT;
 
@@ -172,7 +174,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         };
         let profile = profile.unwrap_or_default();
         loops::check_replication_loops(request, &subtask, &mut conn, &mut target, items).await;
-        tables::check_tables(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
+        let mut cache = DefinitionCache::default();
+        tables::check_tables(&subtask, &profile, resumes, (&mut conn, &mut cache), &mut target, items).await;
         hazards::check_hazards(&subtask, resumes, &mut conn, Some(&mut target), items).await;
         let obstacles = Box::pin(objects::preview_accounts(&source, &mut conn, &subtask)).await;
         for obstacle in obstacles.unwrap_or_else(|failure| vec![failure]) {
@@ -188,8 +191,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             ))
             .await;
         }
-        definitions::check_target_definitions(&subtask, &profile, resumes, &mut conn, &mut target, items)
-            .await;
+        let cached = (&mut conn, &cache);
+        definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;
         start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);

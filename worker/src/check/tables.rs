@@ -7,7 +7,7 @@ use dm_schema::TableName;
 use dm_target::Profile;
 use mysql_async::Conn;
 
-use super::{CheckItems, binlog_db, collations, columns, expressions, sequences, table_map};
+use super::{CheckItems, DefinitionCache, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
     catalog::{self, StoredObjectKind},
     checkpoint::lookalikes::read_lookalikes,
@@ -23,7 +23,7 @@ pub async fn check_tables(
     subtask: &SubtaskConfig,
     profile: &Profile,
     resumes: bool,
-    source: &mut Conn,
+    (source, cache): (&mut Conn, &mut DefinitionCache),
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
@@ -104,7 +104,7 @@ pub async fn check_tables(
         super::profile::check_name_case(profile, &pairs, items);
     }
     expressions::check_expression_filters(subtask, resumes, &rules, &pairs, source, items).await;
-    columns::check_columns(subtask, resumes, &rules, &pairs, source, (target, profile), items).await;
+    columns::check_columns(subtask, resumes, &rules, &pairs, (source, cache), (target, profile), items).await;
 }
 
 /// Warns about tables that are skipped because they are named like the temporary tables of gh-ost or

@@ -2,6 +2,7 @@
 mod batch;
 mod shared;
 mod timeout;
+mod usage;
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ pub use self::{
     batch::{BatchQuery, StatementRows, convert_rows},
     shared::SharedConnection,
     timeout::QueryTimeout,
+    usage::read_connection_usage,
 };
 use crate::failure::Failure;
 

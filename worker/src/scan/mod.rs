@@ -27,7 +27,9 @@ pub use self::{
     progress::{Progress, apply_rate_limit},
     row_reader::{RowQuery, RowReader, text_values},
     snapshot::{
-        Snapshot, end_of_binlog,
+        Snapshot,
+        connections::join_readers,
+        end_of_binlog,
         read_lock::{ReadLock, list_nontransactional_tables, read_lock_for_dump},
         table_fingerprints::TableFingerprints,
         unlocked::GRANT_LOCK_WORKAROUND,

@@ -128,6 +128,8 @@ pub struct Batch {
     pub rows: u64,
     /// Set if the batch belongs to a load chunk. `txns` is then empty.
     pub chunk: Option<ChunkMark>,
+    /// The chunks from [`Batch::append_chunk`], each with the index of its first statement.
+    pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
     pub part: Option<PartMark>,
 }
@@ -169,6 +171,29 @@ impl Batch {
         self.infile_data = lines;
     }
 
+    /// Returns whether the batch has an entire load chunk and no `LOAD DATA` statement.
+    pub fn is_appendable_chunk(&self) -> bool {
+        self.infile_data.is_empty()
+            && self.chunk.as_ref().is_some_and(|mark| mark.batch_index == 0 && mark.last)
+    }
+
+    /// Appends the chunk of `other`, so that one request commits both. Both batches must satisfy
+    /// [`Self::is_appendable_chunk`]. The caller sets the `origins`.
+    pub fn append_chunk(&mut self, other: Self) {
+        debug_assert!(
+            self.is_appendable_chunk() && other.is_appendable_chunk() && other.appended_chunks.is_empty()
+        );
+        let (first, offset) = (self.statements.len(), self.sql.len());
+        self.sql.extend(other.sql);
+        self.statements.extend(other.statements.into_iter().map(|s| Statement { end: offset + s.end, ..s }));
+        self.checks.extend(other.checks.into_iter().map(|c| Check { statement: first + c.statement, ..c }));
+        self.appended_chunks.extend(other.chunk.map(|mark| (first, mark)));
+        self.changes_session |= other.changes_session;
+        self.changes_time_zone |= other.changes_time_zone;
+        self.tables.extend(other.tables);
+        self.rows += other.rows;
+    }
+
     /// Records the SQL that was appended since the previous statement as a new statement.
     fn end_statement(&mut self, expected: Expected) {
         let (end, txn) = (self.sql.len(), self.txns.len());
@@ -201,7 +226,8 @@ impl Batch {
 
     /// Describes the transactions or the chunk that a statement belongs to, for error messages.
     pub(crate) fn describe_origin(&self, statement: usize) -> String {
-        match (&self.part, &self.chunk) {
+        let appended = self.appended_chunks.iter().rfind(|(first, _)| *first <= statement);
+        match (&self.part, appended.map(|(_, mark)| mark).or(self.chunk.as_ref())) {
             (Some(part), _) => return format!("transaction {}", part.txn),
             (None, Some(chunk)) => return format!("chunk {} of the load", chunk.chunk),
             (None, None) => {}

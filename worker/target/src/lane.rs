@@ -13,7 +13,6 @@ use crate::{
     error::TargetError,
     lane_progress::LaneProgress,
     link::Link,
-    literal,
     meta_rows::origins_marker_sql,
     request::{MissedStatement, Request, Swap},
     resume::CheckpointUpdate,
@@ -107,24 +106,7 @@ impl Lane {
             request.record(&marker);
         }
         request.add_batch(&work.batch, &shared.spec);
-        if let Some(mark) = &work.batch.chunk {
-            let mut sql = format!(
-                "UPDATE {} SET `pieces` = `pieces` + 1, `row_count` = `row_count` + {}, `state` = '{}' WHERE `source_id` = ",
-                shared.names.load,
-                mark.rows,
-                if mark.last { "done" } else { "loading" },
-            )
-            .into_bytes();
-            literal::text(&mut sql, &shared.spec.source_id);
-            sql.extend_from_slice(
-                format!(
-                    " AND `chunk` = {} AND `pieces` = {} AND `state` <> 'done'",
-                    mark.chunk, mark.batch_index
-                )
-                .as_bytes(),
-            );
-            request.record_exactly(&sql, 1);
-        }
+        shared.record_chunks(&mut request, &work.batch);
         let request = request.commit();
         hold(Failpoint::BeforeSend);
         if work.batch.part.is_some() {

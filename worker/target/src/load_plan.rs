@@ -1,12 +1,14 @@
-//! Stores the plan of a load: its chunks and its manifest.
+//! Stores the plan of a load: its chunks, their progress and its manifest.
 
 use std::ops::Range;
 
 use dm_failpoints::{Failpoint, hold};
 
+use crate::batch::Batch;
 use crate::error::TargetError;
 use crate::literal;
 use crate::load::LoadChunk;
+use crate::request::Request;
 use crate::shared::{ControlLane, Shared};
 
 /// The size at which an INSERT of chunk records is split.
@@ -15,6 +17,26 @@ const PLAN_REQUEST_BYTES: usize = 512 << 10;
 pub(crate) const MANIFEST_CHUNK_ID: i64 = -1;
 
 impl Shared {
+    /// Adds the statement that records the progress of the batch's chunks. It aborts the request unless the batch
+    /// is the next one of each chunk.
+    pub(crate) fn record_chunks(&self, request: &mut Request, batch: &Batch) {
+        let Some(first) = &batch.chunk else { return };
+        let marks = std::iter::once(first).chain(batch.appended_chunks.iter().map(|(_, mark)| mark));
+        let (ids, rows): (Vec<String>, String) = marks
+            .map(|mark| (mark.chunk.to_string(), format!(" WHEN {} THEN {}", mark.chunk, mark.rows)))
+            .unzip();
+        let sql = format!(
+            "UPDATE {} SET `pieces` = `pieces` + 1, `row_count` = `row_count` + CASE `chunk`{rows} END, `state` = '{}' \
+             WHERE `source_id` = {} AND `chunk` IN ({}) AND `pieces` = {} AND `state` <> 'done'",
+            self.names.load,
+            if first.last { "done" } else { "loading" },
+            literal::text_literal(&self.spec.source_id),
+            ids.join(", "),
+            first.batch_index,
+        );
+        request.record_exactly(sql.as_bytes(), ids.len() as u64);
+    }
+
     /// Replaces the stored plan. The manifest row is written last, because it marks the plan as complete.
     pub(crate) async fn write_plan(
         &self,

@@ -29,10 +29,9 @@ use self::{
     shapes::{DefinitionGroup, DefinitionGroups, Route},
     trial::Candidate,
 };
-use super::{CheckItems, items::PRE_CHECK_TIMEOUT};
+use super::{CheckItems, DefinitionCache, items::PRE_CHECK_TIMEOUT};
 use crate::{
-    catalog::{self, definition_from_result, show_create_table_sql},
-    connection::BatchQuery as _,
+    catalog,
     failure::{Failure, from_mysql},
     rules::Rules,
     source::SourceIdentity,
@@ -77,7 +76,7 @@ pub async fn check_target_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
     resumes: bool,
-    source: &mut Conn,
+    source: (&mut Conn, &DefinitionCache),
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
@@ -104,7 +103,7 @@ pub async fn check_target_definitions(
     let deadline = Instant::now() + time;
     let mut report = TrialReport::default();
     if let Err(failure) =
-        Box::pin(try_definitions(subtask, profile, (source, target), deadline, &mut report)).await
+        Box::pin(try_definitions(subtask, profile, source, target, deadline, &mut report)).await
     {
         report.error = Some(failure);
     }
@@ -116,7 +115,8 @@ pub async fn check_target_definitions(
 async fn try_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    (source, target): (&mut Conn, &mut Conn),
+    (source, cache): (&mut Conn, &DefinitionCache),
+    target: &mut Conn,
     deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<(), Failure> {
@@ -129,7 +129,7 @@ async fn try_definitions(
     let dialect = translation::definition_dialect(SourceIdentity::read(source).await?.flavor, profile);
     // A third of the time is kept for the target.
     let read_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 2 / 3;
-    let groups = read_definitions(missing, &dialect, source, read_end, report).await?;
+    let groups = read_definitions(missing, &dialect, (source, cache), read_end, report).await?;
     let (mut tried, mut candidates) = (Vec::new(), Vec::new());
     let translate_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 3;
     for group in groups.iter().take_while(|_| Instant::now() < translate_end) {
@@ -218,7 +218,7 @@ async fn without_existing(
 async fn read_definitions(
     routes: Vec<Route>,
     dialect: &Dialect,
-    source: &mut Conn,
+    (source, cache): (&mut Conn, &DefinitionCache),
     deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<Vec<DefinitionGroup>, Failure> {
@@ -227,12 +227,12 @@ async fn read_definitions(
         if Instant::now() >= deadline {
             break;
         }
-        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
-        let results = source.query_batch(&queries).await;
+        let names: Vec<&TableName> = batch.iter().map(|(name, _)| name).collect();
+        let results = cache.read(source, &names).await;
         let results =
             results.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the source's definitions"))?;
         for (route @ (_, to), result) in batch.iter().zip(results) {
-            let Some(create) = definition_from_result(result) else {
+            let Some(create) = result else {
                 // The table was dropped after it was listed.
                 report.decided += 1;
                 continue;

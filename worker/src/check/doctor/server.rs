@@ -7,7 +7,7 @@ use mysql_async::Conn;
 
 use super::findings::Findings;
 use crate::{
-    check::connections,
+    connection::read_connection_usage,
     failure::{Failure, from_mysql},
 };
 
@@ -86,7 +86,7 @@ impl ServerSettings {
              next to the server's host and port in the configuration.";
             findings.add(Severity::Notice, "database-without-tls", "is accessed without TLS", advice);
         }
-        let usage = connections::read_connection_usage(conn).await;
+        let usage = read_connection_usage(conn).await;
         let (max, used) = usage
             .map_err(|e| from_mysql(&e, scope, "cannot read the number of connections of the server"))?;
         if max.saturating_sub(used) < needed {

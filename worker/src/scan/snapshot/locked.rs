@@ -157,6 +157,7 @@ async fn open_under_lock(
         upper_bound: None,
         method,
         fingerprints: TableFingerprints::default(),
+        threads: 1,
     })
 }
 

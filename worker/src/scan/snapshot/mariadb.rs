@@ -13,12 +13,17 @@ use crate::{failure::Failure, scan::QUERY_TIMEOUT};
 
 /// The maximum number of attempts to start all connections' snapshots without a commit between them.
 const MAX_ATTEMPTS: usize = 50;
+/// On a busy source, many connections rarely agree. Later attempts use only one connection per thread.
+const ATTEMPTS_WITH_OPTIONAL_CONNECTIONS: usize = 10;
 
 /// Starts a snapshot on all connections, and retries until they report the same binlog position. If they
 /// never do, keeps only the connections that agree with `conn`.
-pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot, Failure> {
+pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>, threads: usize) -> Result<Snapshot, Failure> {
     let mut positions = Vec::new();
-    for _ in 0..MAX_ATTEMPTS {
+    for attempt in 0..MAX_ATTEMPTS {
+        if attempt == ATTEMPTS_WITH_OPTIONAL_CONNECTIONS {
+            extra_conns.truncate(threads - 1);
+        }
         let opening = iter::once(&mut conn).chain(&mut extra_conns).map(begin_with_position);
         positions = QUERY_TIMEOUT.run("cannot open a snapshot on the source", try_join_all(opening)).await?;
         if positions.iter().all(|position| position == &positions[0]) {
@@ -38,6 +43,7 @@ pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>) -> Result<Snapshot
         upper_bound: None,
         method,
         fingerprints: TableFingerprints::default(),
+        threads: 1,
     })
 }
 
@@ -51,6 +57,7 @@ pub async fn open_without_binlog(mut conn: Conn) -> Result<Snapshot, Failure> {
         upper_bound: None,
         method: "MariaDB consistent snapshot, one reader",
         fingerprints: TableFingerprints::default(),
+        threads: 1,
     })
 }
 

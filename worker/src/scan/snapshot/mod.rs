@@ -1,4 +1,5 @@
 //! A consistent snapshot of the source on several connections, and its binlog position.
+pub mod connections;
 mod locked;
 mod mariadb;
 pub mod read_lock;
@@ -27,6 +28,8 @@ pub struct Snapshot {
     pub conn: Conn,
     /// Further connections with the same read view.
     pub extra_conns: Vec<Conn>,
+    /// The number of connections that may execute a statement at the same time.
+    pub threads: usize,
     /// The snapshot contains every transaction up to this position. Unless `upper_bound` is set, it contains
     /// no later one.
     pub location: BinlogLocation,
@@ -40,7 +43,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Opens a snapshot on up to `readers` connections.
+    /// Opens a snapshot for up to `readers` concurrent readers.
     ///
     /// `wanted` selects the tables that will be read. The function acquires `lock`, so its tables do not
     /// change after the moment of the snapshot.
@@ -52,19 +55,21 @@ impl Snapshot {
     ) -> Result<Self, Failure> {
         let mut fingerprints = TableFingerprints::read(context, readers, wanted).await?;
         let source = &context.source;
-        let conn = connect_for_scan(source).await?;
-        let extra_conns = try_join_all((1..readers).map(|_| connect_for_scan(source))).await?;
+        let mut conn = connect_for_scan(source).await?;
+        let mut extra_conns = try_join_all((1..readers).map(|_| connect_for_scan(source))).await?;
+        let (threads, tables) = (1 + extra_conns.len(), fingerprints.names().count());
+        extra_conns.extend(connections::open_optional(source, &mut conn, threads, tables).await?);
         let opened = match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.acquire(source).await?;
                 match needs_no_position(context) {
                     true => mariadb::open_without_binlog(conn).await?,
-                    false => mariadb::open(conn, extra_conns).await?,
+                    false => mariadb::open(conn, extra_conns, threads).await?,
                 }
             }
             Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
         };
-        Ok(Self { fingerprints, ..opened })
+        Ok(Self { fingerprints, threads, ..opened })
     }
 
     /// Describes the locking method and the binlog position for the progress report.
@@ -80,13 +85,14 @@ impl Snapshot {
     /// Takes the metadata locks of `tables` on every connection. A connection that opened a table later would
     /// queue behind an `ALTER TABLE` that is itself waiting for another connection of the snapshot.
     pub async fn lock_definitions(&mut self, tables: &[TableName]) -> Result<(), Failure> {
+        let threads = self.threads;
         let locking = self.conns().map(async |conn| {
             for table in tables {
                 lock_definition(conn, table, 0).await?;
             }
             Ok::<_, Failure>(())
         });
-        try_join_all(locking).await.map(drop)
+        connections::join_readers(locking, threads).await.map(drop)
     }
 
     /// Returns the connections in the order of [`Self::conns`].

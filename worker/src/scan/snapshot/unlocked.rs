@@ -61,6 +61,7 @@ pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, 
                 false => "no lock, concurrent commits will be replayed from the binlog",
             },
             fingerprints: TableFingerprints::default(),
+            threads: 1,
         });
     }
     Err(Failure::new(

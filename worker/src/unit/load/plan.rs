@@ -4,7 +4,6 @@ use std::collections::{HashMap, VecDeque};
 use dm_binlog::Flavor;
 use dm_schema::{ExtractedColumn, TableModel, TableName};
 use dm_target::LoadChunk;
-use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
@@ -14,12 +13,15 @@ use crate::{
     rules::Rules,
     scan::{
         CHUNK_BYTES, ChunkPlan, DatabaseList, MIN_CHUNK_ROWS, Snapshot, TableDefinition, TableFingerprints,
-        list_tables, lock_and_probe_size, table_changed_error,
+        join_readers, list_tables, lock_and_probe_size, table_changed_error,
     },
 };
 
 /// Up to this many open tables do not slow down a connection.
 const SHARE_ALL_TABLES_LIMIT: usize = 100;
+const TINY_TABLE_ROWS: u64 = 100;
+/// The maximum number of tiny tables that one request writes.
+pub const GROUP_TABLES: usize = 25;
 const LONG_ROW_BYTES: u64 = 1024;
 /// The number of target table definitions that are read in one round trip.
 pub const PREFETCH_TABLES: usize = 100;
@@ -90,7 +92,7 @@ impl LoadPlan {
 
     /// Splits all tables into chunks concurrently, and numbers the chunks in plan order.
     async fn split_tables(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
-        let tables = &self.tables;
+        let (tables, threads) = (&self.tables, snapshot.threads);
         let queue = Mutex::new(TableQueue::new(tables));
         let splitting = snapshot.conns().enumerate().map(async |(reader, conn)| {
             let mut ranges = Vec::new();
@@ -109,7 +111,7 @@ impl LoadPlan {
                 ));
             }
         });
-        let mut ranges: Vec<_> = try_join_all(splitting).await?.into_iter().flatten().collect();
+        let mut ranges: Vec<_> = join_readers(splitting, threads).await?.into_iter().flatten().collect();
         ranges.sort_by_key(|(index, _)| *index);
         let mut next = 0;
         for (table, (_, ranges)) in self.tables.iter_mut().zip(ranges) {
@@ -147,16 +149,20 @@ async fn read_tables(
 ) -> Result<Vec<LoadTable>, Failure> {
     let (fingerprints, readers) =
         (&std::mem::take(&mut snapshot.fingerprints), 1 + snapshot.extra_conns.len());
+    let threads = snapshot.threads;
+    // Tables are created in plan order. Among many connections, only consecutive tables can fill a group.
+    let run = if readers > threads { GROUP_TABLES } else { 1 };
     let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
         let mut read = Vec::new();
-        for (listed, target) in copied.iter().skip(reader).step_by(readers) {
+        for (listed, target) in copied.chunks(run).skip(reader).step_by(readers).flatten().collect::<Vec<_>>()
+        {
             let table = LoadTable::read(conn, fingerprints, rules, listed, target.clone()).await?;
             read.push(LoadTable { reader: Some(reader), ..table });
         }
         Ok::<_, Failure>(read.into_iter())
     });
-    let mut read = try_join_all(reading).await?;
-    Ok((0..copied.len()).filter_map(|index| read[index % readers].next()).collect())
+    let mut read = join_readers(reading, threads).await?;
+    Ok((0..copied.len()).filter_map(|index| read[index / run % readers].next()).collect())
 }
 
 /// A key range or dump file that remains to be read.
@@ -250,6 +256,15 @@ impl LoadTable {
     /// Returns the parsed definition of the source table.
     pub fn model(&self) -> &TableModel {
         &self.definition.model
+    }
+
+    /// Returns whether the table is one of many, and has so few rows that it may share a request with other tables.
+    /// An index build could overtake such a request.
+    pub fn is_tiny(&self) -> bool {
+        self.reader.is_some()
+            && self.is_small
+            && self.rows_estimate <= TINY_TABLE_ROWS
+            && !self.defers_indexes
     }
 
     /// Returns whether the rows are so long that `INSERT` is faster than `LOAD DATA`, which servers parse

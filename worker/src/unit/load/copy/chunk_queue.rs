@@ -132,7 +132,7 @@ impl<'a> ChunkQueue<'a> {
             replacing: writer.replacing(),
             replaces: table.replaces
                 || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.defers_indexes,
-            load_data: if self.use_load_data && !contends && !table.has_long_rows() {
+            load_data: if self.use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
                 writer.load_data_writer()
             } else {
                 None

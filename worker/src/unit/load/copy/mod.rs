@@ -2,16 +2,17 @@
 mod batches;
 mod chunk_queue;
 mod chunk_reader;
+mod table_group;
 
 use std::{collections::HashSet, sync::Arc};
 
 use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
-use dm_target::Attachment;
+use dm_target::{Attachment, Batch};
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use tokio::sync::{
-    Mutex,
+    Mutex, Semaphore,
     mpsc::{self, UnboundedSender},
     watch,
 };
@@ -22,6 +23,7 @@ use self::{
     batches::ChunkBatch,
     chunk_queue::{ChunkQueue, ReaderJob},
     chunk_reader::{ChunkReader, TableCopy},
+    table_group::TableGroup,
 };
 use super::{
     deferred_indexes::CopiedTable,
@@ -33,7 +35,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    guards::loops::{LoopGuard, OriginMarker},
+    guards::loops::{LoopGuard, Origin, OriginMarker},
     rules::Rules,
     scan::{ChunkPlan, Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
 };
@@ -114,7 +116,9 @@ impl Copier<'_> {
             index
         };
         let progress_indexes = plan.tables.iter().map(register).collect();
-        let shared = self.shared_tables(plan, conns.len())?;
+        let threads = conns.len().min(self.context.subtask.mydumper.threads as usize).max(1);
+        let turns = Semaphore::new(threads);
+        let shared = self.shared_tables(plan, threads)?;
         // LOAD DATA costs the target less than INSERT.
         let use_load_data =
             self.context.profile.load_data == Some(true) && !self.context.retry_hints.loads_with_inserts();
@@ -127,7 +131,7 @@ impl Copier<'_> {
             use_load_data,
         ));
         let reading =
-            conns.into_iter().enumerate().map(|(reader, conn)| self.run_reader(reader, conn, &queue));
+            conns.into_iter().enumerate().map(|(reader, conn)| self.run_reader(reader, conn, &queue, &turns));
         let (conns, parts): (Vec<Conn>, Vec<CopyTotals>) = try_join_all(reading).await?.into_iter().unzip();
         let sum = |sum: CopyTotals, part: CopyTotals| CopyTotals {
             rows: sum.rows + part.rows,
@@ -148,21 +152,32 @@ impl Copier<'_> {
     }
 
     /// Takes chunks from the queue and copies them until none remain. Returns the connection and this
-    /// reader's totals.
+    /// reader's totals. A reader needs one of the `turns`, because there can be more connections than `threads`.
     async fn run_reader(
         &self,
         reader: usize,
         mut conn: Conn,
         queue: &Mutex<ChunkQueue<'_>>,
+        turns: &Semaphore,
     ) -> Result<(Conn, CopyTotals), Failure> {
         let (mut copied, mut current_table, mut created) =
             (CopyTotals::default(), None, self.created_tables.clone());
+        let (mut group, mut turn) = (TableGroup::default(), None);
         loop {
+            // Readers alternate after each chunk or group, so that a large table cannot delay a locked one.
+            if group.is_empty() {
+                drop(turn.take());
+                turn = Some(turns.acquire().await.map_err(|e| Failure::internal(e.to_string()))?);
+            }
             let created_count = *created.borrow_and_update();
             let job = queue.lock().await.next_job(reader, current_table, created_count).await?;
+            if !matches!(&job, ReaderJob::StartTable(table) if table.table().is_tiny()) {
+                self.submit_group(&mut group).await?;
+            }
             let (table, chunk) = match job {
                 ReaderJob::Done => return Ok((conn, copied)),
                 ReaderJob::WaitForTable => {
+                    turn = None;
                     // The timeouts of the CREATE statements limit this wait.
                     created.changed().await.map_err(|_| {
                         Failure::internal(
@@ -188,7 +203,7 @@ impl Copier<'_> {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
-            conn = self.copy_chunk(conn, &table, chunk, &mut copied).await?;
+            conn = self.copy_chunk(conn, &table, chunk, &mut group, &mut copied).await?;
             if table.finish_chunk() {
                 self.finish_table(&table);
             }
@@ -209,17 +224,17 @@ impl Copier<'_> {
     }
 
     /// Reads one chunk and submits its batches, then returns the connection. The chunk of a locked table is
-    /// completed only if the lock is still held.
+    /// completed only if the lock is still held. A tiny table joins `group` instead of being submitted.
     async fn copy_chunk(
         &self,
         conn: Conn,
         table: &Arc<TableCopy>,
         chunk: usize,
+        group: &mut TableGroup,
         copied: &mut CopyTotals,
     ) -> Result<Conn, Failure> {
         let LoadTable { source, target, .. } = table.table();
         let origin = LoopGuard::new(self.context).check(source, target, &OriginMarker::default())?;
-        let origins = OriginMarker { origins: [origin].into(), ..OriginMarker::default() }.encode();
         let (batches, mut receiver) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
@@ -234,7 +249,8 @@ impl Copier<'_> {
         // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
         while let Some(batch) = receiver.recv().await {
-            self.submit_batch(table.progress_index, batch, &origins, copied).await?;
+            let batch = self.admit_batch(table, batch, copied).await;
+            self.submit_batch(batch, origin).await?;
         }
         let (conn, last) = reading.await.map_err(|e| {
             Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
@@ -242,7 +258,15 @@ impl Copier<'_> {
         if self.lock.covers(source) {
             self.lock.verify_held().await?;
         }
-        self.submit_batch(table.progress_index, last, &origins, copied).await?;
+        let last = self.admit_batch(table, last, copied).await;
+        if table.table().is_tiny() && TableGroup::accepts(&last, self.max_packet) {
+            group.add(last, origin);
+            if group.is_full() {
+                self.submit_group(group).await?;
+            }
+        } else {
+            self.submit_batch(last, origin).await?;
+        }
         Ok(conn)
     }
 
@@ -262,25 +286,27 @@ impl Copier<'_> {
             && !self.is_resumed
     }
 
-    /// Queues a batch for the target and counts its rows. Waits for the throttle, and while too many bytes
-    /// are in flight.
-    async fn submit_batch(
-        &self,
-        progress_index: usize,
-        ChunkBatch { mut batch, rows, bytes }: ChunkBatch,
-        origins: &[u8],
-        copied: &mut CopyTotals,
-    ) -> Result<(), Failure> {
-        let context = self.context;
-        batch.origins = origins.to_vec();
+    /// Waits until the throttle allows a batch, and counts its rows.
+    async fn admit_batch(&self, table: &TableCopy, read: ChunkBatch, copied: &mut CopyTotals) -> Batch {
+        let ChunkBatch { batch, rows, bytes } = read;
         self.throttle.acquire(rows, bytes).await;
+        self.progress.add_read_rows(table.progress_index, rows, bytes);
+        (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
+        batch
+    }
+
+    /// Queues a batch of one table for the target. Waits while too many bytes are in flight.
+    async fn submit_batch(&self, mut batch: Batch, origin: Origin) -> Result<(), Failure> {
+        batch.origins = OriginMarker { origins: [origin].into(), ..OriginMarker::default() }.encode();
         if let Some(mark) = &batch.chunk {
             self.attachment.wait_for_chunk_capacity(mark.chunk).await;
         }
-        let submitted = self.attachment.submit(batch).await;
-        submitted.map_err(|e| target_error(context, &e))?;
-        self.progress.add_read_rows(progress_index, rows, bytes);
-        (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
-        Ok(())
+        self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))
+    }
+
+    /// Queues the group's tables for the target, if it has any.
+    async fn submit_group(&self, group: &mut TableGroup) -> Result<(), Failure> {
+        let Some(batch) = group.take() else { return Ok(()) };
+        self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))
     }
 }
