@@ -64,7 +64,10 @@ async fn measure_table_scaling(table: &mut Table, tables: u32) -> Result<()> {
         };
         Box::pin(load::run(&options)).await?.ours.first().map(|ours| ours.time).context("no load")
     };
-    let (few, many) = (time(tables).await?, time(tables * 10).await?);
+    // One short load depends too much on the machine's varying speed, so four of them surround the long one.
+    let before = time(tables).await? + time(tables).await?;
+    let many = time(tables * 10).await?;
+    let few = (before + time(tables).await? + time(tables).await?) / 4;
     let times = [format_seconds(many), format!("{tables} tables {}", format_seconds(few))];
     let what = format!("load of {} tables, times as long", tables * 10);
     table.add(&what, times, many.div_duration_f64(few), Goal::AtMost(12.0));
