@@ -2,12 +2,11 @@
 //! unchanged.
 use std::{fs, path::PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{MetaStage, ProcessError, Stage, SubtaskReport};
-use dm_tests::{Flavor, Program, Scratch, free_port};
+use dm_tests::{Flavor, Program, Scratch, cache_dir, free_port};
 
 use crate::{
-    first_version::first_worker,
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
     leader::Leader,
     load_resume::wait_for_sync_unit,
@@ -229,4 +228,11 @@ async fn the_first_version_refuses_them_too() -> Result<()> {
     );
     println!("{}", format_error(&error));
     Ok(())
+}
+
+/// Returns the path of the worker binary of commit 9d37e4f.
+fn first_worker() -> Result<PathBuf> {
+    let program = cache_dir().join("build-9d37e4f/dm-worker");
+    ensure!(program.is_file(), "there is no {}: run deploy/earlier-build.sh", program.display());
+    Ok(program)
 }

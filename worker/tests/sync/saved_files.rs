@@ -15,10 +15,9 @@ const MAX_LITERAL_RUN: usize = 100;
 pub struct SavedFiles(PathBuf);
 
 impl SavedFiles {
-    pub fn named(name: &str) -> Result<Self> {
-        Ok(Self(
-            Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("tests/sync/fixtures/9d37e4f").join(name),
-        ))
+    pub fn named(release: &str, name: &str) -> Result<Self> {
+        let fixtures = Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("tests/sync/fixtures");
+        Ok(Self(fixtures.join(release).join(name)))
     }
 
     pub fn clear(&self) -> Result<()> {

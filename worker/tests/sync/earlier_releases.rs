@@ -1,20 +1,18 @@
-//! The worker resumes from the state that the worker of commit 9d37e4f left when it was killed.
+//! The worker resumes from the state that the worker of an earlier release left when it was killed.
 //!
 //! Task `t1` has loaded `shop`, replicates it with validation, and is blocked at a DDL that is recorded but
 //! not executed. Task `t2` is in the middle of loading `big`. The source has a relay log. `make_fixtures`
 //! creates the files.
-use std::path::PathBuf;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, LoadLimit, MetaStage, Stage, SubtaskReport};
-use dm_tests::{Database, DatabaseOptions, Flavor, cache_dir, wait_until};
+use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    first_version_files::SavedFiles,
     fixture::{WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
     load_resume::TIMEOUT,
+    saved_files::SavedFiles,
     validation::{configure_validator, validation_report},
 };
 
@@ -24,6 +22,8 @@ type Case = (&'static str, Flavor, bool);
 const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
 const MYSQL: Case = ("mysql", Flavor::MySql, true);
 const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
+
+const RELEASES: [&str; 2] = ["9d37e4f", "d56c9fa"];
 
 /// The term of the last leader that the saved worker accepted.
 const TERM: u64 = 3;
@@ -81,13 +81,6 @@ const AFTER_KILL: [&str; 9] = [
 /// again.
 const COPIED_ROW: &str = "id = 0";
 
-/// Returns the path of the worker binary of commit 9d37e4f.
-pub fn first_worker() -> Result<PathBuf> {
-    let program = cache_dir().join("build-9d37e4f/dm-worker");
-    ensure!(program.is_file(), "there is no {}: run deploy/earlier-build.sh", program.display());
-    Ok(program)
-}
-
 /// Starts the servers without a worker, runs the statements on the source, and resets its binlog.
 async fn start_servers((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
     let options = DatabaseOptions { gtid, server_id: Some(77), ..DatabaseOptions::default() };
@@ -126,11 +119,10 @@ async fn wait_for_sync_unit(leader: &Leader, task: &str) -> Result<()> {
     leader.wait_for_subtask("the sync unit runs", TIMEOUT, syncs).await.map(drop)
 }
 
-/// Runs the worker of commit 9d37e4f up to the state described above, kills it, and saves its files.
-async fn record_fixture(case: Case) -> Result<()> {
+/// Runs the worker in `DM_BIN_DIR` up to the state described above, kills it, and saves its files.
+async fn record_fixture(release: &str, case: Case) -> Result<()> {
     let mut fixture = start_servers(case, &BEFORE_BINLOG).await?;
     fixture.source.run(&LOADED).await?;
-    fixture.program = first_worker()?;
     fixture.start_worker()?;
     let leader = fixture.leader(TERM).await?;
     let mut sources = bind_both_tasks(&mut fixture, 1, MetaStage::MetaNone);
@@ -165,27 +157,36 @@ async fn record_fixture(case: Case) -> Result<()> {
     .await?;
     reader.disconnect().await?;
 
-    let saved = SavedFiles::named(case.0)?;
+    let saved = SavedFiles::named(release, case.0)?;
     saved.clear()?;
     saved.save_target(&fixture.target, &["dm_meta", "shop", "big"]).await?;
     saved.save_worker(&fixture.scratch.path().join("data-w1"))?;
     saved.save_binlog(&mut fixture.source).await
 }
 
-/// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only make_fixtures`
+/// `RAFT_DM_RELEASE=COMMIT DM_BIN_DIR=PROGRAMS cargo test --test sync make_fixtures -- --ignored`
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "regenerates the fixtures with the binaries of commit 9d37e4f"]
+#[ignore = "regenerates the fixtures with the programs of an earlier release"]
 async fn make_fixtures() -> Result<()> {
+    let release = std::env::var("RAFT_DM_RELEASE").context("set RAFT_DM_RELEASE to the release's commit")?;
+    std::env::var("DM_BIN_DIR").context("set DM_BIN_DIR to the directory of the release's programs")?;
     for case in [MARIADB, MYSQL, POSITIONS] {
-        record_fixture(case).await.context(case.0)?;
+        record_fixture(&release, case).await.context(case.0)?;
     }
     Ok(())
 }
 
-async fn resume_from_fixture(case: Case) -> Result<()> {
+async fn resume_from_each_release(case: Case) -> Result<()> {
+    for release in RELEASES {
+        resume_from_fixture(release, case).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
     let mut fixture =
         start_servers(case, &[&BEFORE_BINLOG[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
-    let saved = SavedFiles::named(case.0)?;
+    let saved = SavedFiles::named(release, case.0)?;
     tokio::try_join!(saved.restore_binlog(&mut fixture.source), saved.restore_target(&fixture.target))?;
     let data = fixture.scratch.path().join("data-w1");
     saved.restore_worker(&data)?;
@@ -253,15 +254,15 @@ async fn resume_from_fixture(case: Case) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_resumes_by_gtid() -> Result<()> {
-    resume_from_fixture(MARIADB).await
+    resume_from_each_release(MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_gtid() -> Result<()> {
-    resume_from_fixture(MYSQL).await
+    resume_from_each_release(MYSQL).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_position() -> Result<()> {
-    resume_from_fixture(POSITIONS).await
+    resume_from_each_release(POSITIONS).await
 }
