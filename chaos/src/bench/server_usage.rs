@@ -2,7 +2,7 @@
 use std::{fmt, time::Duration};
 
 use anyhow::{Context, Result};
-use dm_tests::Database;
+use dm_tests::{Database, wait_until};
 use mysql_async::prelude::Queryable as _;
 
 use super::usage::{ProcessUsage, unused_cpu_times};
@@ -10,6 +10,26 @@ use super::usage::{ProcessUsage, unused_cpu_times};
 /// The InnoDB metrics that count waits for a table lock (AUTO-INC), for log buffer space, and for a free
 /// page.
 const WAITS: [&str; 3] = ["lock_table_lock_waits", "log_waits", "buffer_pool_wait_free"];
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time over which CPU usage is measured. InnoDB's background threads wake up once per second.
+const IDLE_SAMPLE: Duration = Duration::from_secs(2);
+
+/// Waits until each server uses less than a twentieth of a core, and flushes their files to disk.
+///
+/// After a burst of writes, InnoDB purges and flushes for seconds, which would slow down the tool that is measured next.
+pub async fn wait_until_idle(servers: &[&Database]) -> Result<()> {
+    let cpu_times = || {
+        servers.iter().map(|server| ProcessUsage::for_pid(server.pid()?).cpu()).collect::<Result<Vec<_>>>()
+    };
+    wait_until(IDLE_TIMEOUT, "the servers to be idle", async || {
+        let before = cpu_times()?;
+        tokio::time::sleep(IDLE_SAMPLE).await;
+        Ok(cpu_times()?.into_iter().zip(before).all(|(after, before)| after < before + IDLE_SAMPLE / 20))
+    })
+    .await?;
+    rustix::fs::sync();
+    Ok(())
+}
 
 /// Resource counters since the servers started.
 #[derive(Debug, Clone, Copy, Default)]

@@ -11,6 +11,7 @@ use mysql_async::{Conn, Row, prelude::Queryable};
 use super::{
     Servers, lag,
     replica::{gtid_position, start_replica, time_catch_up, wait_for_position},
+    server_usage::wait_until_idle,
     setting::{ServerLink, Setting},
     usage::ProcessUsage,
     workload::{self, SCHEMA, Workload},
@@ -188,6 +189,8 @@ async fn measure_backlog(
     let end = gtid_position(&mut conn, TIMEOUT).await?;
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
+    let servers: Vec<&Database> = replicas.iter().chain([&deployment.source, &deployment.target]).collect();
+    wait_until_idle(&servers).await?;
 
     let worker = ProcessUsage::for_pid(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
     let target = ProcessUsage::for_pid(deployment.target.pid()?);
@@ -212,6 +215,7 @@ async fn measure_backlog(
     let mut native = Vec::new();
     let mut native_cpu = Duration::ZERO;
     for (n, conn) in conns.iter_mut().enumerate() {
+        wait_until_idle(&servers).await?;
         let usage = ProcessUsage::for_pid(replicas[n].pid()?);
         let before = usage.cpu()?;
         progress("applying with the replica");

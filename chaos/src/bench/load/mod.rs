@@ -15,7 +15,7 @@ use self::{
 };
 use super::{
     Servers,
-    server_usage::ServerUsage,
+    server_usage::{ServerUsage, wait_until_idle},
     setting::{ServerLink, Setting},
     usage::ProcessUsage,
 };
@@ -109,11 +109,11 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    /// Starts an empty target, and flushes the writes of earlier copies to disk.
+    /// Starts an empty target, and waits until both servers are idle.
     async fn start_target(&self) -> Result<Database> {
         let server = self.options.servers.target;
         let target = Database::start(server, self.options.setting.server(server, "2G")).await?;
-        rustix::fs::sync();
+        wait_until_idle(&[&self.source, &target]).await?;
         Ok(target)
     }
 
