@@ -44,6 +44,19 @@ impl KeyRange {
         )
     }
 
+    /// Returns the queries for the lowest and the highest key of the range, or `None` unless the key is a single integer
+    /// column whose values are unique. `MIN()` and `MAX()` would scan all of a descending index.
+    pub fn integer_span_sql(&self, modifiers: &str, quoted_table: &str) -> Option<[String; 2]> {
+        let [KeyColumn { quoted, literal: LiteralKind::Integer, .. }] = self.key.columns.as_slice() else {
+            return None;
+        };
+        let range = self.where_clause();
+        let query = |order| {
+            format!("SELECT {modifiers}{quoted} FROM {quoted_table}{range} ORDER BY {quoted} {order} LIMIT 1")
+        };
+        self.key.is_unique.then(|| ["ASC", "DESC"].map(query))
+    }
+
     /// Returns the condition of [`Self::where_clause`], or `None` for the full range.
     pub fn condition(&self) -> Option<String> {
         self.where_clause().strip_prefix(" WHERE ").map(str::to_owned)
@@ -158,12 +171,6 @@ impl SplitKey {
         }
         let is_unique = key.unique && columns.len() == key.parts.len();
         (!columns.is_empty()).then_some(Self { columns, nullable: false, is_unique })
-    }
-
-    /// Returns whether the key is a single integer column whose values are unique.
-    pub fn is_unique_integer(&self) -> bool {
-        self.is_unique
-            && matches!(self.columns.as_slice(), [column] if column.literal == LiteralKind::Integer)
     }
 
     /// Returns the names of the columns, in index order.

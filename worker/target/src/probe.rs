@@ -30,7 +30,7 @@ const SETTINGS: [(&str, u8); 4] = [
 /// MariaDB logs a statement's text together with its rows, which doubles the binlog of a load. Some versions
 /// require a privilege to disable that.
 const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
-/// With MySQL's default of 1 MiB, an index build merges many small sorted runs. More than 16 MiB is no faster.
+/// With MySQL's default of 1 MiB, an index build merges many small sorted runs. More than 16 MiB gains little.
 const LARGER_DDL_BUFFER: &str = "SET SESSION innodb_ddl_buffer_size = 16777216";
 
 /// Without this setting a `TIMESTAMP NOT NULL` column gains a default and `ON UPDATE`. MySQL 5.7 can require SUPER for it.

@@ -35,6 +35,16 @@ const SPLITTABLE_TABLES: &[(&str, &str)] = &[
     ("n INT, v INT, UNIQUE (n)", "IF(i % 3, i, NULL), i"),
     ("n INT NOT NULL, v INT, UNIQUE (n, v)", "i DIV 3, NULL"),
 ];
+/// The tables that are split without a scan.
+const DENSE_TABLES: &[(&str, &str)] = &[
+    ("id INT PRIMARY KEY", "i - 150"),
+    ("id INT, PRIMARY KEY (id DESC)", "i"),
+    ("id INT(8) ZEROFILL PRIMARY KEY", "i + i DIV 4"),
+    ("id BIGINT UNSIGNED PRIMARY KEY", "18446744073709551314 + i"),
+    ("id BIGINT PRIMARY KEY", "-9223372036854775808 + i"),
+    // Some chunks are empty.
+    ("id SMALLINT NOT NULL, UNIQUE (id)", "IF(i < 100, i, i + 100)"),
+];
 const UNSPLITTABLE_TABLES: &[(&str, &str)] = &[
     ("n INT, KEY (n)", "i"),
     ("f DOUBLE PRIMARY KEY", "i / 3"),
@@ -47,12 +57,20 @@ async fn query_count(conn: &mut Conn, sql: String) -> u64 {
     number.unwrap()
 }
 
+/// Returns the number of index entries that the session has read sequentially.
+async fn scanned_keys(conn: &mut Conn) -> u64 {
+    let sql = "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_read_next', 'Handler_read_prev')";
+    let counters: Vec<(String, u64)> = conn.query(sql).await.unwrap();
+    counters.iter().map(|(_, count)| count).sum()
+}
+
 async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) {
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
     let mut conn = connect_for_scan(&test_source_config(&source)).await.unwrap();
-    for (table_index, (columns, values)) in SPLITTABLE_TABLES.iter().chain(UNSPLITTABLE_TABLES).enumerate() {
+    let tables = [SPLITTABLE_TABLES, DENSE_TABLES, UNSPLITTABLE_TABLES].concat();
+    for (table_index, case @ (columns, values)) in tables.iter().enumerate() {
         let name = TableName::new("d", format!("t{table_index}"));
         let table = name.quoted();
         let fill = |from: u32, to: u32| {
@@ -67,12 +85,16 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
         let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
         let model =
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
-        let plan = ChunkPlan::split_by_rows(&mut conn, family, &table, &model, ROWS_PER_CHUNK).await.unwrap();
+        let scanned_before = scanned_keys(&mut conn).await;
+        let plan = ChunkPlan::split(&mut conn, family, &table, &model, 300, ROWS_PER_CHUNK).await.unwrap();
+        if DENSE_TABLES.contains(case) {
+            assert_eq!(scanned_keys(&mut conn).await, scanned_before, "{columns}: the key was scanned");
+        }
         let chunks = plan.conditions.len();
-        if table_index < SPLITTABLE_TABLES.len() {
-            assert!(chunks >= 9, "{columns}: {chunks} chunks: {:?}", plan.conditions);
-        } else {
+        if UNSPLITTABLE_TABLES.contains(case) {
             assert_eq!(plan.conditions, [""], "{columns}");
+        } else {
+            assert!((9..=20).contains(&chunks), "{columns}: {chunks} chunks: {:?}", plan.conditions);
         }
         // Insert rows beyond the previous minimum and maximum.
         for sql in [fill(0, 0), fill(301, 301)] {

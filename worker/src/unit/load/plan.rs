@@ -99,16 +99,11 @@ impl LoadPlan {
             loop {
                 let next = queue.lock().pop(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(ranges) };
-                let LoadTable { source, definition, row_bytes, is_small, .. } = &tables[index];
-                if *is_small {
-                    ranges.push((index, ChunkPlan::single_chunk()));
-                    continue;
-                }
-                ranges.push((
-                    index,
-                    ChunkPlan::split_by_size(conn, flavor, &source.quoted(), &definition.model, *row_bytes)
-                        .await?,
-                ));
+                let chunks = match tables[index].is_small {
+                    true => ChunkPlan::single_chunk(),
+                    false => tables[index].plan_chunks(conn, flavor).await?,
+                };
+                ranges.push((index, chunks));
             }
         });
         let mut ranges: Vec<_> = join_readers(splitting, threads).await?.into_iter().flatten().collect();
@@ -276,11 +271,15 @@ impl LoadTable {
 
     /// Splits the table into new chunks, numbers them from `next_id`, and advances `next_id`.
     pub async fn split(&mut self, conn: &mut Conn, flavor: Flavor, next_id: &mut u64) -> Result<(), Failure> {
-        let ranges =
-            ChunkPlan::split_by_size(conn, flavor, &self.source.quoted(), self.model(), self.row_bytes)
-                .await?;
+        let ranges = self.plan_chunks(conn, flavor).await?;
         self.set_chunks(ranges, next_id);
         Ok(())
+    }
+
+    async fn plan_chunks(&self, conn: &mut Conn, flavor: Flavor) -> Result<ChunkPlan, Failure> {
+        let chunk_rows = ChunkPlan::rows_per_chunk(self.row_bytes);
+        ChunkPlan::split(conn, flavor, &self.source.quoted(), self.model(), self.rows_estimate, chunk_rows)
+            .await
     }
 
     /// Replaces the table's chunks with `ranges`, numbers them from `next_id`, and advances `next_id`.

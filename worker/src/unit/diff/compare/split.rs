@@ -70,15 +70,12 @@ async fn compute_bound(
     rows: u64,
     estimated_rows: u64,
 ) -> TableResult<Option<KeyBound>> {
-    if !range.key().is_unique_integer() || estimated_rows < rows {
+    let Some(queries) = range.integer_span_sql("", table).filter(|_| estimated_rows >= rows) else {
         return Ok(None);
-    }
-    let column = range.key().column_list();
-    let found = session
-        .query(&[format!("SELECT MIN({column}), MAX({column}) FROM {table}{}", range.where_clause())])
-        .await?;
+    };
+    let found = session.query(&queries).await?;
     let number =
-        |index: usize| found.first()?.first()?.get_opt::<String, _>(index)?.ok()?.parse::<i128>().ok();
+        |index: usize| found.get(index)?.first()?.get_opt::<String, _>(0)?.ok()?.parse::<i128>().ok();
     let is_dense = |(first, last): &(i128, i128)| {
         (i128::from(rows)..i128::from(estimated_rows * MAX_DENSE_SPAN)).contains(&(last - first))
     };

@@ -1,6 +1,6 @@
 //! Assigns the chunks of a plan to the readers.
 use std::{
-    collections::HashSet,
+    collections::{BTreeMap, HashSet},
     ops::Range,
     sync::{Arc, atomic::AtomicUsize},
 };
@@ -42,8 +42,8 @@ pub struct ChunkQueue<'a> {
     /// Whether to use `LOAD DATA LOCAL`.
     use_load_data: bool,
     unstarted: TableQueue,
-    /// The started tables, each with its unassigned chunks.
-    started: Vec<(Arc<TableCopy>, Range<usize>)>,
+    /// The consecutive chunks that each reader reads next, unless another reader takes them over.
+    assigned: BTreeMap<usize, (Arc<TableCopy>, Range<usize>)>,
     definitions: TargetCatalog,
 }
 
@@ -67,47 +67,52 @@ impl<'a> ChunkQueue<'a> {
             shared,
             use_load_data,
             unstarted,
-            started: Vec::new(),
+            assigned: BTreeMap::new(),
             definitions,
         }
     }
 
     /// Returns the next job for a reader. Only the first `created` tables of the plan exist on the target.
     ///
-    /// A reader stays with its `current_table` (a progress index) or starts a new table if it can, because
-    /// two writers to one table contend for index pages on the target.
-    pub async fn next_job(
-        &mut self,
-        reader: usize,
-        current_table: Option<usize>,
-        created: usize,
-    ) -> Result<ReaderJob, Failure> {
-        self.started.retain(|(_, chunks)| !chunks.is_empty());
-        let mut next = self.started.iter().position(|(table, _)| Some(table.progress_index) == current_table);
-        if next.is_none() {
-            let (plan, queue) = (self.plan, self.unstarted.queue_for(reader));
-            let available =
-                queue.iter().take(PREFETCH_TABLES).take_while(|plan_index| **plan_index < created);
-            self.definitions
-                .prefetch_definitions(available.map(|plan_index| &plan.tables[*plan_index].target).collect())
-                .await?;
-            if let Some(plan_index) = queue.front().copied() {
-                if plan_index >= created {
-                    return Ok(ReaderJob::WaitForTable);
-                }
-                queue.pop_front();
-                let table = Arc::new(self.prepare_table(plan_index).await?);
-                self.started.push((Arc::clone(&table), 1..table.table().chunks.len()));
-                return Ok(ReaderJob::StartTable(table));
-            }
-            // No table remains to be started, so help with the table that has the most chunks left.
-            next = (0..self.started.len()).max_by_key(|at| self.started[*at].1.len());
+    /// A reader stays with its table or starts a new table if it can, because two writers to one table contend for
+    /// index pages on the target.
+    pub async fn next_job(&mut self, reader: usize, created: usize) -> Result<ReaderJob, Failure> {
+        if let Some(job) = self.next_assigned_chunk(reader) {
+            return Ok(job);
         }
-        let job = next.and_then(|at| {
-            let (table, chunks) = &mut self.started[at];
-            Some(ReaderJob::ReadChunk(Arc::clone(table), chunks.next()?))
-        });
-        Ok(job.unwrap_or(ReaderJob::Done))
+        let (plan, queue) = (self.plan, self.unstarted.queue_for(reader));
+        let available = queue.iter().take(PREFETCH_TABLES).take_while(|plan_index| **plan_index < created);
+        self.definitions
+            .prefetch_definitions(available.map(|plan_index| &plan.tables[*plan_index].target).collect())
+            .await?;
+        let Some(plan_index) = queue.front().copied() else {
+            self.take_over_chunks(reader);
+            return Ok(self.next_assigned_chunk(reader).unwrap_or(ReaderJob::Done));
+        };
+        if plan_index >= created {
+            return Ok(ReaderJob::WaitForTable);
+        }
+        queue.pop_front();
+        let table = Arc::new(self.prepare_table(plan_index).await?);
+        self.assigned.insert(reader, (Arc::clone(&table), 1..table.table().chunks.len()));
+        Ok(ReaderJob::StartTable(table))
+    }
+
+    fn next_assigned_chunk(&mut self, reader: usize) -> Option<ReaderJob> {
+        let (table, chunks) = self.assigned.get_mut(&reader)?;
+        Some(ReaderJob::ReadChunk(Arc::clone(table), chunks.next()?))
+    }
+
+    /// Moves the second half of the longest assignment to `reader`. Writers of adjacent chunks would cost the target
+    /// more CPU time and disk space than writers that are far apart.
+    fn take_over_chunks(&mut self, reader: usize) {
+        let Some((table, chunks)) = self.assigned.values_mut().max_by_key(|(_, chunks)| chunks.len()) else {
+            return;
+        };
+        let middle = chunks.start + chunks.len() / 2;
+        let second_half = (Arc::clone(table), middle..chunks.end);
+        chunks.end = middle;
+        self.assigned.insert(reader, second_half);
     }
 
     /// Checks that a table is compatible with its target table, and chooses how to write its rows.

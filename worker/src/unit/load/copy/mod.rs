@@ -170,7 +170,7 @@ impl Copier<'_> {
                 turn = Some(turns.acquire().await.map_err(|e| Failure::internal(e.to_string()))?);
             }
             let created_count = *created.borrow_and_update();
-            let job = queue.lock().await.next_job(reader, current_table, created_count).await?;
+            let job = queue.lock().await.next_job(reader, created_count).await?;
             if !matches!(&job, ReaderJob::StartTable(table) if table.table().is_tiny()) {
                 self.submit_group(&mut group).await?;
             }
