@@ -1,11 +1,14 @@
 //! Converts between openraft's types and the messages of `peer.proto`, for the network and for the disk.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_proto::peer as pb;
-use openraft::EntryPayload;
+use dm_proto::peer::{self as pb, append_response::Result as AppendOutcome};
+use openraft::{
+    EntryPayload,
+    raft::{AppendError, AppendResult},
+};
 
 use crate::types::{
-    Command, Entry, LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, Vote, log_id,
+    Command, Entry, LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id,
 };
 
 /// A peer message that lacks a required field or is inconsistent.
@@ -64,6 +67,9 @@ fn membership_from_pb(membership: pb::Membership) -> Result<Membership, Malforme
     if configs.is_empty() && nodes.is_empty() {
         return Ok(Membership::default());
     }
+    if configs.iter().any(BTreeSet::is_empty) {
+        return Err(Malformed("the membership has an empty set of voters"));
+    }
     Membership::new(configs, nodes).map_err(|_| Malformed("a voter in the membership has no address"))
 }
 
@@ -103,6 +109,41 @@ pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
         }
     };
     Ok(Entry { log_id: id, payload })
+}
+
+/// Converts the result of a request whose log ends at `last_sent`. Without a conflict's hint, the leader finds the
+/// matching entry by binary search.
+pub fn append_result_to_pb(
+    result: &AppendResult<TypeConfig>,
+    last_sent: Option<LogId>,
+) -> pb::AppendResponse {
+    let outcome = match result {
+        Ok(matching) if *matching == last_sent => AppendOutcome::Success(true),
+        Ok(matching) => {
+            AppendOutcome::Partial(pb::PartialSuccess { matching: matching.as_ref().map(log_id_to_pb) })
+        }
+        Err(AppendError::Conflict { .. }) => AppendOutcome::Conflict(true),
+        Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(vote_to_pb(vote)),
+    };
+    pb::AppendResponse { result: Some(outcome) }
+}
+
+/// Converts the response to a request for the entries after `previous`, up to `last_sent`.
+pub fn append_result_from_pb(
+    response: pb::AppendResponse,
+    previous: Option<LogId>,
+    last_sent: Option<LogId>,
+) -> Result<AppendResult<TypeConfig>, Malformed> {
+    Ok(match response.result.ok_or(Malformed("the append response has no result"))? {
+        AppendOutcome::Success(_) => Ok(last_sent),
+        AppendOutcome::Partial(partial) => Ok(partial.matching.map(log_id_from_pb)),
+        AppendOutcome::Conflict(_) => {
+            let log_id =
+                previous.ok_or(Malformed("the peer reports a conflict before the first log entry"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        AppendOutcome::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_pb(Some(vote))?)),
+    })
 }
 
 /// Converts snapshot metadata, adding the length and checksum of `data`.
@@ -161,6 +202,24 @@ mod tests {
         );
         let vote = vote_to_pb(&Vote::new_committed(5, 7)).encode_to_vec();
         assert_eq!(hex(vote), "08051107000000000000001801");
+    }
+
+    #[test]
+    fn append_results_use_the_messages_of_released_versions() {
+        let (previous, last_sent, vote) = (log_id(1, 4), Some(log_id(2, 9)), Vote::new(3, 7));
+        let partial = pb::PartialSuccess { matching: Some(log_id_to_pb(&previous)) };
+        for (result, outcome) in [
+            (Ok(last_sent), AppendOutcome::Success(true)),
+            (Ok(Some(previous)), AppendOutcome::Partial(partial)),
+            (Err(AppendError::Conflict { log_id: previous, hint: None }), AppendOutcome::Conflict(true)),
+            (Err(AppendError::HigherVote(vote)), AppendOutcome::HigherVote(vote_to_pb(&vote))),
+        ] {
+            let response = append_result_to_pb(&result, last_sent);
+            assert_eq!(response.result, Some(outcome));
+            assert_eq!(append_result_from_pb(response, Some(previous), last_sent).unwrap(), result);
+        }
+        let conflict = pb::AppendResponse { result: Some(AppendOutcome::Conflict(true)) };
+        assert!(append_result_from_pb(conflict, None, last_sent).is_err());
     }
 
     #[test]

@@ -99,7 +99,8 @@ impl ConsensusConfig {
     }
 
     /// Returns how long a leader without a majority stops sending, so that the followers' leases expire and
-    /// they can hold an election. It then sends for an equally long time, and so on.
+    /// they can hold an election. Its requests may still arrive although the responses are lost. It then sends for
+    /// an equally long time, and so on.
     pub(crate) fn quiet_period(&self) -> Duration {
         self.election_max * 2
     }

@@ -1,7 +1,7 @@
 //! Completes an interrupted change of the voters.
 //!
-//! Such a change takes two log entries: the joint membership of the old and new voters, then the new voters
-//! alone. The requester writes the second entry, but may have timed out or lost its leader by then. Until
+//! Earlier releases change the voters with two log entries: the joint membership of the old and new voters, then the
+//! new voters alone. The requester writes the second entry, but may have timed out or lost its leader by then. Until
 //! that entry is written, every commit needs a majority of both sets.
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,8 +25,8 @@ pub async fn complete_interrupted_changes<M: Machine>(
         tokio::time::sleep(interval).await;
         let joint = applied_joint(&raft);
         if joint.is_some() && joint == seen && raft.as_leader().is_ok() {
-            // Any change turns a joint membership into its new voters. As in `remove_member`, removed voters
-            // do not stay as learners.
+            // Any change of voters turns a joint membership into its new voters. As in `remove_member`, removed
+            // voters do not stay as learners.
             let empty_change = ChangeMembers::AddVoterIds(BTreeSet::new());
             match tokio::time::timeout(interval * 4, raft.change_membership(empty_change, false)).await {
                 Ok(Ok(_)) => tracing::info!("completed an interrupted membership change"),

@@ -51,6 +51,6 @@ pub mod internals {
         snapshot::SnapshotDir,
         state::AppliedState,
         store::LogStore,
-        types::{Command, Entry, LogId, TypeConfig, Vote, log_id},
+        types::{Command, Entry, LogId, PeerNode, TypeConfig, Vote, log_id},
     };
 }

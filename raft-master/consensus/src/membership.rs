@@ -14,7 +14,7 @@ use openraft::{
 };
 
 use crate::{
-    Consensus, Machine, Member, MembershipError,
+    Consensus, Machine, Member, MembershipError, ReadError,
     consensus::ADMISSION_TIMEOUT,
     types::{PeerNode, TypeConfig},
 };
@@ -141,7 +141,12 @@ impl<M: Machine> Consensus<M> {
         timeout: Duration,
         change: impl Future<Output = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
     ) -> Result<(), MembershipError> {
-        self.ensure_running().map_err(MembershipError::Fatal)?;
+        // openraft rejects the change until this leader has committed an entry of its own term.
+        self.read_barrier().await.map_err(|error| match error {
+            ReadError::NotLeader { leader } => MembershipError::NotLeader { leader },
+            ReadError::NoQuorum(reason) => MembershipError::Unknown(reason),
+            ReadError::Fatal(reason) => MembershipError::Fatal(reason),
+        })?;
         match tokio::time::timeout(timeout, change).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {

@@ -16,7 +16,7 @@ use crate::{
     disk,
     fatal::FatalFlag,
     snapshot::SnapshotDir,
-    types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig},
+    types::{LogId, Membership, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
 /// The applied state; clones share it.
@@ -126,7 +126,7 @@ impl<M: Machine> AppliedState<M> {
     fn apply_entry(
         &self,
         index: LogId,
-        payload: &EntryPayload<crate::types::Command, u64, crate::types::PeerNode>,
+        payload: &EntryPayload<crate::types::Command, Membership>,
     ) -> io::Result<Vec<u8>> {
         let mut inner = self.write();
         let response = match payload {

@@ -24,8 +24,6 @@ pub struct Timers<M: Machine> {
     pub identity: Arc<Identity>,
     pub config: ConsensusConfig,
     pub evicted: Arc<AtomicBool>,
-    /// Tells the network layer to hold back requests. See [`is_quiet`].
-    pub quiet: Arc<AtomicBool>,
 }
 
 impl<M: Machine> Timers<M> {
@@ -51,15 +49,12 @@ impl<M: Machine> Timers<M> {
         let mut voters: Vec<u64> = self.raft.voter_ids().collect();
         let alone = voters.iter().all(|id| *id == own);
         if let Ok(leader) = self.raft.as_leader() {
-            let unconfirmed = leader.last_quorum_acked().map_or(since_vote, |at| at.elapsed());
             if let Some(at) = leader.last_quorum_acked() {
                 self.identity.record_majority(at.elapsed());
             }
-            self.quiet.store(!alone && is_quiet(config, unconfirmed), Ordering::Relaxed);
             self.raft.trigger().heartbeat().await?;
             return Ok(config.heartbeat);
         }
-        self.quiet.store(false, Ordering::Relaxed);
         // The previous leader or candidate is probably down, so its turn comes last.
         voters.sort_by_key(|id| (*id == vote.leader_id.voted_for, *id));
         let rank = voters.iter().position(|id| *id == own);
@@ -81,28 +76,5 @@ impl<M: Machine> Timers<M> {
         *last_election = Some(Instant::now());
         self.raft.trigger().elect(true).await?;
         Ok(config.heartbeat)
-    }
-}
-
-/// Returns whether a leader that has had no majority for `unconfirmed` must stay silent, by the rule that
-/// openraft applies to heartbeats. Its requests may arrive although the responses are lost, and would prevent
-/// an election.
-fn is_quiet(config: &ConsensusConfig, unconfirmed: Duration) -> bool {
-    let period = config.quiet_period().as_nanos();
-    unconfirmed
-        .checked_sub(config.election_max)
-        .is_some_and(|past| (past.as_nanos() / period).is_multiple_of(2))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_leader_without_a_majority_alternates_between_silence_and_retries() {
-        let config = ConsensusConfig::new("a", "/nowhere");
-        let quiet =
-            [0, 899, 900, 2699, 2700, 4499, 4500].map(|ms| is_quiet(&config, Duration::from_millis(ms)));
-        assert_eq!(quiet, [false, false, true, true, false, false, true]);
     }
 }

@@ -96,20 +96,25 @@ impl<M: Machine> Consensus<M> {
 
     /// Steps down and starts an election, if this member still leads `term`.
     ///
-    /// openraft cannot cancel a transfer. Its leader rejects all writes until it sees a later term, which never happens
-    /// if the target has failed and the other voters are evicted or lack entries.
+    /// A leader that has started a transfer rejects all writes until it sees a later term. openraft's own deadline
+    /// starts an election only if the leader stands for election, which an evicted leader does not.
     async fn abandon_transfer(&self, term: u64, target: u64) -> Result<(), MembershipError> {
         let raft = &self.inner.raft;
-        if raft.metrics().borrow_watched().current_term != term {
+        let (vote, last_log_id) = raft
+            .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()))
+            .await
+            .map_err(engine_error)?;
+        if vote.leader_id.term != term {
             return Ok(());
         }
         tracing::warn!(term, "the leadership transfer has timed out, starting an election");
         // Voting for the target ends the term. The response is not sent, so the vote counts only if the target
         // requests it, and openraft compares the logs at that time.
-        let last_log_id =
-            raft.with_raft_state(|state| state.log_ids.last().copied()).await.map_err(engine_error)?;
-        let request =
-            VoteRequest { vote: Vote::new(term + 1, target), last_log_id, leadership_transfer: true };
+        let request = VoteRequest {
+            vote: Vote::new(term + 1, target),
+            last_log_id,
+            leadership_transfer_from: Some(vote),
+        };
         raft.vote(request).await.map_err(engine_error)?;
         raft.trigger().elect(true).await.map_err(engine_error)
     }

@@ -73,12 +73,10 @@ impl<M: Machine> Consensus<M> {
         let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
 
         let channels = Arc::new(Channels::new(config.security.clone(), config.election_max));
-        let quiet = Arc::new(AtomicBool::new(false));
         let network = NetworkFactory {
             identity: identity.clone(),
             channels: channels.clone(),
             timeout: config.peer_timeout,
-            quiet: quiet.clone(),
         };
         let engine = Arc::new(engine_config(&config)?);
         let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
@@ -157,7 +155,6 @@ impl<M: Machine> Consensus<M> {
             identity: identity.clone(),
             config: config.clone(),
             evicted: evicted.clone(),
-            quiet,
         };
         let timing = {
             let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
@@ -261,8 +258,7 @@ fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
         purge_batch_size: config.log_keep.clamp(1, 256),
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
-        // `committed` is not synced to disk, so a leader that was restored without an election could serve a read without some entries that
-        // it had committed. The lease of a restarted leader is over anyway: an election costs it no time.
+        // A restarted leader would otherwise start an election without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

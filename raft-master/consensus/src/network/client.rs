@@ -1,12 +1,5 @@
 //! Requests to other members, each with a timeout.
-use std::{
-    future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{future::Future, sync::Arc, time::Duration};
 
 use dm_proto::peer::{self as pb, peer_client::PeerClient};
 use openraft::{
@@ -14,8 +7,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -34,10 +27,6 @@ pub struct NetworkFactory {
     pub channels: Arc<Channels>,
     /// Timeout of a request that waits for the peer's disk.
     pub timeout: Duration,
-    /// Whether this member is a leader without a majority that stays silent so that the others can hold an
-    /// election. openraft suppresses only its heartbeats then, but entries and snapshots also renew a
-    /// follower's lease.
-    pub quiet: Arc<AtomicBool>,
 }
 
 impl NetworkFactory {
@@ -91,16 +80,6 @@ impl Client {
         }
     }
 
-    /// Fails if entries and snapshots are being held back because this leader has lost its majority.
-    fn ensure_not_quiet(&self) -> Rpc<()> {
-        match self.purpose != Purpose::Heartbeat && self.factory.quiet.load(Ordering::Relaxed) {
-            true => Err(unreachable(&Malformed(
-                "this leader has lost its majority and has paused replication to allow an election",
-            ))),
-            false => Ok(()),
-        }
-    }
-
     /// Sends one request to the member's current address with a timeout, and translates failures into
     /// openraft's errors.
     async fn call<F, Fut, T>(&self, action: RPCTypes, timeout: Duration, call: F) -> Rpc<T>
@@ -142,10 +121,9 @@ impl Client {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
             last_log_id: request.last_log_id.as_ref().map(codec::log_id_to_pb),
-            leadership_transfer: request.leadership_transfer,
+            leadership_transfer: request.leadership_transfer_from.is_some(),
         };
-        // The engine enforces its own timeout. Granting a vote needs the peer's disk, so use all of that
-        // time.
+        // Granting a vote needs the peer's disk, so use all the time that the engine allows.
         let timeout = option.hard_ttl();
         let response = self
             .call(RPCTypes::Vote, timeout, |mut client| async move {
@@ -170,8 +148,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        self.ensure_not_quiet()?;
+    ) -> Rpc<AppendResult<TypeConfig>> {
         let message = pb::AppendRequest {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
@@ -188,19 +165,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         let response = self
             .call(RPCTypes::AppendEntries, timeout, |mut client| async move { client.append(message).await })
             .await?;
-        use pb::append_response::Result as Answer;
-        Ok(
-            match response.result.ok_or(Malformed("the append response has no result")).map_err(malformed)? {
-                Answer::Success(_) => AppendEntriesResponse::Success,
-                Answer::Partial(partial) => {
-                    AppendEntriesResponse::PartialSuccess(partial.matching.map(codec::log_id_from_pb))
-                }
-                Answer::Conflict(_) => AppendEntriesResponse::Conflict,
-                Answer::HigherVote(vote) => {
-                    AppendEntriesResponse::HigherVote(codec::vote_from_pb(Some(vote)).map_err(malformed)?)
-                }
-            },
-        )
+        codec::append_result_from_pb(response, request.prev_log_id, request.last_log_id()).map_err(malformed)
     }
 
     async fn vote(
@@ -226,7 +191,6 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.ensure_not_quiet()?;
         let header = self.header()?;
         let cluster_id = self.factory.identity.cluster_id().unwrap_or_default();
         let first = pb::SnapshotChunk {

@@ -19,10 +19,7 @@ use futures::{Stream, StreamExt};
 use openraft::{
     Instant, Raft,
     async_runtime::watch::WatchReceiver,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-        VoteResponse,
-    },
+    raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
@@ -108,14 +105,6 @@ fn stopped_status(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("the Raft engine of this master has stopped: {error}"))
 }
 
-fn vote_request(request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
-    Ok(VoteRequest {
-        vote: codec::vote_from_pb(request.vote).map_err(malformed)?,
-        last_log_id: request.last_log_id.map(codec::log_id_from_pb),
-        leadership_transfer: request.leadership_transfer,
-    })
-}
-
 fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteResponse> {
     Response::new(pb::VoteResponse {
         vote: Some(codec::vote_to_pb(&response.vote)),
@@ -125,6 +114,19 @@ fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteRespons
 }
 
 impl<M: Machine> PeerService<M> {
+    /// Converts a request for a vote. openraft must know which leader has authorised a transfer. The message does not
+    /// name that leader, but it can only be the leader of the term before the candidate's.
+    async fn vote_request(&self, request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+        let vote = codec::vote_from_pb(request.vote).map_err(malformed)?;
+        let mut converted = VoteRequest::new(vote, request.last_log_id.map(codec::log_id_from_pb));
+        if request.leadership_transfer {
+            let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
+            let is_next_term = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
+            converted.leadership_transfer_from = is_next_term.then_some(own);
+        }
+        Ok(converted)
+    }
+
     /// Returns whether this member is the leader, and either is the only voter or was acknowledged by a
     /// majority within `self.timeout`.
     fn is_confirmed_leader(&self) -> bool {
@@ -168,7 +170,7 @@ impl<M: Machine> Peer for PeerService<M> {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
         self.identity.check_header(request.header.take()).await?;
-        Ok(vote_response(self.raft.vote(vote_request(request)?).await.map_err(stopped_status)?))
+        Ok(vote_response(self.raft.vote(self.vote_request(request).await?).await.map_err(stopped_status)?))
     }
 
     async fn pre_vote(
@@ -177,7 +179,9 @@ impl<M: Machine> Peer for PeerService<M> {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let mut request = request.into_inner();
         self.identity.check_header(request.header.take()).await?;
-        Ok(vote_response(self.raft.pre_vote(vote_request(request)?).await.map_err(stopped_status)?))
+        Ok(vote_response(
+            self.raft.pre_vote(self.vote_request(request).await?).await.map_err(stopped_status)?,
+        ))
     }
 
     async fn append(
@@ -194,16 +198,9 @@ impl<M: Machine> Peer for PeerService<M> {
             entries: entries.map_err(malformed)?,
             leader_commit: request.leader_commit.map(codec::log_id_from_pb),
         };
-        use pb::append_response::Result as Answer;
-        let result = match self.raft.append_entries(request).await.map_err(stopped_status)? {
-            AppendEntriesResponse::Success => Answer::Success(true),
-            AppendEntriesResponse::PartialSuccess(matching) => {
-                Answer::Partial(pb::PartialSuccess { matching: matching.as_ref().map(codec::log_id_to_pb) })
-            }
-            AppendEntriesResponse::Conflict => Answer::Conflict(true),
-            AppendEntriesResponse::HigherVote(vote) => Answer::HigherVote(codec::vote_to_pb(&vote)),
-        };
-        Ok(Response::new(pb::AppendResponse { result: Some(result) }))
+        let last_sent = request.last_log_id();
+        let result = self.raft.append_entries(request).await.map_err(stopped_status)?;
+        Ok(Response::new(codec::append_result_to_pb(&result, last_sent)))
     }
 
     async fn snapshot(

@@ -1,8 +1,15 @@
 //! Members that lag, join, change their address or are removed.
-use std::{task::Poll, time::Duration};
+use std::{collections::BTreeMap, task::Poll, time::Duration};
 
-use dm_consensus::{ConsensusConfig, FatalError};
+use dm_consensus::{
+    ConsensusConfig, FatalError,
+    internals::{DataDir, Entry, FatalFlag, LogStore, PeerNode, log_id},
+};
 use dm_proto::peer::{Header, VoteRequest, peer_client::PeerClient};
+use openraft::{
+    EntryPayload, Membership,
+    storage::{RaftLogStorage as _, RaftLogStorageExt as _},
+};
 
 use crate::nodes::{
     Node, WAIT_TIMEOUT, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
@@ -185,7 +192,7 @@ async fn a_wiped_founder_does_not_found_a_second_cluster() {
         })
         .await;
     }
-    // m3 is a voter from the joint membership on, but that membership still needs the founder for a majority.
+    // The founder lists m3 as a voter before the other members have received that change.
     let last = nodes[0].members().into_iter().find(|member| member.name == "m3").unwrap();
     eventually("the end of the change", async || nodes[0].add_member(last.clone()).await.ok()).await;
     nodes.remove(0).shutdown().await;
@@ -257,13 +264,13 @@ async fn members_find_each_other_when_all_have_moved() {
     stop_all(nodes).await;
 }
 
-/// Starts removing one follower of four members, and cancels the call between its two log entries. Returns
+/// Starts removing one follower of four members, and cancels the call once its entry is applied. Returns
 /// the leader and the follower's id.
 async fn interrupt_removal(nodes: &[Node]) -> (Node, u64) {
     let first = leader(nodes).await;
     let before = put(std::slice::from_ref(&first), b"before").await;
     let id = nodes.iter().map(Node::node_id).find(|id| *id != first.node_id()).unwrap();
-    // The first entry is applied before its caller is notified.
+    // The entry is applied before its caller is notified.
     let mut removal = Box::pin(first.remove_member(id));
     let cut = std::future::poll_fn(|context| match *first.applied().borrow() > before {
         true => Poll::Ready(None),
@@ -271,12 +278,11 @@ async fn interrupt_removal(nodes: &[Node]) -> (Node, u64) {
     });
     assert!(cut.await.is_none(), "the removal was not interrupted");
     drop(removal);
-    assert_eq!(first.members().len(), 4);
     (first, id)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn an_interrupted_membership_change_is_completed_by_any_leader() {
+async fn a_removal_takes_effect_without_its_caller_or_leader() {
     for leader_ends in [true, false] {
         let temp = tempfile::tempdir().unwrap();
         let mut nodes = start_all(&configs(temp.path(), &["m1", "m2", "m3", "m4"])).await;
@@ -293,4 +299,40 @@ async fn an_interrupted_membership_change_is_completed_by_any_leader() {
         put(&rest, b"after").await;
         stop_all(rest).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_joint_membership_of_an_earlier_release_is_completed() {
+    let temp = tempfile::tempdir().unwrap();
+    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
+    let nodes = start_all(&configs).await;
+    put_everywhere(&nodes).await;
+    let members = nodes[0].members();
+    stop_all(nodes).await;
+    // The removal of m3 was interrupted after its first entry.
+    let voters = [&members[..], &members[..2]].map(|set| set.iter().map(|member| member.id).collect());
+    let addresses: BTreeMap<_, _> =
+        members.iter().map(|m| (m.id, PeerNode::new(&m.name, &m.peer_addr, &m.client_addr))).collect();
+    let joint = Membership::new(voters.to_vec(), addresses).unwrap();
+    for config in &configs[..2] {
+        let (mut store, _dir) = eventually("the member to release its log", async || {
+            let dir = DataDir::open(&config.data_dir, &config.name).ok()?;
+            Some((LogStore::open(&dir, FatalFlag::new()).ok()?, dir))
+        })
+        .await;
+        let last = store.get_log_state().await.unwrap().last_log_id.unwrap();
+        let log_id = log_id(last.leader_id.term, last.index + 1);
+        store
+            .blocking_append([Entry { log_id, payload: EntryPayload::Membership(joint.clone()) }])
+            .await
+            .unwrap();
+        store.close();
+    }
+    let nodes = start_all(&configs[..2]).await;
+    eventually("the removal of m3", async || {
+        nodes.iter().all(|node| node.members().len() == 2).then_some(())
+    })
+    .await;
+    put_everywhere(&nodes).await;
+    stop_all(nodes).await;
 }
