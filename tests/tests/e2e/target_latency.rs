@@ -8,7 +8,7 @@ use dm_tests::{
     Cluster, Database, DatabaseOptions, Flavor, Proxy, SourceFile, TaskFile, compare_databases, wait_until,
     wait_until_value,
 };
-use mysql_async::prelude::Queryable as _;
+use mysql_async::{Conn, prelude::Queryable as _};
 
 const SOURCE: &str = "source-01";
 const TASK: &str = "far";
@@ -58,14 +58,47 @@ impl RemoteTarget {
         self.cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
     }
 
-    /// Pauses the task, and inserts `rows` rows on the source, each in its own transaction.
-    async fn create_backlog(&self, rows: u64) -> Result<()> {
-        self.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
-        self.source.run(&[&format!("FOR n IN 1..{rows} DO INSERT INTO shop.t0 VALUES (n, n); END FOR")]).await
+    async fn start_task_with_one_lane(&self) -> Result<()> {
+        let mut task = TaskFile::new(TASK, SOURCE, &self.target, &["shop"]);
+        (task.target_port, task.instance) = (self.proxy.port(), vec!["syncer-thread: 1".to_owned()]);
+        self.cluster.start_task(&task).await?;
+        self.wait_replicating().await
     }
 
-    async fn resume(&self) -> Result<()> {
-        self.cluster.dmctl(&["resume-task", TASK]).await?.success().map(drop)
+    /// Blocks the insert of a row on the target until the returned connection is closed.
+    async fn block_row(&self, id: u64) -> Result<Conn> {
+        let mut blocker = self.target.conn().await?;
+        blocker.query_drop(format!("BEGIN; INSERT INTO shop.t0 VALUES ({id}, 0)")).await?;
+        Ok(blocker)
+    }
+
+    /// Inserts `rows` rows on the source, each in its own transaction, and blocks the lane until the task has read
+    /// `total_read` rows since its start. Otherwise the size of the batches would depend on the worker's speed.
+    async fn create_backlog(&self, rows: u64, total_read: u64) -> Result<()> {
+        let blocker = self.block_row(1).await?;
+        let inserts = format!("FOR n IN 1..{rows} DO INSERT INTO shop.t0 VALUES (n, n); END FOR");
+        self.source.run(&[&inserts]).await?;
+        wait_until(TIMEOUT, "the backlog to be read", async || {
+            let status = self.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
+            let read: u64 = status["sync"]["totalRows"].as_str().context("no row count")?.parse()?;
+            ensure!(read >= total_read, "{status}");
+            Ok(true)
+        })
+        .await?;
+        Ok(blocker.disconnect().await?)
+    }
+
+    /// Replicates one transaction of 20,000 rows, from which the task learns the target's speed, and empties the table.
+    async fn warm_up(&self) -> Result<()> {
+        let insert = "INSERT INTO shop.t0 SELECT seq, seq FROM shop.seq_1_to_20000";
+        self.source.run(&["TRUNCATE shop.t0", insert]).await?;
+        self.wait_for_row_count(20_000).await?;
+        self.source.run(&["TRUNCATE shop.t0"]).await?;
+        self.wait_for_row_count(0).await
+    }
+
+    async fn count_requests(&self) -> Result<u64> {
+        self.query_target_number(&format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE lane >= 0")).await
     }
 }
 
@@ -91,46 +124,45 @@ async fn the_round_trips_of_a_start_and_a_takeover_do_not_grow_with_the_table_co
     Ok(())
 }
 
-/// With the usual batch size of 1000 transactions, the backlog would take at least 60 requests.
+/// On a slow target, a large first batch could be rolled back by every takeover, so that the task never advances.
+#[tokio::test(flavor = "multi_thread")]
+async fn batches_keep_the_usual_size_until_the_speed_of_the_target_is_known() -> Result<()> {
+    let remote = RemoteTarget::start(1).await?;
+    remote.start_task_with_one_lane().await?;
+    let blocker = remote.block_row(3500).await?;
+    remote.create_backlog(4000, 4000).await?;
+    wait_until(TIMEOUT, "the batches before the blocked row to be committed", async || {
+        Ok(remote.query_target_number("SELECT MAX(id) FROM shop.t0").await? >= 2500)
+    })
+    .await?;
+    blocker.disconnect().await?;
+    remote.wait_for_row_count(4001).await
+}
+
+/// With the usual batch size of 1000 transactions, the backlog would take at least 12 requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backlog_uses_larger_batches_and_a_rejected_transaction_is_still_identified() -> Result<()> {
     let remote = RemoteTarget::start(1).await?;
     // Reduce the latency, because up to 1000 transactions will be sent one by one.
     remote.proxy.set_round_trip(Duration::from_millis(10));
-    let mut task = TaskFile::new(TASK, SOURCE, &remote.target, &["shop"]);
-    (task.target_port, task.instance) = (remote.proxy.port(), vec!["syncer-thread: 1".to_owned()]);
-    remote.cluster.start_task(&task).await?;
-    remote.wait_replicating().await?;
-    remote.create_backlog(60_000).await?;
-    // An idle lane sends whatever is queued at once. Block the lane, so that the batch size does not depend
-    // on the worker's speed.
-    let mut blocker = remote.target.conn().await?;
-    blocker.query_drop("BEGIN; INSERT INTO shop.t0 VALUES (1, 0)").await?;
-    remote.resume().await?;
-    wait_until(TIMEOUT, "the backlog to be read", async || {
-        let status = remote.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
-        Ok(status["sync"]["totalRows"] == "60000")
-    })
-    .await?;
-    blocker.query_drop("ROLLBACK").await?;
-    remote.wait_for_row_count(60_001).await?;
-    let requests = remote
-        .query_target_number(&format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE lane >= 0"))
-        .await?;
-    ensure!(requests < 30, "{requests} requests");
+    remote.start_task_with_one_lane().await?;
+    remote.warm_up().await?;
+    let before = remote.count_requests().await?;
+    remote.create_backlog(12_000, 32_000).await?;
+    remote.wait_for_row_count(12_000).await?;
+    let requests = remote.count_requests().await? - before;
+    ensure!(requests < 6, "{requests} requests");
 
-    remote.source.run(&["TRUNCATE shop.t0"]).await?;
-    remote.wait_for_row_count(0).await?;
-    remote.create_backlog(20_000).await?;
-    remote.target.run(&["INSERT INTO shop.t0 VALUES (10020, 0)"]).await?;
-    remote.resume().await?;
+    remote.warm_up().await?;
+    remote.target.run(&["INSERT INTO shop.t0 VALUES (8020, 0)"]).await?;
+    remote.create_backlog(12_000, 64_000).await?;
     let stopped = wait_until_value(TIMEOUT, "the task to stop", async || {
         Ok(remote.cluster.subtask(TASK, SOURCE).await?.filter(|status| status["stage"] == "Paused"))
     });
     let error = stopped.await.with_context(|| remote.cluster.log_tails())?["result"]["errors"].to_string();
-    ensure!(error.contains("'10020'") && error.contains("startLocation"), "{error}");
+    ensure!(error.contains("'8020'") && error.contains("startLocation"), "{error}");
     // All transactions before the rejected one are applied, and none after it.
-    ensure!(remote.query_target_number("SELECT COUNT(*) FROM shop.t0").await? == 10_020);
+    ensure!(remote.query_target_number("SELECT COUNT(*) FROM shop.t0").await? == 8020);
     Ok(())
 }
 

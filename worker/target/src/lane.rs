@@ -127,7 +127,9 @@ impl Lane {
                 return Err(error.with_batch_context(&work.batch));
             }
         };
-        shared.state().times.add_rows(started.elapsed());
+        let elapsed = started.elapsed();
+        shared.state().times.add_rows(elapsed);
+        shared.throughput.record(work.batch.rows, elapsed);
         hold(Failpoint::AfterSend);
         if work.batch.part.is_some() {
             hold(Failpoint::AfterPart);

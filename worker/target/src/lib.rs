@@ -52,6 +52,7 @@ mod shared;
 pub mod simulation;
 mod spec;
 mod start;
+mod throughput;
 mod times;
 mod tracker;
 mod txn;

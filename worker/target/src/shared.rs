@@ -23,6 +23,7 @@ use crate::{
     resume::TargetStats,
     round_trip::RoundTripTime,
     spec::{LOAD_STREAM, TargetSpec},
+    throughput::Throughput,
     times::ExecutionTimes,
     tracker::AckTracker,
     txn::TxnId,
@@ -111,6 +112,7 @@ pub(crate) struct Shared {
     /// The total number of permits in `queue`.
     pub(crate) queue_bytes: usize,
     pub(crate) round_trip_time: RoundTripTime,
+    pub(crate) throughput: Throughput,
     /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
@@ -142,6 +144,7 @@ impl Shared {
             queue: Arc::new(Semaphore::new(queue_bytes)),
             queue_bytes,
             round_trip_time,
+            throughput: Throughput::default(),
             names,
             attempt,
             max_packet,

@@ -49,6 +49,11 @@ impl<'a> SyncTarget<'a> {
         self.attachment.round_trip_time()
     }
 
+    /// Returns the size up to which a batch may be enlarged at the target's current speed.
+    pub fn rows_per_request(&self) -> u64 {
+        self.attachment.rows_per_request()
+    }
+
     /// Queues a batch of rows for a lane, without waiting for its commit.
     pub async fn submit(&self, batch: Batch) -> Result<(), Failure> {
         self.attachment.submit(batch).await.map_err(|e| self.convert_error(&e))

@@ -280,6 +280,11 @@ impl Attachment {
         self.shared.round_trip_time
     }
 
+    /// Returns how many row changes the target has been measured to apply in a request of acceptable duration.
+    pub fn rows_per_request(&self) -> u64 {
+        self.shared.throughput.rows_per_request()
+    }
+
     /// Starts a new generation of the main stream, and returns its number, which position-based transaction
     /// ids must carry.
     ///

@@ -170,7 +170,8 @@ impl<'a> Batcher<'a> {
     ) -> Result<(), Failure> {
         let distance = if self.base_size_remaining > 0 { RoundTripTime::default() } else { self.distance };
         self.base_size_remaining = self.base_size_remaining.saturating_sub(1);
-        let max_rows = self.max_rows.max(distance.batch_rows());
+        // An overloaded target also has a long round trip, but cannot apply large batches quickly.
+        let max_rows = self.max_rows.max(distance.batch_rows().min(self.target.rows_per_request()));
         if self.merger.sql_bytes() + changes.sql_bytes()
             > self.max_bytes.min(COLLECT_BYTES * distance.size_factor())
         {
