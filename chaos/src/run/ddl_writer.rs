@@ -13,11 +13,14 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use super::source_failover::is_blocked_by_promotion;
+
 const TABLES: u32 = 3;
 const STATEMENT_INTERVAL_MS: std::ops::Range<u64> = 5..60;
 /// On average, one in this many statements is a DDL.
 const STATEMENTS_PER_DDL: u32 = 20;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the servers' `lock_wait_timeout`.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The handle of the DDL writer, which stops when it is dropped.
 pub struct DdlWriter {
@@ -79,7 +82,9 @@ async fn run_ddl_writer(
                 ddls += u64::from(ddl);
                 conn = Some(used);
             }
-            Err(mysql_async::Error::Server(error)) if !is_interruption(&error) => {
+            Err(mysql_async::Error::Server(error))
+                if !is_interruption(&error) && !is_blocked_by_promotion(&error) =>
+            {
                 bail!("the source rejected a statement: {error}")
             }
             Err(_) => {}

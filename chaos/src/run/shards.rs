@@ -7,6 +7,8 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use super::source_failover::is_blocked_by_promotion;
+
 /// The schema of the shards on each source.
 pub const SCHEMA: &str = "shards";
 pub const MERGED: &str = "merged.orders";
@@ -14,7 +16,8 @@ pub const MERGED: &str = "merged.orders";
 const SHARDS: u64 = 2;
 const IDS_PER_SHARD: u64 = 1_000_000;
 const STATEMENT_INTERVAL_MS: std::ops::Range<u64> = 5..40;
-const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// Longer than the servers' `lock_wait_timeout`.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The section of the task file that routes every source's shards to the merged table.
 pub const ROUTES: &str = "routes:\n  shards:\n    schema-pattern: \"shards\"\n    table-pattern: \"orders_*\"\n    \
@@ -85,7 +88,9 @@ async fn write(source: Opts, number: u64, mut random: StdRng, stop: Cancellation
         let written = tokio::time::timeout(QUERY_TIMEOUT, used.query_drop(sql));
         match written.await.context("a statement timed out on the source")? {
             Ok(()) => conn = Some(used),
-            Err(mysql_async::Error::Server(error)) if !is_interruption(&error) => {
+            Err(mysql_async::Error::Server(error))
+                if !is_interruption(&error) && !is_blocked_by_promotion(&error) =>
+            {
                 bail!("the source rejected a statement: {error}")
             }
             Err(_) => {}
