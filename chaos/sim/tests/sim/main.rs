@@ -105,7 +105,13 @@ fn no_seq_check_is_caught() {
 
 #[test]
 fn a_vote_that_is_not_flushed_is_caught() {
-    assert_caught(Switch::VoteNotFlushed, 200, &["lead in term", "two logs differ", "different states"]);
+    // An assertion in openraft stops the second leader of a term before the simulation's own checks can see it.
+    let assertion = "must be greater than the leader id of last_log_id";
+    assert_caught(
+        Switch::VoteNotFlushed,
+        30,
+        &[assertion, "lead in term", "two logs differ", "different states"],
+    );
 }
 
 #[test]

@@ -84,7 +84,11 @@ fn run_with(seed: u64, switch: Switch, log: Option<&str>) -> Outcome {
         Some(text) if child.status.success() && !text.starts_with("VIOLATION") => {
             Outcome { seed, text, violation: None }
         }
-        Some(text) => Outcome { seed, violation: Some(text.clone()), text },
+        Some(text) => {
+            // The message of a failed assertion explains why a simulated process has exited.
+            let text = format!("{text}{}", String::from_utf8_lossy(&child.stderr));
+            Outcome { seed, violation: Some(text.clone()), text }
+        }
         None => {
             let text = format!("seed {seed} crashed: {}", String::from_utf8_lossy(&child.stderr));
             Outcome { seed, violation: Some(text.clone()), text }
