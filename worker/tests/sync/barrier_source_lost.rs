@@ -61,7 +61,8 @@ impl BlockedAlter {
 
 /// Returns the id of the target connection that executes the ALTER, if there is one.
 async fn alter_connection_id(fixture: &WorkerFixture) -> Result<Option<u64>> {
-    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ALTER TABLE%' AND info NOT LIKE '%processlist%'";
+    // The INSERT of the intent record contains the statement too, and runs just before it on another connection.
+    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE%'";
     Ok(fixture.target.conn().await?.query_first(sql).await?)
 }
 
