@@ -125,7 +125,10 @@ async fn emptied_and_flooded_tables_are_counted_exactly() -> Result<()> {
         for (table, _) in damage {
             ensure!(report.sample_ids(table)?.len() == 10, "expected 10 samples of {table}: {report}");
         }
-        m.repair().await?.assert_repaired(&damage)?;
+        // On a busy machine, a repair of 84,000 rows outlasts the harness's deadline for one command.
+        m.detach(&["--repair", "--yes"]).await?;
+        m.wait_status("the first repaired rows", |report| report.json["repaired"].as_u64() > Some(0)).await?;
+        m.wait_result().await?.assert_repaired(&damage)?;
         m.assert_same_data().await
     })
     .await
