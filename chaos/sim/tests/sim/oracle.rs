@@ -51,6 +51,15 @@ impl Oracle {
         )
     }
 
+    /// Fails if another master has been the leader of `term`.
+    fn record_leader(&mut self, term: u64, name: &str) -> Result<(), String> {
+        let first = self.leaders.entry(term).or_insert_with(|| name.to_owned());
+        if first != name {
+            return Err(format!("both {first} and {name} lead in term {term}"));
+        }
+        Ok(())
+    }
+
     /// Checks after a step that no master has exited, each term has one leader, states match at equal log
     /// indexes, and the target has recorded no violation.
     pub fn check_step(
@@ -74,10 +83,7 @@ impl Oracle {
             self.seen.insert(name.clone(), observed);
             self.trace(&[now, at as u64, observed.0, observed.1.into(), observed.2]);
             if leadership.is_leader {
-                let first = self.leaders.entry(leadership.term).or_insert_with(|| name.clone());
-                if first != name {
-                    return Err(format!("both {first} and {name} lead in term {}", leadership.term));
-                }
+                self.record_leader(leadership.term, name)?;
             }
             let (index, epoch, crc) = node.state(|state, index| {
                 (index, state.epoch_counter, crc32fast::hash(&dm_state::encode(state)))
@@ -209,4 +215,14 @@ impl Oracle {
             None => Ok(()),
         }
     }
+}
+
+/// No simulated run reaches this violation, because an assertion in openraft stops the second leader first.
+#[test]
+fn a_second_leader_of_a_term_is_a_violation() {
+    let mut oracle = Oracle::default();
+    for (term, name) in [(1, "m1"), (1, "m1"), (2, "m2")] {
+        assert_eq!(oracle.record_leader(term, name), Ok(()));
+    }
+    assert_eq!(oracle.record_leader(1, "m2"), Err("both m1 and m2 lead in term 1".to_owned()));
 }
