@@ -3,24 +3,36 @@
 use anyhow::{Result, ensure};
 use dm_tests::{FixtureOptions, pairs};
 use rand::RngExt as _;
+use rand::rngs::StdRng;
 
 use super::migration::{Migration, SOURCES, TASK, any_servers, between, with_migration};
 use super::sql::{count, execute, keyed, keyless};
 use super::writers::{Script, Writers};
 
+const HEAP_ROWS: u64 = 200;
+
+/// Updates random rows of `heap`, and of a table `t` with `ROWS` rows. The first rows are left for the tests to damage.
+fn update_random_rows<const ROWS: u64>(random: &mut StdRng, _request: u64) -> String {
+    let update = |_| {
+        let (id, heap_id) = (random.random_range(10..ROWS), random.random_range(10..HEAP_ROWS));
+        format!("UPDATE t SET v = v + 1 WHERE id = {id}; UPDATE heap SET v = v + 1 WHERE id = {heap_id}")
+    };
+    (0..4).map(update).collect::<Vec<_>>().join(";")
+}
+
 /// Starts writers that are always committing. With `has_hot_row`, one row is in almost every window.
 async fn start_busy_writers(m: &Migration, has_hot_row: bool) -> Result<Writers> {
-    execute(&m.source, &[keyed("t", 200), keyless("heap", 200)].concat()).await?;
-    m.start_task().await?;
-    let spread: Script = |random, _| {
-        let update = |_| {
-            let id = random.random_range(10..200);
-            format!("UPDATE t SET v = v + 1 WHERE id = {id}; UPDATE heap SET v = v + 1 WHERE id = {id}")
-        };
-        (0..4).map(update).collect::<Vec<_>>().join(";")
-    };
+    const FEW_ROWS: u64 = 200;
+    // On a busy machine, a window is so long that every row of a smaller table would be a hot row.
+    const MANY_ROWS: u64 = 4_000;
     let hot: Script = |_, _| ["UPDATE t SET v = v + 1 WHERE id = 7"; 8].join(";");
-    Writers::start(m, 1, &[spread, spread, if has_hot_row { hot } else { spread }]).await
+    let (rows, scripts): (u64, [Script; 3]) = match has_hot_row {
+        true => (FEW_ROWS, [update_random_rows::<FEW_ROWS>, update_random_rows::<FEW_ROWS>, hot]),
+        false => (MANY_ROWS, [update_random_rows::<MANY_ROWS>; 3]),
+    };
+    execute(&m.source, &[keyed("t", rows), keyless("heap", HEAP_ROWS)].concat()).await?;
+    m.start_task().await?;
+    Writers::start(m, 1, &scripts).await
 }
 
 async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
