@@ -75,15 +75,18 @@ async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log(
     .await
 }
 
-/// The negative control: the writers of these tests do cause a false difference if the diff ignores the binlog.
+/// The negative control: the writers of the previous test do cause a false difference if the diff ignores the binlog.
 #[tokio::test]
 async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<()> {
-    let mut options = between(pairs::MYSQL_80_TO_84);
+    let mut options = any_servers();
     options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), "windows_ignored".to_owned()));
     with_migration(options, async |m| {
-        let writers = start_busy_writers(m, true).await?;
+        let writers = start_busy_writers(m, false).await?;
+        // With InnoDB, a commit would have to coincide with the opening of a snapshot, which can take minutes to happen.
+        execute(&m.source, "ALTER TABLE t ENGINE = MyISAM").await?;
         dm_tests::wait_until(super::migration::TIMEOUT, "a false difference", async || {
-            Ok(m.diff(&[]).await?.code == 1)
+            let report = m.diff(&[]).await?;
+            Ok(report.code == 1 && report.table("t")?["different"].as_u64() > Some(0))
         })
         .await?;
         writers.finish(m).await.map(drop)
