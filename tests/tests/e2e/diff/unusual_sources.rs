@@ -75,14 +75,15 @@ async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log(
     .await
 }
 
-/// The negative control: the writers of the previous test do cause a false difference if the diff ignores the binlog.
+/// The negative control: writes to a non-transactional table cause a false difference if the diff ignores the binlog.
 #[tokio::test]
 async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<()> {
     let mut options = any_servers();
     options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), "windows_ignored".to_owned()));
     with_migration(options, async |m| {
         let writers = start_busy_writers(m, false).await?;
-        // With InnoDB, a commit would have to coincide with the opening of a snapshot, which can take minutes to happen.
+        // MyISAM has no snapshots, so the diff reads changes that the target lacks. An InnoDB table differs only
+        // if a transaction commits while the diff opens its snapshot, which is too rare for a test.
         execute(&m.source, "ALTER TABLE t ENGINE = MyISAM").await?;
         dm_tests::wait_until(super::migration::TIMEOUT, "a false difference", async || {
             let report = m.diff(&[]).await?;
