@@ -28,7 +28,7 @@ pub mod status;
 pub mod stream;
 pub mod subtask;
 pub mod tables;
-pub mod target;
+pub mod target_server;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;
 pub mod transaction;

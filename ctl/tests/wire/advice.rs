@@ -10,7 +10,7 @@ use dmctl::args::{InteractiveLine, Root};
 
 /// The directories that contain error messages, relative to this crate.
 const MESSAGE_DIRS: [&str; 5] =
-    ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target/src", "src"];
+    ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target-protocol/src", "src"];
 
 #[test]
 fn every_command_recommended_by_an_error_parses() {

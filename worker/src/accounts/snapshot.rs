@@ -55,7 +55,7 @@ impl Connections {
     pub async fn open(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Self, Failure> {
         Ok(Self {
             source: crate::source::connect(source).await?,
-            target: crate::target::connect(subtask).await?,
+            target: crate::target_server::connect(subtask).await?,
         })
     }
 

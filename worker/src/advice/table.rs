@@ -19,7 +19,7 @@ use crate::{
     failure::{Failure, TableDefect},
     rules::Rules,
     source::{self, SourceCatalog},
-    target::{self, TargetCatalog},
+    target_server::{self, TargetCatalog},
     translation::{definition_dialect, preview_target_definition},
     verification,
 };
@@ -122,7 +122,7 @@ impl<'a> FailedTable<'a> {
 
     async fn create_database_statement(&self) -> Result<Option<String>, Failure> {
         let [from, to] = [&self.source.name, &self.target].map(|table| TableName::schema_only(&table.schema));
-        if database_definition(target::connect(&self.context.subtask).await?, &to).await?.is_some() {
+        if database_definition(target_server::connect(&self.context.subtask).await?, &to).await?.is_some() {
             return Ok(None);
         }
         match database_definition(source::connect(&self.context.source).await?, &from).await? {

@@ -15,7 +15,7 @@ use crate::{
     context::target_address,
     failure::{Failure, RetryPolicy, from_mysql},
     source::SourceIdentity,
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
 };
 
 const ITEM: &str = "target_profile";

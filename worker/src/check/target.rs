@@ -10,13 +10,13 @@ use super::{CheckItems, base_privileges::check_target_privileges, items::TARGET_
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
-    target,
+    target_server,
 };
 
 /// Checks the settings and the privileges on the target. Returns the connection for further checks, or `None`
 /// if the target is unreachable.
 pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Conn> {
-    let mut conn = match target::connect(subtask).await {
+    let mut conn = match target_server::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
             items.fail(TARGET_CONNECTION, &failure);

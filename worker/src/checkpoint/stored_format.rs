@@ -8,7 +8,7 @@ use mysql_async::Conn;
 use crate::{
     connection::none_if_missing,
     failure::{Failure, from_mysql},
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
 };
 
 /// Fails if a later release has written the meta rows of `source_id` in a format that this release cannot

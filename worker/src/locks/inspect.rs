@@ -15,7 +15,7 @@ use super::{
     sessions::{Session, add_transactions, query_if_allowed, read_sessions},
 };
 use crate::{
-    connection::QueryTimeout, desired::DesiredSubtask, failure::Failure, privileges::Grants, target,
+    connection::QueryTimeout, desired::DesiredSubtask, failure::Failure, privileges::Grants, target_server,
 };
 
 const INSPECTION_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));
@@ -50,7 +50,7 @@ pub async fn find_lock_wait(
     let inspect = async {
         let task = TaskConfig::parse(&desired.task_config)?;
         // Only a new connection gets a global privilege that the user has granted in the meantime.
-        let conn = target::connect(&desired.subtask_config(&task, source_id)?).await?;
+        let conn = target_server::connect(&desired.subtask_config(&task, source_id)?).await?;
         let inspection = Inspection { conn, own, sessions: BTreeMap::new(), runs_ddl: false };
         INSPECTION_TIMEOUT
             .query("cannot list the sessions of the target", inspection.run(&task, waiters))

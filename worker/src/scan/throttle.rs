@@ -20,7 +20,7 @@ use super::QUERY_TIMEOUT;
 use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy, from_mysql},
-    source, target,
+    source, target_server,
 };
 
 /// How often a waiting reader checks whether the rate limit has changed.
@@ -237,7 +237,7 @@ impl Throttle {
     /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
     /// experience it. Fails on connection errors that waiting cannot fix.
     async fn target_responds_within(&self, maximum: Duration) -> Result<bool, Failure> {
-        let mut conn = match target::connect(&self.context.subtask).await {
+        let mut conn = match target_server::connect(&self.context.subtask).await {
             Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
             conn => conn?,
         };

@@ -27,7 +27,7 @@ use crate::{
     failure::Failure,
     source::{self, SourceIdentity, check_start_time_allowed},
     status::SubtaskStatus,
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     unit::{
         Unit, UnitEnd,
         diff::LoadedSubtask,

@@ -14,7 +14,7 @@ use crate::{
     },
     rules::Rules,
     source,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
 };
 
 /// A lazily loaded cache of the target's foreign keys.

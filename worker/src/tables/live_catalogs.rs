@@ -5,7 +5,7 @@ use dm_schema::{TableModel, TableName};
 use super::other_sources::OtherSources;
 use crate::{
     checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure, source::SourceCatalog,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
 };
 
 /// Connections over which definitions are read.

@@ -24,7 +24,7 @@ use crate::{
     connection::{QueryTimeout, none_if_missing},
     context::SubtaskContext,
     failure::{Failure, from_mysql},
-    target,
+    target_server,
 };
 
 const READ_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
@@ -106,7 +106,7 @@ impl OtherSources {
     /// Connects to the target and returns the tables and pending removals of every other source.
     pub async fn read_snapshot(&mut self) -> Result<OtherSourcesSnapshot, Failure> {
         let reading = async {
-            let mut conn = target::connect(&self.subtask).await?;
+            let mut conn = target_server::connect(&self.subtask).await?;
             let found = self.read_in_transaction(&mut conn).await;
             // The connection was only read from, so a failed disconnect is harmless.
             drop(conn.disconnect().await);

@@ -16,7 +16,7 @@ use dm_worker::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy},
     source::SourceIdentity,
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     unit::{Unit, UnitEnd},
 };
 use parking_lot::{Mutex, MutexGuard};

@@ -15,7 +15,7 @@ use crate::{
     connection::{QueryTimeout, UNKNOWN_DATABASE},
     context::target_address,
     failure::{Failure, from_mysql},
-    target,
+    target_server,
     translation::DEFINITION_SESSION,
 };
 
@@ -91,7 +91,7 @@ struct Trial {
 impl Trial {
     /// Connects to the target, tests the candidate definitions and disconnects.
     async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
-        let mut conn = target::connect(subtask).await?;
+        let mut conn = target_server::connect(subtask).await?;
         let tried = self.try_all(&mut conn, candidates).await;
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
         let _ = conn.disconnect().await;

@@ -8,7 +8,7 @@ use super::findings::{Findings, finding_kind};
 use crate::{
     check::{CheckItems, hazards, other_objects},
     failure::Failure,
-    source, target,
+    source, target_server,
 };
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
@@ -21,7 +21,8 @@ pub async fn diagnose_hazards(
     if matches!(subtask.task_mode, TaskMode::Dump | TaskMode::Load) {
         return Ok(());
     }
-    let (mut source, mut target) = tokio::try_join!(source::connect(config), target::connect(subtask))?;
+    let (mut source, mut target) =
+        tokio::try_join!(source::connect(config), target_server::connect(subtask))?;
     let mut items = CheckItems::default();
     hazards::check_hazards(subtask, true, &mut source, Some(&mut target), &mut items).await;
     findings.add_items(items, Some(subtask));

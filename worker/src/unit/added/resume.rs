@@ -17,7 +17,7 @@ use crate::{
     failure::Failure,
     rules::stored::rules_text,
     source,
-    target::{self, errors::target_failure},
+    target_server::{self, errors::target_failure},
     transaction::text::abbreviate_sql,
 };
 
@@ -62,7 +62,7 @@ pub async fn check_added_tables(
         RuleChangeCheck { subtask, others: &context.other_subtasks, source, previous: &previous, executed };
     info!("the task's rules have changed; checking for added tables");
     let mut source = source::connect(source).await?;
-    let mut target = target::connect(subtask).await?;
+    let mut target = target_server::connect(subtask).await?;
     let verdict = task.decide(&mut source, &mut target).await?;
     for conn in [source, target] {
         // The connection only read, so an error on disconnect does not matter.

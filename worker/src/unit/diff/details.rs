@@ -4,7 +4,7 @@ use dm_proto::{
     worker::{DiffDetailsRequest, DiffDetailsResponse},
 };
 
-use crate::{context::Process, failure::Failure, target::errors::classify_target_error};
+use crate::{context::Process, failure::Failure, target_server::errors::classify_target_error};
 
 /// Returns the tables of a subtask's diff, or a page of its script.
 pub async fn diff_details(

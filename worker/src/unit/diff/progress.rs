@@ -22,7 +22,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     status::SubtaskStatus,
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
     verification::{self, Outcome, TableResult},
 };
 

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     context::{SubtaskContext, target_spec},
     failure::Failure,
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
     verification::{self, Outcome},
 };
 

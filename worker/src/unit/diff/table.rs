@@ -12,7 +12,7 @@ use super::{
     progress::TableRecord,
     snapshots::Pair,
 };
-use crate::{failure::Failure, scan::KeyBound, target::errors::classify_target_error, verification};
+use crate::{failure::Failure, scan::KeyBound, target_server::errors::classify_target_error, verification};
 
 /// A table is given up after this many interruptions by DDL without progress.
 const MAX_DDL_INTERRUPTIONS: u32 = 30;

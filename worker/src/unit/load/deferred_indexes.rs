@@ -22,7 +22,7 @@ use crate::{
     failure::Failure,
     rules::Rules,
     scan::{Progress, parse_definition},
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     translation::{self, DEFINITION_SESSION, rename_definition},
 };
 

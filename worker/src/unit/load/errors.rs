@@ -10,7 +10,7 @@ use crate::{
     checkpoint::reload_advice::reload_instructions,
     context::SubtaskContext,
     failure::{Failure, TableDefect},
-    target::errors::target_failure,
+    target_server::errors::target_failure,
 };
 
 /// Converts an error of the target attachment into a failure of this subtask.

@@ -14,7 +14,7 @@ use crate::{
     failure::Failure,
     rules::Rules,
     scan::{GRANT_LOCK_WORKAROUND, parse_definition},
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     translation::target_definition,
 };
 

@@ -5,7 +5,7 @@ use dm_target::{
     TxnId,
 };
 
-use crate::{context::SubtaskContext, failure::Failure, target::errors::target_failure};
+use crate::{context::SubtaskContext, failure::Failure, target_server::errors::target_failure};
 
 /// This attempt's connections to the target.
 #[derive(Clone, Copy)]

@@ -30,7 +30,7 @@ use crate::{
     source::binlog_failure,
     status::NeededBinlog,
     stream::{BinlogFeed, BinlogReader},
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     transaction::recent::RecentTransactions,
     unit::{
         Unit, UnitEnd,

@@ -12,7 +12,7 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, RetryPolicy, format_mysql_error, from_mysql},
     source::{self, SourceIdentity, read_binlog_status},
-    target,
+    target_server,
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +68,7 @@ impl ConnectionPool {
         }
         let (mut conn, scope) = match end {
             Server::Source => (source::connect(&self.context.source).await?, Scope::Upstream),
-            Server::Target => (target::connect(&self.context.subtask).await?, Scope::Downstream),
+            Server::Target => (target_server::connect(&self.context.subtask).await?, Scope::Downstream),
         };
         configure_session(&mut conn, scope).await?;
         if end == Server::Source {

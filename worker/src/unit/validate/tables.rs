@@ -14,8 +14,8 @@ use dm_schema::{
 
 use super::connections::Server;
 use crate::{
-    context::SubtaskContext, failure::Failure, rules::Rules, source::SourceCatalog, target::TargetCatalog,
-    transaction::text::charset_of_collation,
+    context::SubtaskContext, failure::Failure, rules::Rules, source::SourceCatalog,
+    target_server::TargetCatalog, transaction::text::charset_of_collation,
 };
 
 /// Mismatching definitions are read again after this delay, because the sync unit may not have applied a DDL

@@ -27,7 +27,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     source::{gtids_at, oldest_position, position_at_start_time},
-    target,
+    target_server,
 };
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -154,7 +154,7 @@ async fn try_run(
     origin: &SyncOrigin,
 ) -> Result<(), Failure> {
     let mut store = ValidationStore::new(context);
-    let mut conn = target::connect(&context.subtask).await?;
+    let mut conn = target_server::connect(&context.subtask).await?;
     configure_session(&mut conn, Scope::Downstream).await?;
     store.create_tables(&mut conn).await?;
     let stored = store.read_progress(&mut conn).await?;

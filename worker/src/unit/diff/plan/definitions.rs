@@ -13,7 +13,7 @@ use crate::{
     catalog::{definition_from_result, show_create_table_sql},
     connection::BatchQuery,
     source::exact_definition,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     translation::{definition_dialect, preview_target_definition},
     unit::diff::{
         error::{Interruption, TableResult},

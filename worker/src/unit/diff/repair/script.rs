@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
     unit::diff::{
         compare::{Comparison, Difference},
         context::DiffContext,

@@ -24,7 +24,7 @@ use super::{
 use crate::{
     context::{HeldAt, Hold},
     failure::RetryPolicy,
-    target::errors::classify_target_error,
+    target_server::errors::classify_target_error,
     unit::diff::{
         error::{Interruption, TableResult},
         plan::TablePlan,

@@ -14,7 +14,7 @@ use crate::{
     failure::Failure,
     rules::Rules,
     tables::check_replicable,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     unit::load::{
         errors::table_write_error,
         plan::{LoadPlan, PREFETCH_TABLES, TableQueue},

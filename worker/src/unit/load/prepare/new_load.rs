@@ -11,7 +11,7 @@ use crate::{
     failure::Failure,
     rules::{Rules, stored::load_rules_text},
     scan::{Snapshot, table_changed_error},
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     translation::{self, missing_extract_table_error},
     unit::load::{
         deferred_indexes::choose_deferred_indexes,

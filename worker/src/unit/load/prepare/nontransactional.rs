@@ -19,7 +19,7 @@ use crate::{
         table_changed_error,
     },
     source::connect_for_scan,
-    target::{self, TargetCatalog},
+    target_server::{self, TargetCatalog},
     unit::load::{
         duplicates::keeps_target_rows,
         manifest::{LoadManifest, logs_full_row_images},
@@ -60,7 +60,7 @@ impl NontransactionalTables {
         let own = rules.routed_tables(list_tables(&mut conn).await?.iter().map(|listed| &listed.name))?;
         let writers = TargetWriters::new(context, own)?;
         let mut definitions = TargetCatalog::new(context);
-        let mut target = target::connect(&context.subtask).await?;
+        let mut target = target_server::connect(&context.subtask).await?;
         let (mut unlocked, mut locked) = (BTreeSet::new(), BTreeSet::new());
         for (name, engine) in found {
             let Some(to) = rules.load_target_of(&name)? else { continue };

@@ -22,7 +22,7 @@ use crate::{
     failure::{Failure, RetryPolicy, UNPARSEABLE_GTIDS_WORKAROUND},
     rules::{Rules, stored::load_rules_text},
     scan::{Snapshot, TableFingerprints, list_tables},
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     unit::load::{
         errors::{rules_changed_error, target_error},
         manifest::{LoadManifest, ManifestTable, SnapshotPoint},

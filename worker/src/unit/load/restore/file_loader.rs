@@ -20,7 +20,7 @@ use crate::{
     failure::{Failure, RetryPolicy},
     scan::{Progress, Throttle},
     tables::check_replicable,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     unit::load::{
         errors::{table_write_error, target_error},
         plan::{Chunk, LoadPlan, LoadTable, PREFETCH_TABLES},

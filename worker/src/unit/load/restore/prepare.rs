@@ -16,7 +16,7 @@ use crate::{
     rules::{Rules, stored::rules_text},
     scan::TableDefinition,
     source::{ServerLocation, SourceFingerprint, gtids_at},
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     translation::{self, unsupported_table_reason},
     unit::load::{
         errors::{invalid_manifest_error, keyless_table_not_empty_error, rules_changed_error, target_error},

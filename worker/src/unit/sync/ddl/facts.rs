@@ -13,7 +13,7 @@ use crate::{
     failure::Failure,
     source::SourceIdentity,
     tables::{other_sources::OtherSourcesSnapshot, schema_tracker::SchemaTracker},
-    target::DatabaseContents,
+    target_server::DatabaseContents,
 };
 
 /// Everything that a rule may read apart from the statement. A method fails with [`RuleError::MissingFact`]

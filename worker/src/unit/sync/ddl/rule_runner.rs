@@ -15,7 +15,7 @@ use crate::{
     connection::QueryTimeout,
     context::SubtaskContext,
     failure::Failure,
-    source, target, translation,
+    source, target_server, translation,
     unit::sync::apply_state::ApplyState,
 };
 
@@ -139,7 +139,7 @@ impl<'a> RuleRunner<'a> {
             FactRequest::TargetHasRows(name) => {
                 // Rows from before the statement may still be in flight.
                 state.drain().await?;
-                let mut conn = target::connect(&self.context.subtask).await?;
+                let mut conn = target_server::connect(&self.context.subtask).await?;
                 let message = format!("cannot check whether table {name} on the target is empty");
                 let timeout = query_timeout(Side::Target).with_code(Code::LoadFailed);
                 let occupancy = timeout.query(&message, table_occupancy(&mut conn, &name.quoted())).await?;
@@ -156,7 +156,7 @@ impl<'a> RuleRunner<'a> {
 async fn connect(context: &SubtaskContext, side: Side) -> Result<Conn, Failure> {
     match side {
         Side::Source => source::connect(&context.source).await,
-        Side::Target => target::connect(&context.subtask).await,
+        Side::Target => target_server::connect(&context.subtask).await,
     }
 }
 

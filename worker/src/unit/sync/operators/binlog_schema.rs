@@ -20,7 +20,7 @@ use crate::{
     rules::Rules,
     source::SourceCatalog,
     tables::{names::lowercase_name, persisted::PersistedDefinitions},
-    target::{TargetCatalog, errors::target_failure},
+    target_server::{TargetCatalog, errors::target_failure},
     unit::sync::start::unfinished_ddl::resolve_pending_definitions,
 };
 

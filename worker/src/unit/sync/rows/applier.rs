@@ -16,7 +16,7 @@ use crate::{
     metrics::SubtaskSyncMetrics,
     source::corrupt_event_failure,
     tables::table::ReplicatedTable,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     transaction::{
         assembler::Transaction,
         spool::{SpooledEvent, SpooledRows},

@@ -132,7 +132,7 @@ impl<'a> Batcher<'a> {
                 self.max_allowed_packet
             ),
         )
-        .workaround(crate::target::errors::RAISE_PACKET_LIMIT_WORKAROUND))
+        .workaround(crate::target_server::errors::RAISE_PACKET_LIMIT_WORKAROUND))
     }
 
     /// Submits `changes` as one part of a large transaction. The transaction's commit event must have been

@@ -27,7 +27,7 @@ use crate::{
         ServerLocation, SourceCatalog, SourceFingerprint, effective_start, gtids_at, position_at_start_time,
     },
     tables::{persisted::PersistedDefinitions, registry::TableRegistry},
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     unit::sync::rows::safe_mode::SafeMode,
 };
 

@@ -20,7 +20,7 @@ use crate::{
     failure::Failure,
     source::SourceFingerprint,
     tables::{persisted::PersistedDefinitions, registry::TableRegistry},
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     unit::{
         added::store_rules,
         sync::{operators::stop::with_stop_point, rows::safe_mode::SafeMode},

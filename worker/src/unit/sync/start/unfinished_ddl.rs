@@ -12,7 +12,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     tables::registry::TableRegistry,
-    target::errors::target_failure,
+    target_server::errors::target_failure,
     transaction::operators::find_operator,
     unit::sync::operators::pending::{PendingOperators, is_step_of_operator},
 };

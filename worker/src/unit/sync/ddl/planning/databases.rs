@@ -14,7 +14,7 @@ use super::event_filter::is_skipped_by_filter;
 use crate::{
     failure::Failure,
     tables::schema_tracker::SchemaTracker,
-    target::DatabaseContents,
+    target_server::DatabaseContents,
     transaction::assembler::{Statement, abbreviate_sql},
     translation::translate,
     unit::sync::ddl::{

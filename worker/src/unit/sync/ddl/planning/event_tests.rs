@@ -11,7 +11,7 @@ use crate::{
     rules::Rules,
     source::SourceIdentity,
     tables::schema_tracker::SchemaTracker,
-    target::DatabaseContents,
+    target_server::DatabaseContents,
     transaction::{
         assembler::{Statement, Transaction},
         location::TransactionLocation,

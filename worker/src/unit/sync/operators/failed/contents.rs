@@ -19,7 +19,7 @@ use crate::{
     rules::Rules,
     source::corrupt_event_failure,
     tables::names::lowercase_name,
-    target::TargetCatalog,
+    target_server::TargetCatalog,
     transaction::{Transaction, spool::SpooledEvent},
 };
 
