@@ -46,7 +46,7 @@ else
     # Write to the user's server only if the argument `target` asks for it.
     unset RAFT_DM_TARGET
 fi
-# Tests run programs with test switches (worker/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
+# Tests run programs with test switches (worker/core/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
 # release build never has them.
 switches=() features=()
 for package in dm-worker dm-master; do

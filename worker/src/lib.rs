@@ -1,37 +1,9 @@
 //! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
 
-pub mod accounts;
-pub mod advice;
-pub mod binding;
-pub mod catalog;
-pub mod check;
-pub mod checkpoint;
-pub mod connection;
-pub mod context;
-pub mod cutover;
-pub mod desired;
-pub mod dump_files;
-pub mod failure;
-pub mod guards;
-pub mod locks;
-pub mod metrics;
-pub mod objects;
-pub mod privileges;
-pub mod rules;
+mod advice;
+mod binding;
+mod locks;
+mod relay;
 pub mod runtime;
-pub mod scan;
-pub mod server;
-#[cfg(feature = "simulation")]
-pub mod simulation;
-pub mod source;
-pub mod status;
-pub mod stream;
-pub mod subtask;
-pub mod tables;
-pub mod target_server;
-#[cfg(feature = "test-switches")]
-pub mod test_switches;
-pub mod transaction;
-pub mod translation;
-pub mod unit;
-pub mod verification;
+mod server;
+mod subtask;

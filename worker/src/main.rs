@@ -60,7 +60,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     }
     dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
-    dm_worker::test_switches::install(&settings.name)?;
+    dm_worker_core::test_switches::install(&settings.name)?;
     let stop = dm_process::stop_on_signal(SHUTDOWN_TIMEOUT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(run(settings, stop));

@@ -42,7 +42,9 @@ fn every_switch_is_in_the_table_with_a_test_that_exists() -> Result<()> {
     let table = readme.split_once("| defect |").context("no table")?.1;
     let rows = table.lines().skip(2).take_while(|l| l.starts_with('|'));
     let mut tests = String::new();
-    for dir in ["tests", "sim/tests", "../worker/tests", "../worker/target-protocol/tests", "../tests/tests/e2e"] {
+    for dir in
+        ["tests", "sim/tests", "../worker/tests", "../worker/target-protocol/tests", "../tests/tests/e2e"]
+    {
         read_rust_sources(&package_path(dir)?, &mut tests)?;
     }
     let mut documented = BTreeSet::new();
@@ -58,7 +60,7 @@ fn every_switch_is_in_the_table_with_a_test_that_exists() -> Result<()> {
     }
     // Collect the switch names that the worker and the simulation accept.
     let mut known = string_literals_between(
-        "../worker/src/test_switches.rs",
+        "../worker/core/src/test_switches.rs",
         "let switch = match name {",
         "other => bail!",
     )?;

@@ -114,7 +114,7 @@ async fn benchmark_measures_pauses_and_recoveries() -> Result<()> {
 #[test]
 fn the_schedule_has_every_hold_point() -> Result<()> {
     let protocol =
-        fs::read_to_string(std::env::var("CARGO_MANIFEST_DIR")? + "/../worker/src/cutover/protocol.rs")?;
+        fs::read_to_string(std::env::var("CARGO_MANIFEST_DIR")? + "/../worker/cutover/src/protocol.rs")?;
     let points: BTreeSet<&str> =
         protocol.split("hold(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(points, SWITCH_POINTS.into_iter().chain(UNDO_POINTS).chain([FINISH_POINT]).collect());

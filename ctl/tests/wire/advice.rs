@@ -9,8 +9,7 @@ use dm_proto::error::with_task;
 use dmctl::args::{InteractiveLine, Root};
 
 /// The directories that contain error messages, relative to this crate.
-const MESSAGE_DIRS: [&str; 5] =
-    ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target-protocol/src", "src"];
+const MESSAGE_DIRS: [&str; 4] = ["../proto/src/error", "../raft-master/src", "../worker", "src"];
 
 #[test]
 fn every_command_recommended_by_an_error_parses() {

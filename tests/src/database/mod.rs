@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use dm_proto::config::SourceConfig;
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 use rand::RngExt as _;
@@ -152,6 +153,13 @@ impl Database {
     /// Returns the URL for connecting as root over TCP.
     pub fn url(&self) -> String {
         format!("mysql://root:{PASSWORD}@127.0.0.1:{}/?prefer_socket=false", self.port)
+    }
+
+    /// Returns the configuration of this server as a source. Its account has only the documented privileges.
+    pub fn source_config(&self) -> Result<SourceConfig> {
+        let from =
+            format!("{{host: 127.0.0.1, port: {}, user: {SOURCE_USER}, password: '{PASSWORD}'}}", self.port);
+        Ok(SourceConfig::parse(&format!("source-id: s\nfrom: {from}\n"))?)
     }
 
     /// Opens a connection as root.

@@ -21,7 +21,7 @@ const TRANSLATED_PATHS: [&str; 6] = [
     "raft-master/src/cutover_advice.rs",
     "raft-master/src/api/doctor.rs",
     "raft-master/src/api/doctor_members.rs",
-    "worker/src/check/doctor",
+    "worker/check/src/doctor",
 ];
 
 /// Matches a string literal. Comments and quote characters also match, so that they cannot start a literal.

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{pairs, wait_until};
-use dm_worker::objects::prepare_switch;
+use dm_worker_objects::prepare_switch;
 
 use crate::migration::{Migration, TIMEOUT, with_migration};
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use dm_tests::{Database, Pair, SourceFile, StandIn, Switch, TaskFile, pairs};
-use dm_worker::objects::{Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
+use dm_worker_objects::{Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
 use mysql_async::prelude::Queryable as _;
 
 use crate::migration::{Migration, SOURCES, TASK, TIMEOUT, parse_files, select, with_migration};

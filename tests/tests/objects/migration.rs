@@ -11,7 +11,7 @@ use dm_tests::{
     ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair, SourceFile, TaskFile,
     wait_until,
 };
-use dm_worker::objects::review_objects;
+use dm_worker_objects::review_objects;
 use mysql_async::{Row, Value, prelude::Queryable as _};
 use serde_json::Value as Json;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::pairs;
-use dm_worker::objects::prepare_switch;
+use dm_worker_objects::prepare_switch;
 
 use crate::migration::with_migration;
 

@@ -11,7 +11,7 @@ fn documented_log_messages_exist_in_the_code() {
     let rows =
         manual.lines().filter(|line| line.starts_with("| master | `") || line.starts_with("| worker | `"));
     let mut code = String::new();
-    ["worker/src", "raft-master/src"].iter().for_each(|dir| append_source_files(&root.join(dir), &mut code));
+    ["worker", "raft-master/src"].iter().for_each(|dir| append_source_files(&root.join(dir), &mut code));
     let mut checked = 0;
     for row in rows.filter(|row| !row.contains("not in the log")) {
         let ours = row.split(" | ").nth(2).unwrap();
@@ -23,13 +23,17 @@ fn documented_log_messages_exist_in_the_code() {
     assert!(checked > 8, "only {checked} lines: the table has moved");
 }
 
-/// Appends the text of every file below `dir` to `code`.
+/// Appends the text of every Rust file below `dir`, except for tests, to `code`.
 fn append_source_files(dir: &Path, code: &mut String) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         match path.is_dir() {
+            true if path.ends_with("tests") => {}
             true => append_source_files(&path, code),
-            false => code.push_str(&fs::read_to_string(&path).unwrap_or_default()),
+            false if path.extension().is_some_and(|end| end == "rs") => {
+                code.push_str(&fs::read_to_string(&path).unwrap())
+            }
+            false => {}
         }
     }
 }

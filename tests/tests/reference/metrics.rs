@@ -16,7 +16,7 @@ The labels `task`, `source_id` and `worker` hold the name of the task, source an
 #[test]
 fn metrics_page_is_up_to_date() {
     let master = dm_master::metrics::Metrics::new(Security::default()).unwrap();
-    let worker = dm_worker::metrics::Metrics::new("worker", Security::default()).unwrap();
+    let worker = dm_worker_core::metrics::Metrics::new("worker", Security::default()).unwrap();
     let text = format!(
         "{HEAD}\n## dm-master\n\n{}\n## dm-worker\n\n{}",
         metrics_table(master.described()),

@@ -1,4 +1,4 @@
-//! Checks that the top-level directories of each crate, and the worker's units, do not import each other in a cycle.
+//! Checks that the top-level directories of each crate do not import each other in a cycle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,9 +18,9 @@ fn directories_do_not_import_each_other_in_a_cycle() {
     let files = repository_files();
     let crates = files.iter().map(String::as_str).filter(|file| file.ends_with("/src/"));
     let mut cycles = BTreeMap::new();
-    for parent in crates.chain(["worker/src/unit/"]) {
+    for parent in crates {
         let imports = imports_between_children(parent, &files);
-        assert!(!parent.starts_with("worker/src") || !imports.is_empty(), "found no imports in {parent}");
+        assert!(parent != "worker/core/src/" || !imports.is_empty(), "found no imports in {parent}");
         cycles.insert(parent, only_cycles(imports));
     }
     cycles.retain(|_, imports| !imports.is_empty());

@@ -6,12 +6,12 @@ use dm_proto::{
     error::Scope,
 };
 use dm_schema::TableName;
+use dm_worker_core::{guards::visibility::read_grants, rules::Rules};
+use dm_worker_db::{
+    connection::SharedConnection, failure::Failure, privileges::Grants, source::SourceCatalog,
+};
 
 use super::routed_tables;
-use crate::{
-    connection::SharedConnection, failure::Failure, guards::visibility::read_grants, privileges::Grants,
-    rules::Rules, source::SourceCatalog,
-};
 
 const TABLE_PRIVILEGES: [&str; 9] =
     ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "INDEX", "REFERENCES"];

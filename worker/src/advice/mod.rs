@@ -8,15 +8,13 @@ use std::{sync::Arc, time::Duration};
 
 use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_schema::TableName;
-use tracing::warn;
-
-use crate::{
+use dm_worker_core::{context::SubtaskContext, rules::Rules};
+use dm_worker_db::{
     connection::QueryTimeout,
-    context::SubtaskContext,
     failure::{Failure, Repair, RetryPolicy},
-    rules::Rules,
     source::SourceCatalog,
 };
+use tracing::warn;
 
 /// Limits how long the report of a failure is delayed.
 const ADVICE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));

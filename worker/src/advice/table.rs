@@ -9,20 +9,22 @@ use dm_schema::{
     lex::{Cursor, TokenKind, tokenize},
     narrower_columns, quote_identifier,
 };
-
-use super::{ADVICE_ERROR, ADVICE_TIMEOUT, routed_tables};
-use crate::{
-    catalog,
+use dm_worker_core::{
     checkpoint::stored::StoredTable,
-    connection::none_if_missing,
     context::SubtaskContext,
-    failure::{Failure, TableDefect},
     rules::Rules,
-    source::{self, SourceCatalog},
     target_server::{self, TargetCatalog},
     translation::{definition_dialect, preview_target_definition},
     verification,
 };
+use dm_worker_db::{
+    catalog,
+    connection::none_if_missing,
+    failure::{Failure, TableDefect},
+    source::{self, SourceCatalog},
+};
+
+use super::{ADVICE_ERROR, ADVICE_TIMEOUT, routed_tables};
 
 /// The table whose rows have failed.
 struct FailedTable<'a> {

@@ -5,17 +5,18 @@ use std::{
 };
 
 use dm_proto::{UnitKind, config::SourceConfig, worker::Stage};
+use dm_worker_core::{
+    context::Process,
+    status::{BinlogEndRequests, SubtaskStatus},
+};
+use dm_worker_db::{
+    connection::QueryTimeout,
+    failure::Failure,
+    source::{BinlogEndReader, SourceEnd},
+};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
-
-use crate::{
-    connection::QueryTimeout,
-    context::Process,
-    failure::Failure,
-    source::{BinlogEndReader, SourceEnd},
-    status::{BinlogEndRequests, SubtaskStatus},
-};
 
 /// The interval of background polls. They keep the lag metric of a paused task current.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);

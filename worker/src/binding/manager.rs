@@ -2,11 +2,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::worker::Assignment;
+use dm_worker_core::context::Process;
 use tokio::{sync::watch, time::MissedTickBehavior};
 use tracing::{info, warn};
 
 use super::source_actors::SourceActors;
-use crate::context::Process;
 
 /// How often the manager checks for lost masters and for unbound sources that have finished stopping.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(200);

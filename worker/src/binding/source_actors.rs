@@ -2,6 +2,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::worker::{BoundSource, Stage};
+use dm_worker_core::{
+    context::Process,
+    desired::DesiredSubtask,
+    status::{BinlogEndRequests, RelayStatus, SubtaskStatus},
+};
+use dm_worker_cutover::{DesiredCutover, supervise_cutover};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -11,12 +17,8 @@ use tracing::{Instrument, error_span};
 
 use super::binlog_end::watch_binlog_end;
 use crate::{
-    context::Process,
-    cutover::{DesiredCutover, supervise_cutover},
-    desired::DesiredSubtask,
-    status::{BinlogEndRequests, RelayStatus, SubtaskStatus},
+    relay::{DesiredRelay, RelayActor},
     subtask::SubtaskActor,
-    unit::relay::{DesiredRelay, RelayActor},
 };
 
 /// The number of table definition requests that can wait for a subtask's actor. Further ones are rejected.
@@ -158,7 +160,7 @@ impl SourceActors {
     /// Sends the source's configuration to the binlog poller, or spawns the poller if it is not running.
     fn update_binlog_end(&mut self, config: Arc<str>) {
         #[cfg(feature = "simulation")]
-        if crate::simulation::simulated_source().is_some() {
+        if dm_worker_core::simulation::simulated_source().is_some() {
             return;
         }
         if self.binlog_end.as_ref().is_some_and(|(actor, _)| actor.update(&config)) {

@@ -7,15 +7,14 @@ use std::{
 use dm_proto::{config::TaskConfig, pb::LockWait};
 use dm_schema::quote_string;
 use dm_target::{ConnectionActivity, PendingRequest, source_ddl_lock_name};
+use dm_worker_core::{desired::DesiredSubtask, target_server};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, privileges::Grants};
 use mysql_async::Conn;
 use tracing::debug;
 
 use super::{
     holders::{metadata_lock_holders, row_lock_holders},
     sessions::{Session, add_transactions, query_if_allowed, read_sessions},
-};
-use crate::{
-    connection::QueryTimeout, desired::DesiredSubtask, failure::Failure, privileges::Grants, target_server,
 };
 
 const INSPECTION_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(5));

@@ -2,10 +2,9 @@
 use std::collections::BTreeMap;
 
 use dm_proto::pb::BlockingSession;
+use dm_worker_db::connection::{BatchQuery, convert_rows};
 use mysql_async::{Conn, Error, Result, prelude::FromRow};
 use tracing::debug;
-
-use crate::connection::{BatchQuery, convert_rows};
 
 const SESSIONS_SQL: &str = "SELECT ID, USER, HOST, COMMAND, GREATEST(TIME, 0), IFNULL(STATE, ''), \
      IFNULL(LEFT(INFO, 400), '') FROM information_schema.PROCESSLIST";

@@ -7,11 +7,11 @@ use std::{
 
 use dm_proto::pb::LockWait;
 use dm_target::ConnectionActivity;
+use dm_worker_core::{desired::DesiredSubtask, status::SubtaskStatus};
 use tokio::{sync::watch, time::sleep};
 use tracing::{info, warn};
 
 use super::inspect::{Waiter, find_lock_wait};
-use crate::{desired::DesiredSubtask, status::SubtaskStatus};
 
 /// A request of this age is overdue. It has then had a lock wait timeout if it waits for a row lock.
 const OVERDUE_AFTER: Duration = Duration::from_secs(3);

@@ -2,6 +2,10 @@
 use std::{net::ToSocketAddrs, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow};
+use dm_worker_core::{
+    context::{AuthorityStore, Process},
+    metrics::Metrics,
+};
 use tokio::{net::TcpListener, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -11,12 +15,7 @@ use dm_process::{Port, Protection, log_data_dir};
 use dm_proto::config::WorkerConfig;
 
 use super::registration::stay_registered;
-use crate::{
-    binding::SourceManager,
-    context::{AuthorityStore, Process},
-    metrics::Metrics,
-    server,
-};
+use crate::{binding::SourceManager, server};
 
 /// How long a graceful shutdown waits for the subtasks to drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);

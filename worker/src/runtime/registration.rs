@@ -7,10 +7,9 @@ use dm_proto::{
     metadata::{CLUSTER, INCARNATION},
     pb::{RegisterWorkerRequest, master_client::MasterClient},
 };
+use dm_worker_core::context::Process;
 use tonic::{Request, transport::Endpoint};
 use tracing::{info, warn};
-
-use crate::context::Process;
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(300);

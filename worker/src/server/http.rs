@@ -8,9 +8,8 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use dm_worker_core::context::Process;
 use serde_json::json;
-
-use crate::context::Process;
 
 /// Returns the worker's HTTP routes.
 pub fn router(process: Arc<Process>) -> Router {

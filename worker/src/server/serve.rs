@@ -6,10 +6,10 @@ use dm_net::{Authentication, HostNames, Peer, unknown_path};
 use dm_proto::{
     config::Role, pb::worker_server::WorkerServer, worker::worker_session_server::WorkerSessionServer,
 };
+use dm_worker_core::context::Process;
 use tonic::service::Routes;
 
 use super::{http, session::SessionService, worker_api::WorkerService};
-use crate::context::Process;
 
 /// The size limit for a master's message. An assignment can contain the configuration of every task.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;

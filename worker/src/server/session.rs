@@ -8,19 +8,16 @@ use dm_proto::worker::{
     worker_session_server::WorkerSession,
 };
 use dm_proto::{SessionConfigCache, error::Code};
+use dm_worker_core::{context::Process, status::DefinitionCall};
+use dm_worker_cutover::check_cutover;
+use dm_worker_db::failure::Failure;
+use dm_worker_diff::diff_details;
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use crate::{
-    check,
-    context::Process,
-    cutover::check_cutover,
-    failure::Failure,
-    status::DefinitionCall,
-    unit::{diff::diff_details, relay::purge_on_request},
-};
+use crate::relay::purge_on_request;
 
 /// The longest time between reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -86,15 +83,17 @@ impl WorkerSession for SessionService {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
-        Ok(Response::new(check::run_pre_check(request.get_ref(), &self.process.profile_cache).await))
+        Ok(Response::new(
+            dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache).await,
+        ))
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
-        Ok(Response::new(check::doctor::run_doctor(&self.process, request.get_ref()).await))
+        Ok(Response::new(dm_worker_check::doctor::run_doctor(&self.process, request.get_ref()).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
-        Ok(Response::new(check::listing::list_source_tables(request.get_ref()).await))
+        Ok(Response::new(dm_worker_check::listing::list_source_tables(request.get_ref()).await))
     }
 
     async fn check_cutover(

@@ -8,9 +8,8 @@ use dm_proto::{
     },
     status::subtask_status,
 };
+use dm_worker_core::context::Process;
 use tonic::{Request, Response, Status, async_trait};
-
-use crate::context::Process;
 
 /// How long a status query waits for the sources' binlog positions.
 const BINLOG_END_TIMEOUT: Duration = Duration::from_millis(250);

@@ -9,6 +9,14 @@ use dm_proto::{
     error::Code,
     worker::{DrainRequest, Stage},
 };
+use dm_worker_core::{
+    context::{ApplyGate, Process, RetryHints},
+    desired::DesiredSubtask,
+    status::{DefinitionCall, SubtaskStatus},
+    unit::UnitEnd,
+};
+use dm_worker_db::failure::Failure;
+use dm_worker_diff::{LoadedSubtask, supervise_diffs};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -24,17 +32,7 @@ use super::{
     state::{AttemptPlan, State},
     takeovers::TakeoverHistory,
 };
-use crate::{
-    context::{ApplyGate, Process, RetryHints},
-    desired::DesiredSubtask,
-    failure::Failure,
-    locks::watch_locks,
-    status::{DefinitionCall, SubtaskStatus},
-    unit::{
-        UnitEnd,
-        diff::{LoadedSubtask, supervise_diffs},
-    },
-};
+use crate::locks::watch_locks;
 
 /// How long an attempt may drain and write its checkpoint before it is aborted. Aborting loses nothing,
 /// because the target records what was applied.

@@ -10,6 +10,23 @@ use dm_proto::{
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{Attachment, Profile, ResumeState, TargetAddress, TargetError, probe};
+use dm_worker_core::{
+    checkpoint::reload_advice::append_tables_to_reload,
+    context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
+    desired::DesiredSubtask,
+    status::SubtaskStatus,
+    target_server::errors::target_failure,
+    unit::{Unit, UnitEnd},
+    verification,
+};
+use dm_worker_db::{
+    connection::SharedConnection,
+    failure::Failure,
+    source::{self, SourceIdentity, check_start_time_allowed},
+};
+use dm_worker_diff::LoadedSubtask;
+use dm_worker_load::{LoadUnit, dump};
+use dm_worker_sync::{SyncUnit, edit_definition};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -18,25 +35,7 @@ use super::{
     guarded_run::{run_with_guards, start_watch},
     takeovers::TakeoverHistory,
 };
-use crate::{
-    advice,
-    checkpoint::reload_advice::append_tables_to_reload,
-    connection::SharedConnection,
-    context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
-    desired::DesiredSubtask,
-    failure::Failure,
-    source::{self, SourceIdentity, check_start_time_allowed},
-    status::SubtaskStatus,
-    target_server::errors::target_failure,
-    unit::{
-        Unit, UnitEnd,
-        diff::LoadedSubtask,
-        dump::dump,
-        load::LoadUnit,
-        sync::{SyncUnit, edit_definition},
-    },
-    verification,
-};
+use crate::advice;
 
 /// The inputs of one attempt.
 pub struct Attempt {
@@ -199,7 +198,7 @@ impl Attempt {
 
     async fn read_source_identity(&self, source: &SourceConfig) -> Result<SourceIdentity, Failure> {
         #[cfg(feature = "simulation")]
-        if let Some(simulated) = crate::simulation::simulated_source() {
+        if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
             return Ok((simulated.identity)(&self.source_id));
         }
         let mut conn = source::connect(source).await?;

@@ -8,8 +8,8 @@ use dm_proto::{
     worker::{DrainRequest, Stage},
 };
 use dm_target::SealSql;
-
-use crate::{failure::Failure, status::SubtaskStatus};
+use dm_worker_core::status::SubtaskStatus;
+use dm_worker_db::failure::Failure;
 
 /// The application is waiting, so the sync unit's own progress reports are too rare.
 const POLL_INTERVAL: Duration = Duration::from_millis(3);

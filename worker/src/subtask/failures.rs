@@ -2,13 +2,9 @@
 use std::time::Duration;
 
 use dm_proto::worker::Stage;
+use dm_worker_core::{context::Backoff, desired::DesiredSubtask};
+use dm_worker_db::failure::{Failure, RetryPolicy};
 use tokio::time::Instant;
-
-use crate::{
-    context::Backoff,
-    desired::DesiredSubtask,
-    failure::{Failure, RetryPolicy},
-};
 
 /// After this many identical consecutive failures, the subtask is reported as paused.
 const MAX_IDENTICAL_FAILURES: u32 = 5;

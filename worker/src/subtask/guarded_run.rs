@@ -1,12 +1,10 @@
 //! Runs a unit while the guards watch for hazards.
 use std::{convert::Infallible, future::pending, time::Duration};
 
+use dm_worker_core::{context::SubtaskContext, guards::GuardWatch, unit::UnitEnd};
+use dm_worker_db::failure::Failure;
+use dm_worker_objects::keep_objects_current;
 use tracing::warn;
-
-use crate::{
-    context::SubtaskContext, failure::Failure, guards::GuardWatch, objects::keep_objects_current,
-    unit::UnitEnd,
-};
 
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -18,7 +16,7 @@ pub async fn start_watch(
     replicates_binlog: bool,
 ) -> Result<Option<GuardWatch<'_>>, Failure> {
     #[cfg(feature = "simulation")]
-    if crate::simulation::simulated_source().is_some() {
+    if dm_worker_core::simulation::simulated_source().is_some() {
         return Ok(None);
     }
     let mut watch = GuardWatch::new(context, replicates_binlog)?;

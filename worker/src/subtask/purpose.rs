@@ -1,7 +1,7 @@
 //! The purpose of an attempt.
 use dm_proto::worker::{MetaStage, Stage};
-
-use crate::{desired::DesiredSubtask, failure::RetryPolicy};
+use dm_worker_core::desired::DesiredSubtask;
+use dm_worker_db::failure::RetryPolicy;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {

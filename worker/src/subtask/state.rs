@@ -2,13 +2,14 @@
 use std::time::Duration;
 
 use dm_proto::worker::Stage;
+use dm_worker_core::desired::DesiredSubtask;
+use dm_worker_db::failure::Failure;
 use tokio::time::Instant;
 
 use super::{
     failures::{FailureHistory, RetryCondition},
     purpose::Purpose,
 };
-use crate::{desired::DesiredSubtask, failure::Failure};
 
 /// The state of a subtask on this worker. `A` is the handle of a running attempt.
 #[derive(Debug, PartialEq)]
@@ -147,7 +148,7 @@ mod tests {
     use dm_proto::error::Code;
 
     use super::*;
-    use crate::failure::RetryPolicy;
+    use dm_worker_db::failure::RetryPolicy;
 
     fn desired(stage: Stage, epoch: u64, resume_serial: u64) -> DesiredSubtask {
         DesiredSubtask { stage, epoch, resume_serial, ..DesiredSubtask::default() }

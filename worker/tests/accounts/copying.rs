@@ -1,7 +1,7 @@
 //! Copied users can do on the target exactly what they can do on the source.
 use dm_proto::pb::DiffObjectState;
 use dm_tests::{Database, Flavor, Server};
-use dm_worker::accounts::Account;
+use dm_worker_objects::accounts::Account;
 
 use crate::fixture::*;
 

@@ -7,10 +7,8 @@ use dm_proto::{
     pb::{CutoverCheck, DiffObject},
 };
 use dm_tests::{Database, DatabaseOptions, Flavor, Server};
-use dm_worker::{
-    accounts::{Account, copy_accounts, diff_accounts, held_accounts, review_accounts},
-    failure::Failure,
-};
+use dm_worker_db::failure::Failure;
+use dm_worker_objects::accounts::{Account, copy_accounts, diff_accounts, held_accounts, review_accounts};
 use mysql_async::{Conn, Error};
 
 /// The password of every account that the tests create.

@@ -1,4 +1,4 @@
-//! Tests of `dm_worker::accounts` between real servers.
+//! Tests of `dm_worker_objects::accounts` between real servers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod copying;

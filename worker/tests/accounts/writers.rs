@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 
 use dm_schema::TableName;
 use dm_tests::{Database, Flavor, Server};
-use dm_worker::accounts::{Login, read_logins};
+use dm_worker_objects::accounts::{Login, read_logins};
 use mysql_async::{Conn, Error};
 
 use crate::fixture::*;

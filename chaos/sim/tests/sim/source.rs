@@ -12,12 +12,14 @@ use dm_proto::error::Code;
 use dm_target::{
     Attachment, Batch, CheckpointUpdate, ExecutedSet, ResumeState, StartPoint, TxnId, TxnIdMode,
 };
-use dm_worker::{
+use dm_worker_core::{
     context::SubtaskContext,
-    failure::{Failure, RetryPolicy},
-    source::SourceIdentity,
     target_server::errors::target_failure,
     unit::{Unit, UnitEnd},
+};
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy},
+    source::SourceIdentity,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{

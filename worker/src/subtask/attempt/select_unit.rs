@@ -5,21 +5,19 @@ use dm_proto::{UnitKind, config::TaskMode, error::Code, worker::MetaStage};
 use dm_target::{
     Attachment, DdlTracking, Profile, ResumeState, create_meta, foreign_owner, probe_rows, remove_meta,
 };
+use dm_worker_core::{
+    added::check_added_tables,
+    checkpoint::DmTables,
+    context::{SubtaskContext, target_spec},
+    unit::Unit,
+};
+use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_load::{LoadUnit, report_finished_load};
+use dm_worker_sync::SyncUnit;
 use tracing::{info, warn};
 
 use super::{Attempt, SelectedUnit};
-use crate::{
-    checkpoint::DmTables,
-    context::{SubtaskContext, target_spec},
-    failure::{Failure, RetryPolicy},
-    subtask::drain::sealed_failure,
-    unit::{
-        Unit,
-        added::check_added_tables,
-        load::{LoadUnit, report_finished_load},
-        sync::SyncUnit,
-    },
-};
+use crate::subtask::drain::sealed_failure;
 
 impl Attempt {
     /// Creates the meta tables unless the leader has recorded them as created, and waits for that record.
@@ -168,7 +166,7 @@ impl Attempt {
 
 fn sync_unit() -> Box<dyn Unit> {
     #[cfg(feature = "simulation")]
-    if let Some(simulated) = crate::simulation::simulated_source() {
+    if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
         return (simulated.unit)();
     }
     Box::new(SyncUnit)

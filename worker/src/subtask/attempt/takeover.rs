@@ -1,17 +1,17 @@
 //! Takes over the target for a unit, or only to fence earlier writers.
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
-use tracing::warn;
-
-use super::Attempt;
-use crate::{
+use dm_worker_core::{
     checkpoint::lookalikes::restore_lookalikes,
     context::{SubtaskContext, lane_count, target_spec},
-    failure::Failure,
     guards::damage,
     status::NeededBinlog,
     unit::UnitEnd,
     verification,
 };
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+use super::Attempt;
 
 impl Attempt {
     /// Takes over the target only to fence earlier writers, then closes the connections.

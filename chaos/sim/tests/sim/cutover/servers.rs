@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::error::Code;
-use dm_worker::failure::Failure;
+use dm_worker_db::failure::Failure;
 use tokio::{
     sync::oneshot,
     time::{Instant, sleep},

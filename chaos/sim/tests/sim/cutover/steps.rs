@@ -1,4 +1,4 @@
-//! The coordinator's actions on the modelled servers, in the order of the statements of `worker/src/cutover/steps`.
+//! The coordinator's actions on the modelled servers, in the order of the statements of `worker/cutover/src/steps`.
 use std::collections::BTreeMap;
 
 use dm_proto::{
@@ -6,13 +6,11 @@ use dm_proto::{
     pb::{self, CutoverPosition, CutoverServer},
     worker::{CutoverRecord, CutoverStep, SubtaskFiles},
 };
-use dm_worker::{
-    cutover::{
-        Side,
-        protocol::{Databases, StepResult},
-    },
-    failure::Failure,
+use dm_worker_cutover::{
+    Side,
+    protocol::{Databases, StepResult},
 };
+use dm_worker_db::failure::Failure;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 

@@ -3,10 +3,8 @@ use std::{future::poll_fn, pin::pin, sync::Arc, task::ready, time::Duration};
 
 use dm_proto::worker::{CutoverRecord, DrainRequest, SourceReport, Stage, SubtaskReport};
 use dm_state::State;
-use dm_worker::{
-    cutover::{journal::Journal, protocol::Coordinator},
-    failure::Failure,
-};
+use dm_worker_cutover::{journal::Journal, protocol::Coordinator};
+use dm_worker_db::failure::Failure;
 use futures::future::{join, join_all};
 use tokio::{
     sync::watch,

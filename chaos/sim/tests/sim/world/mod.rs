@@ -71,7 +71,7 @@ impl World {
         dm_net::simulation::install(|address| {
             Box::pin(async { Ok(Box::new(net::connect(address).await?) as Box<_>) })
         });
-        dm_worker::simulation::install(dm_worker::simulation::SimulatedSource {
+        dm_worker_core::simulation::install(dm_worker_core::simulation::SimulatedSource {
             identity: source::identity,
             unit: source::unit,
         });
@@ -83,7 +83,7 @@ impl World {
         };
         dm_target::simulation::install(dm_target::simulation::Target { connect: target::connect, adjust });
         if switch == Switch::StaleLeaderObeyed {
-            dm_worker::simulation::obey_stale_leaders();
+            dm_worker_core::simulation::obey_stale_leaders();
         }
         if switch == Switch::SnapshotLosesField {
             dm_master::machine::simulation::lose_a_field();

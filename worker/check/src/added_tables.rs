@@ -1,0 +1,119 @@
+//! Pre-check of the tables that changed rules add to a task that has already run.
+use std::time::Duration;
+
+use dm_dial::Query as _;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    error::{Code, Scope},
+};
+use dm_schema::{TableName, quote_string};
+use dm_target::ExecutedSet;
+use dm_worker_core::{
+    added::{ADDED_TABLES, RuleChangeCheck, RuleChangeDecision},
+    checkpoint::rule_history::PreviousRules,
+    rules::stored::rules_text,
+};
+use dm_worker_db::{
+    connection::is_missing_object,
+    failure::{Failure, from_mysql},
+};
+use mysql_async::Conn;
+
+use super::CheckItems;
+
+/// Limits the scan of the binlog that the task has not applied yet, so that a slow link does not use up the
+/// timeout of the entire pre-check.
+const BINLOG_SCAN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Reports whether the task can resume with the tables that its changed rules add. Reports nothing if the
+/// task has no checkpoint.
+pub async fn check_added_tables(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+    others: &[SubtaskConfig],
+    conn: &mut Conn,
+    target: &mut Conn,
+    items: &mut CheckItems,
+) {
+    let (executed, previous) = match read_previous_run(subtask, target).await {
+        Ok(Some(found)) => found,
+        Ok(None) => return,
+        Err(failure) => return items.fail(ADDED_TABLES, &failure),
+    };
+    let task = RuleChangeCheck { subtask, others, source, previous: &previous, executed: &executed };
+    match tokio::time::timeout(BINLOG_SCAN_TIMEOUT, task.decide(conn, target)).await {
+        Ok(Ok(RuleChangeDecision::Continue)) => items.pass(ADDED_TABLES),
+        Ok(Ok(RuleChangeDecision::Load(tables))) => items.warn(
+            ADDED_TABLES,
+            format!(
+                "the task will load the tables that its new rules add, and replication of its other tables \
+             waits until then: {tables}"
+            ),
+            "If the other tables must not lag for that long, migrate the added tables with a separate task.",
+        ),
+        Ok(Ok(RuleChangeDecision::Reject(failure)) | Err(failure)) => items.fail(ADDED_TABLES, &failure),
+        Err(_) => items.warn(
+            ADDED_TABLES,
+            format!(
+                "cannot tell whether the tables that the new rules add will be complete: the scan of the \
+             source's binlog timed out after {BINLOG_SCAN_TIMEOUT:?}"
+            ),
+            "The task repeats this check when it starts. Run `query-status` to see the result.",
+        ),
+    }
+}
+
+/// Reads the executed set and the rules of the task's previous run from the target. Returns `None` if there
+/// is no checkpoint.
+async fn read_previous_run(
+    subtask: &SubtaskConfig,
+    target: &mut Conn,
+) -> Result<Option<(ExecutedSet, PreviousRules)>, Failure> {
+    let id = quote_string(&subtask.source_id);
+    let table = |suffix: &str| {
+        TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task)).quoted()
+    };
+    let checkpoint = format!(
+        "SELECT executed, table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
+        table("checkpoint"),
+        dm_target::MAIN_STREAM
+    );
+    let Some((executed, mut schemas)) = query_meta_row::<(String, Vec<u8>)>(target, checkpoint).await? else {
+        return Ok(None);
+    };
+    if dm_target::definitions_have_moved(&schemas) {
+        let all = format!(
+            "SELECT definition FROM {} WHERE source_id = {id} AND schema_name = '' AND table_name = {}",
+            table("definition"),
+            quote_string(dm_target::ALL_DEFINITIONS)
+        );
+        schemas = query_meta_row(target, all).await?.unwrap_or_default();
+    }
+    let rules = format!(
+        "SELECT table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
+        table("checkpoint"),
+        dm_target::RULES_ROW
+    );
+    let rules: Vec<u8> = query_meta_row(target, rules).await?.unwrap_or_default();
+    let manifest = format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table("load"));
+    let manifest: Vec<u8> = query_meta_row(target, manifest).await?.unwrap_or_default();
+    let previous = PreviousRules::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
+    let executed = ExecutedSet::parse(&executed).map_err(|e| {
+        Failure::new(Code::CheckpointBroken, "cannot parse the executed set in the task's checkpoint")
+            .cause(e)
+    })?;
+    Ok(Some((executed, previous)))
+}
+
+/// Returns the first row of a query on a meta table, or `None` if the row or the table does not exist.
+async fn query_meta_row<T>(target: &mut Conn, sql: String) -> Result<Option<T>, Failure>
+where
+    T: mysql_async::prelude::FromRow + Send + 'static,
+{
+    match target.query_first(sql).await {
+        Err(e) if is_missing_object(&e) => Ok(None),
+        other => other.map_err(|e| {
+            from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint on the target")
+        }),
+    }
+}

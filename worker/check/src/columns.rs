@@ -1,0 +1,373 @@
+//! Pre-check that the target's columns can store the values of the source's columns.
+use std::time::Duration;
+
+use dm_binlog::Flavor;
+use dm_dial::Query as _;
+use dm_proto::{
+    config::{SubtaskConfig, TaskMode},
+    error::{Code, Scope},
+};
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extracted_column_errors,
+    has_unchecked_generated_columns, incompatible_columns, narrower_columns,
+};
+use dm_target::Profile;
+use dm_worker_core::{
+    rules::Rules,
+    translation::{missing_extract_table_error, unsupported_table_reason},
+};
+use dm_worker_db::{
+    catalog::{self, definition_from_result, show_create_table_sql},
+    failure::{Failure, from_mysql, server_role},
+};
+use mysql_async::Conn;
+use tokio::time::Instant;
+
+use super::{CheckItems, DefinitionCache};
+
+const ITEM: &str = "target_columns";
+/// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
+const MAX_COMPARED_TABLES: usize = 1000;
+/// No further table is compared after this time, so that a slow link does not use up the timeout of the
+/// entire pre-check.
+const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_MESSAGE_ENTRIES: usize = 20;
+
+/// The flavour and the major and minor version of a server.
+struct ServerVersion {
+    flavor: Flavor,
+    version: Vec<u32>,
+}
+
+/// Compares the columns of each (source, target) pair of tables. For a target table that does not exist,
+/// reports what the target could not create.
+///
+/// If the task `resumes` from a checkpoint, a mismatch is only a warning, because the unread binlog may
+/// contain the DDL that resolves it.
+pub async fn check_columns(
+    subtask: &SubtaskConfig,
+    resumes: bool,
+    rules: &Rules,
+    pairs: &[(TableName, TableName)],
+    source: (&mut Conn, &mut DefinitionCache),
+    target: (&mut Conn, &Profile),
+    items: &mut CheckItems,
+) {
+    if let Err(failure) = compare_tables(subtask, resumes, rules, pairs, source, target, items).await {
+        items.fail(ITEM, &failure);
+    }
+}
+
+/// Compares each (source, target) pair of tables, and adds pre-check items for incompatible columns, missing
+/// keys and storage engines. Stops with a warning at [`MAX_COMPARED_TABLES`] or [`COMPARE_TIMEOUT`]. Fails if
+/// a definition cannot be read.
+///
+/// If the task `resumes` from a checkpoint, an incompatible table is only a warning.
+async fn compare_tables(
+    subtask: &SubtaskConfig,
+    resumes: bool,
+    rules: &Rules,
+    pairs: &[(TableName, TableName)],
+    (source, cache): (&mut Conn, &mut DefinitionCache),
+    (target, profile): (&mut Conn, &Profile),
+    items: &mut CheckItems,
+) -> Result<(), Failure> {
+    let target_version = match profile.version.as_str() {
+        "" => ServerVersion::read(target, Scope::Downstream).await?,
+        version => ServerVersion::parse(version),
+    };
+    let source_flavor = ServerVersion::read(source, Scope::Upstream).await?.flavor;
+    let mut unchecked = Vec::new();
+    let (mut errors, mut warnings, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
+    let mut narrow = Vec::new();
+    let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
+        (Vec::new(), Vec::new(), Vec::new());
+    let (started, mut compared) = (Instant::now(), 0);
+    let targets: Vec<&TableName> = pairs.iter().take(MAX_COMPARED_TABLES).map(|(_, to)| to).collect();
+    let on_target = catalog::query_each_table(target, &targets, show_create_table_sql).await;
+    let on_target = on_target.map_err(|e| {
+        from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables")
+    })?;
+    for ((name, to), on_target) in pairs.iter().zip(on_target) {
+        if started.elapsed() > COMPARE_TIMEOUT {
+            break;
+        }
+        compared += 1;
+        let extracted = rules.extracted_columns(name)?;
+        let Some((model, create)) = read_model_and_sql(source, name, Scope::Upstream).await? else {
+            continue;
+        };
+        cache.insert(name, &create);
+        if let Some(reason) = unsupported_table_reason(&model) {
+            let rejected =
+                if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
+            rejected.push(format!("table {name} cannot be replicated: {reason}"));
+            continue;
+        }
+        if model.identity_key().is_none() {
+            keyless.push(name.to_string());
+        }
+        if has_unchecked_generated_columns(&model) {
+            unchecked.push(name.to_string());
+        }
+        if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
+            non_transactional.push(format!("{name} ({engine})"));
+        }
+        if (source_flavor, target_version.flavor) == (Flavor::MySql, Flavor::MariaDb)
+            && has_text_foreign_key(&model)
+        {
+            text_foreign_keys.push(name.to_string());
+        }
+        grouped_counters
+            .extend(model.grouped_auto_increment_column().map(|column| format!("{column} of {name}")));
+        match definition_from_result(on_target)
+            .map(|create| parse_definition(&create, to, Scope::Downstream))
+            .transpose()?
+        {
+            Some(other) => {
+                let other = other.renamed(to.clone());
+                errors.extend(incompatible_columns(&model, &other).iter().map(ToString::to_string));
+                narrow.extend(narrower_columns(&model, &other).iter().map(ToString::to_string));
+                errors.extend(
+                    extracted_column_errors(&model, &other, &extracted).iter().map(ToString::to_string),
+                );
+            }
+            None if !extracted.is_empty() => {
+                errors.push(missing_extract_table_error(name, to, &extracted).error.message.clone());
+            }
+            None => {
+                // Without a load, either the operator or a DDL statement in the binlog creates the table.
+                let missing =
+                    if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
+                let (rejected, ignored) = super::profile::unsupported_features(profile, &model, &create);
+                missing.extend(
+                    target_version
+                        .unsupported_features(&model, source_flavor, profile)
+                        .into_iter()
+                        .chain(rejected),
+                );
+                warnings.extend(ignored);
+                warnings.extend(target_version.invisible_column_warnings(&model));
+            }
+        }
+    }
+    if compared < pairs.len() {
+        items.warn(
+            ITEM,
+            format!("only {compared} of {} tables were compared", pairs.len()),
+            "No action is needed. The task compares each remaining table when its first row arrives, and \
+             stops if the table is incompatible.",
+        );
+    }
+    if !keyless.is_empty() {
+        let tables = format_entries(&keyless);
+        items.warn(
+            "table_keys",
+            format!("tables without a primary key or a unique index on NOT NULL columns: {tables}"),
+            "No rows are lost or duplicated, but changes to these tables are applied serially. Add a \
+             primary key to large tables.",
+        );
+    }
+    if !unchecked.is_empty() {
+        items.warn(
+            "table_keys",
+            format!(
+                "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
+                 worker cannot compare the values with the source's: {}",
+                format_entries(&unchecked)
+            ),
+            "Add a primary key on the source, or create the tables on the target with ordinary columns in their place.",
+        );
+    }
+    if !non_transactional.is_empty() {
+        items.warn(
+            "table_engine",
+            format!(
+                "non-transactional tables become InnoDB tables on the target: {}",
+                format_entries(&non_transactional)
+            ),
+            "No action is needed. Tables with a key stay writable on the source during the load. Writes \
+             to the other tables block until their rows have been read.",
+        );
+    }
+    if !text_foreign_keys.is_empty() {
+        items.pass_with_message(
+            "foreign_keys",
+            format!(
+                "tables with foreign keys on text columns: {}. MySQL can change the character set or \
+             collation of such columns with foreign_key_checks=0, but MariaDB cannot. Such a statement \
+             stops the task, and the error names the key to drop on the target",
+                format_entries(&text_foreign_keys)
+            ),
+        );
+    }
+    if !grouped_counters.is_empty() {
+        items.warn(
+            "table_engine",
+            format!(
+                "these AUTO_INCREMENT columns are numbered per group of a composite key, which InnoDB does \
+             not support: {}",
+                format_entries(&grouped_counters)
+            ),
+            "All rows keep their values, and the column gets its own index on the target. New rows on the \
+             target are numbered differently, so have the application set the column explicitly.",
+        );
+    }
+    if !warnings.is_empty() {
+        items.warn(
+            ITEM,
+            format_entries(&warnings),
+            "If this matters, create the tables on the target manually.",
+        );
+    }
+    if errors.is_empty() && !narrow.is_empty() {
+        items.warn(
+            ITEM,
+            format_entries(&narrow),
+            "No action is needed as long as all values fit. Values are never truncated: the task stops at \
+             the first value that does not fit, and reports it.",
+        );
+        return Ok(());
+    }
+    if resumes && !errors.is_empty() {
+        items.warn(
+            ITEM,
+            format_entries(&errors),
+            "No action is needed if the source table was altered while the task was stopped, because the \
+             task will apply the same change. Otherwise the task stops at the first row of the table.",
+        );
+        return Ok(());
+    }
+    items.require(ITEM, errors.is_empty(), || {
+        Failure::new(Code::CheckFailed, format_entries(&errors)).scope(Scope::Downstream).workaround(
+            "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
+             MODIFY), or exclude the tables with block-allow-list.",
+        )
+    });
+    Ok(())
+}
+
+/// Returns whether a foreign key of the table includes a column with a character set.
+fn has_text_foreign_key(model: &TableModel) -> bool {
+    let columns = model.foreign_keys.iter().flat_map(|key| &key.columns);
+    columns.filter_map(|name| model.column(name)).any(|column| column.ty.kind.has_charset())
+}
+
+/// Joins entries with semicolons for a message, and replaces the entries beyond the limit with their count.
+fn format_entries(all: &[String]) -> String {
+    let mut text = all.iter().take(MAX_MESSAGE_ENTRIES).cloned().collect::<Vec<_>>().join("; ");
+    if all.len() > MAX_MESSAGE_ENTRIES {
+        text.push_str(&format!("; and {} more", all.len() - MAX_MESSAGE_ENTRIES));
+    }
+    text
+}
+
+impl ServerVersion {
+    async fn read(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
+        let version: Option<String> = conn.query_first("SELECT VERSION()").await.map_err(|e| {
+            from_mysql(&e, scope, format!("cannot read the version of the {}", server_role(scope)))
+        })?;
+        Ok(Self::parse(&version.unwrap_or_default()))
+    }
+
+    fn parse(version: &str) -> Self {
+        let maria = version.to_lowercase().contains("mariadb");
+        Self {
+            flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
+            version: version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect(),
+        }
+    }
+
+    /// Describes the column types and indexes of a source table that this target server cannot create. `from`
+    /// is the flavour of the source.
+    fn unsupported_features(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
+        let server = match self.flavor {
+            Flavor::MySql => "MySQL",
+            Flavor::MariaDb => "MariaDB",
+        };
+        let version = self.version.iter().map(ToString::to_string).collect::<Vec<_>>().join(".");
+        let unknown = |kind: TypeKind| match (self.flavor, kind) {
+            (_, TypeKind::Vector) => !profile.vectors,
+            (Flavor::MySql, kind) => {
+                matches!(kind, TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 | TypeKind::Xml)
+            }
+            _ => false,
+        };
+        let columns = model.columns.iter().filter(|c| unknown(c.ty.kind)).map(|c| {
+            let kind = format!("{:?}", c.ty.kind).to_uppercase();
+            format!(
+                "the target ({server} {version}) does not support type {kind}: column {} of {}",
+                c.name, model.name
+            )
+        });
+        // A key part without a column is an expression on MySQL, and a WITHOUT OVERLAPS period on MariaDB.
+        let other = |k: &&dm_schema::Key| self.flavor != from && k.parts.iter().any(|p| p.column.is_none());
+        let what = if from == Flavor::MySql { "on expressions" } else { "WITHOUT OVERLAPS" };
+        let keys = model.keys.iter().filter(other).map(|k| {
+            format!(
+                "the target ({server} {version}) does not support indexes {what}: index {} of {}",
+                k.name, model.name
+            )
+        });
+        columns.chain(keys).collect()
+    }
+
+    /// Describes the invisible columns of a source table that may become visible on this target server.
+    fn invisible_column_warnings(&self, model: &TableModel) -> Vec<String> {
+        // MySQL prints INVISIBLE inside a version comment, which MariaDB skips.
+        let visible =
+            |c: &&dm_schema::Column| self.flavor == Flavor::MariaDb && c.invisible && !c.is_generated();
+        model
+            .columns
+            .iter()
+            .filter(visible)
+            .map(|c| {
+                format!("invisible column {} of {} may be visible on a MariaDB target", c.name, model.name)
+            })
+            .collect()
+    }
+}
+
+/// Reads and parses the definition of a table. Returns `None` if the table does not exist.
+pub(super) async fn read_table_model(
+    conn: &mut Conn,
+    name: &TableName,
+    scope: Scope,
+) -> Result<Option<TableModel>, Failure> {
+    Ok(read_model_and_sql(conn, name, scope).await?.map(|(model, _)| model))
+}
+
+/// Returns the parsed definition of a table and its `CREATE TABLE` statement, or `None` if the table does not
+/// exist.
+async fn read_model_and_sql(
+    conn: &mut Conn,
+    name: &TableName,
+    scope: Scope,
+) -> Result<Option<(TableModel, String)>, Failure> {
+    let failed = |e| {
+        from_mysql(
+            &e,
+            scope,
+            format!("cannot read the definition of table {name} on the {}", server_role(scope)),
+        )
+    };
+    let create = catalog::table_definition(conn, name).await.map_err(failed)?;
+    create.map(|create| Ok((parse_definition(&create, name, scope)?, create))).transpose()
+}
+
+fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
+    TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()).map_err(
+        |e| {
+            Failure::new(
+                Code::DdlUnparseable,
+                format!("cannot parse the definition of table {name} on the {}", server_role(scope)),
+            )
+            .scope(scope)
+            .cause(e)
+            .workaround(
+                "Exclude the table with block-allow-list, or report a bug and include the output of \
+                     SHOW CREATE TABLE.",
+            )
+        },
+    )
+}

@@ -1,0 +1,101 @@
+//! Reads the definitions of the tables that the load would merge. The leader compares those of all sources.
+use std::{
+    collections::{HashMap, HashSet},
+    time::Duration,
+};
+
+use dm_proto::{
+    config::{SubtaskConfig, TaskMode},
+    error::Scope,
+    worker::ShardDefinition,
+};
+use dm_schema::TableName;
+use dm_target::Profile;
+use dm_worker_core::rules::Rules;
+use dm_worker_db::{
+    catalog::{definition_from_result, show_create_table_sql},
+    connection::BatchQuery as _,
+    failure::{Failure, from_mysql},
+};
+use mysql_async::Conn;
+use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{READ_BATCH_SIZE, TIME_RESERVE, routed_tables, shapes::Route, without_existing};
+use crate::{CheckItems, items::PRE_CHECK_TIMEOUT};
+
+const ITEM: &str = "schema_of_shard_tables";
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Limits the size of the response.
+const MAX_DEFINITION_BYTES: usize = 2 << 20;
+
+/// Adds the distinct definitions of the shards whose target table does not exist yet to the response. Another item
+/// compares the shards with an existing table. `others` are the subtasks of the task's other sources.
+pub async fn report_shard_definitions(
+    (subtask, others): (&SubtaskConfig, &[SubtaskConfig]),
+    profile: &Profile,
+    (source, target): (&mut Conn, &mut Conn),
+    items: &mut CheckItems,
+) {
+    let can_merge = !others.is_empty() || !subtask.routes.is_empty();
+    if !can_merge || !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) {
+        return;
+    }
+    let read = async {
+        let shards = without_existing(list_shards(subtask, others, source).await?, profile, target).await?;
+        read_distinct_definitions(&shards, source, items).await
+    };
+    if let Err(failure) = read.await {
+        items.fail(ITEM, &failure);
+    }
+}
+
+/// Lists the tables that share their target table with another table, or may share it with another source.
+async fn list_shards(
+    subtask: &SubtaskConfig,
+    others: &[SubtaskConfig],
+    source: &mut Conn,
+) -> Result<Vec<Route>, Failure> {
+    let mut routes = routed_tables(&Rules::new(subtask)?, source).await?;
+    let others = others.iter().map(Rules::new).collect::<Result<Vec<_>, _>>()?;
+    let mut counts: HashMap<TableName, usize> = HashMap::new();
+    for (_, to) in &routes {
+        *counts.entry(to.clone()).or_default() += 1;
+    }
+    routes.retain(|(_, to)| counts.get(to) > Some(&1) || others.iter().any(|rules| rules.may_write_to(to)));
+    Ok(routes)
+}
+
+/// Adds each distinct list of columns once per target table. Warns if a limit is reached.
+async fn read_distinct_definitions(
+    shards: &[Route],
+    source: &mut Conn,
+    items: &mut CheckItems,
+) -> Result<(), Failure> {
+    let deadline =
+        Instant::now() + READ_TIMEOUT.min(PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + TIME_RESERVE));
+    let (mut seen, mut bytes, mut read) = (HashSet::new(), 0, 0);
+    for batch in shards.chunks(READ_BATCH_SIZE) {
+        if Instant::now() >= deadline || bytes > MAX_DEFINITION_BYTES {
+            let message = format!("only {read} of {} shards were compared", shards.len());
+            items.warn(ITEM, message, "No action is needed. The load stops at a shard that does not fit.");
+            break;
+        }
+        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
+        let results = source.query_batch(&queries).await;
+        let results = results
+            .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the definitions of the shards"))?;
+        for ((name, to), result) in batch.iter().zip(results) {
+            // A table may have been dropped after it was listed.
+            let Some(create) = definition_from_result(result) else { continue };
+            let create = dm_target::strip_auto_increment(&create);
+            let without_name = create.split_once('\n').map_or(create.as_str(), |(_, rest)| rest);
+            if seen.insert((to, xxh3_64(without_name.as_bytes()))) {
+                bytes += create.len();
+                items.add_shard(ShardDefinition { target: to.quoted(), table: name.quoted(), create });
+            }
+        }
+        read += batch.len();
+    }
+    Ok(())
+}

@@ -1,0 +1,185 @@
+//! Creates and drops a scratch table in the meta schema, once for each definition.
+use std::time::Duration;
+
+use dm_dial::{ServerErrorClass, classify_server_error, query_until_error};
+use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
+use dm_target::{DdlTracking, Profile, session_statements};
+use dm_worker_core::{context::target_address, target_server, translation::DEFINITION_SESSION};
+use dm_worker_db::{
+    catalog,
+    connection::{QueryTimeout, UNKNOWN_DATABASE},
+    failure::{Failure, from_mysql},
+};
+use mysql_async::{Conn, Error, ServerError};
+use tokio::{sync::mpsc, time::Instant};
+use tracing::{Instrument as _, warn};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The limits for one request.
+const MAX_BATCH_DEFINITIONS: usize = 8;
+const MAX_BATCH_BYTES: usize = 128 << 10;
+/// After this time a trial closes its connection to a target that hangs.
+const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
+const GUARD_FAILED: u16 = 1242;
+/// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
+const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
+
+/// A translated CREATE TABLE, and the time after which it is no longer tried.
+pub struct Candidate {
+    pub sql: String,
+    pub deadline: Instant,
+}
+
+/// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
+pub type TrialResult = Result<Option<ServerError>, Failure>;
+
+/// Returns the name of the table in which definitions are tested. The name is the same in each check of a
+/// subtask, so a check drops the table that an interrupted check has left.
+pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
+    let id = xxh3_64(format!("{}\0{}", subtask.task, subtask.source_id).as_bytes());
+    TableName::new(subtask.meta_schema.as_str(), format!("trial_{id:016x}"))
+}
+
+/// Starts to test the candidate definitions on the target, and returns a channel with their results in order.
+/// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled.
+pub fn start_trial(
+    subtask: &SubtaskConfig,
+    profile: &Profile,
+    candidates: Vec<Candidate>,
+) -> mpsc::Receiver<TrialResult> {
+    let (results, receiver) = mpsc::channel(candidates.len() + 1);
+    let session = [
+        session_statements(&target_address(subtask), false),
+        profile.settings.clone(),
+        DEFINITION_SESSION.map(str::to_owned).to_vec(),
+    ];
+    // Each DDL job of TiDB takes about a second.
+    let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_DEFINITIONS };
+    let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
+    let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
+    let drop_schema = [
+        profile.guard.text(&[(&other_tables, 0)]),
+        format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
+    ];
+    let trial =
+        Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, results };
+    let subtask = subtask.clone();
+    let work = async move {
+        let message = "cannot create scratch tables on the target";
+        let Err(failure) = TRIAL_TIMEOUT.run(message, trial.run(&subtask, &candidates)).await else { return };
+        warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
+        // The check may have ended already.
+        let _ = trial.results.send(Err(failure)).await;
+    };
+    tokio::spawn(Box::pin(work).in_current_span());
+    receiver
+}
+
+struct Trial {
+    scratch: TableName,
+    session: Vec<String>,
+    /// Drops the meta schema, unless a task has begun to use it: then the first statement fails.
+    drop_schema: [String; 2],
+    batch: usize,
+    results: mpsc::Sender<TrialResult>,
+}
+
+impl Trial {
+    /// Connects to the target, tests the candidate definitions and disconnects.
+    async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
+        let mut conn = target_server::connect(subtask).await?;
+        let tried = self.try_all(&mut conn, candidates).await;
+        // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
+        let _ = conn.disconnect().await;
+        tried.map_err(|e| {
+            from_mysql(&e, Scope::Downstream, format!("cannot use the scratch table {}", self.scratch))
+        })
+    }
+
+    /// Creates and drops the scratch table for each candidate whose deadline has not passed, and sends each
+    /// result. Drops the meta schema afterwards if the trial created it.
+    async fn try_all(&self, conn: &mut Conn, mut remaining: &[Candidate]) -> Result<(), Error> {
+        let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
+        let mut created_schema = self.prepare(conn, &drop_table).await?;
+        while remaining.first().is_some_and(|next| Instant::now() < next.deadline)
+            && !self.results.is_closed()
+        {
+            let (mut statements, mut bytes) = (Vec::new(), 0);
+            for candidate in remaining.iter().take(self.batch) {
+                bytes += candidate.sql.len();
+                if bytes > MAX_BATCH_BYTES && !statements.is_empty() {
+                    break;
+                }
+                statements
+                    .extend([rewrite_for_scratch_table(&candidate.sql, &self.scratch)?, drop_table.clone()]);
+            }
+            for replies in query_until_error(conn, &statements).await?.chunks(2) {
+                let rejection = match replies {
+                    [Err(error)] if is_rejection(error) => Some(error.clone()),
+                    // The check of another source has ended, and has dropped the schema that it had created.
+                    [.., Err(error)] if error.code == UNKNOWN_DATABASE => {
+                        created_schema |= self.prepare(conn, &drop_table).await?;
+                        break;
+                    }
+                    [.., Err(error)] => return Err(Error::Server(error.clone())),
+                    _ => None,
+                };
+                remaining = &remaining[1..];
+                // If the check has ended, the loop ends too.
+                let _ = self.results.send(Ok(rejection)).await;
+            }
+        }
+        // Once the check has ended, the task may be creating its tables in the schema.
+        if created_schema && !self.results.is_closed() {
+            match query_until_error(conn, &self.drop_schema).await?.pop() {
+                Some(Err(error)) if error.code != GUARD_FAILED => return Err(Error::Server(error)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the load's session settings to `conn` and drops a leftover scratch table. If the meta schema
+    /// is missing, creates it and returns true.
+    async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<bool, Error> {
+        let schema = quote_identifier(&self.scratch.schema);
+        let statements =
+            [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
+        let mut replies = query_until_error(conn, &statements).await?;
+        // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
+        // transactions in it.
+        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
+        if is_missing {
+            replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
+        }
+        replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
+    }
+}
+
+/// Returns whether the definition itself caused the error, as opposed to a missing privilege or a transient
+/// condition.
+fn is_rejection(error: &ServerError) -> bool {
+    !UNRELATED_ERRORS.contains(&error.code)
+        && classify_server_error(error.code, &error.message) == ServerErrorClass::Permanent
+}
+
+/// Rewrites a CREATE TABLE so that it touches no other table: its foreign keys refer to a table that does not exist, and
+/// its constraints, whose names must be unique in the database, are named after the scratch table.
+fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
+    let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
+    let [create] = parsed.as_slice() else {
+        return Err(Error::Other("the table definition is not a single statement".into()));
+    };
+    let parent = TableName::new(&scratch.schema, format!("{}_parent", scratch.table));
+    let renamed =
+        create.rewrite(|name| if Some(name) == create.subject() { scratch.clone() } else { parent.clone() });
+    let tokens = tokenize(&renamed, SqlMode::default()).map_err(|e| Error::Other(Box::new(e)))?;
+    let mut text = renamed.clone();
+    for (number, pair) in tokens.windows(2).enumerate().rev() {
+        if pair[0].is_word("CONSTRAINT") && pair[1].text.starts_with('`') {
+            text.replace_range(pair[1].start..pair[1].end, &format!("`{}_{number}`", scratch.table));
+        }
+    }
+    Ok(text)
+}

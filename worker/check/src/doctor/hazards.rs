@@ -1,0 +1,38 @@
+//! Repeats the pre-checks that need both servers of a task.
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig, TaskMode},
+    pb::{Finding, Severity},
+};
+use dm_worker_core::target_server;
+use dm_worker_db::{failure::Failure, source};
+
+use super::findings::{Findings, finding_kind};
+use crate::{CheckItems, hazards, other_objects};
+
+/// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
+/// objects.
+pub async fn diagnose_hazards(
+    config: &SourceConfig,
+    subtask: &SubtaskConfig,
+    findings: &mut Findings,
+) -> Result<(), Failure> {
+    if matches!(subtask.task_mode, TaskMode::Dump | TaskMode::Load) {
+        return Ok(());
+    }
+    let (mut source, mut target) =
+        tokio::try_join!(source::connect(config), target_server::connect(subtask))?;
+    let mut items = CheckItems::default();
+    hazards::check_hazards(subtask, true, &mut source, Some(&mut target), &mut items).await;
+    findings.add_items(items, Some(subtask));
+    for finding in &mut findings.list {
+        let Finding { task, source, kind, .. } = finding;
+        task.clone_from(&subtask.task);
+        source.clone_from(&subtask.source_id);
+        if *kind == finding_kind(other_objects::ITEM) {
+            finding.set_severity(Severity::Notice);
+        }
+    }
+    // Both connections were only read from, so a failure to close them changes nothing.
+    drop(tokio::join!(source.disconnect(), target.disconnect()));
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! The `doctor` checks of a source.
+use dm_binlog::Flavor;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    error::Scope,
+    pb::Severity,
+    worker::ExaminedTask,
+};
+use dm_worker_db::{failure::Failure, source::SourceIdentity};
+
+use super::{
+    findings::Findings,
+    retention::{self, reads_binlog},
+    server::ServerSettings,
+    tables,
+};
+use crate::{AUXILIARY_CONNECTIONS, CheckItems, dump_lock, source, source_connections_needed};
+
+/// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
+/// durability and its tables.
+pub async fn diagnose_source(
+    config: &SourceConfig,
+    tasks: &[(&ExaminedTask, SubtaskConfig)],
+    findings: &mut Findings,
+) -> Result<(), Failure> {
+    let mut conn = None;
+    // The requirements for the source depend on each task's mode and rules.
+    for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
+        let (mut items, subtask) = (CheckItems::default(), task.map(|(_, subtask)| subtask));
+        conn = source::check_source(config, subtask, &mut items).await.map(|(conn, _)| conn);
+        // A started task either has its snapshot already or needs none.
+        items.list_mut().retain(|item| item.name != dump_lock::ITEM);
+        findings.add_items(items, subtask);
+        if conn.is_none() {
+            break;
+        }
+    }
+    let Some(mut conn) = conn else { return Ok(()) };
+    let identity = SourceIdentity::read(&mut conn).await?;
+    let server = ServerSettings::read(&mut conn, Scope::Upstream).await?;
+    let kept = server
+        .binlog_expiry()
+        .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::format_duration(s)));
+    let (host, port) = (&config.from.host, config.from.port);
+    findings.description =
+        Some(format!("{} at {host}:{port}: {}, its binlog {kept}", findings.object, server.version()));
+    let needs = |(task, subtask): &(&ExaminedTask, SubtaskConfig)| {
+        if task.copies { source_connections_needed(subtask) } else { AUXILIARY_CONNECTIONS }
+    };
+    server
+        .diagnose(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
+        .await?;
+    let following: Vec<&SubtaskConfig> =
+        tasks.iter().map(|(_, subtask)| subtask).filter(|s| reads_binlog(s)).collect();
+    if identity.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
+        diagnose_binlog_settings(config, &identity, &server, findings);
+        retention::diagnose_binlog_expiry(&server, findings);
+    }
+    tables::diagnose_tables(&mut conn, &following, findings).await?;
+    // Nothing was written, so an error while disconnecting does not matter.
+    let _ = conn.disconnect().await;
+    Ok(())
+}
+
+/// Warns about settings that make a failover or a crash of the source unsafe: no GTIDs, `sync_binlog` and
+/// `innodb_flush_log_at_trx_commit`.
+fn diagnose_binlog_settings(
+    config: &SourceConfig,
+    identity: &SourceIdentity,
+    server: &ServerSettings,
+    findings: &mut Findings,
+) {
+    if !identity.uses_gtids(config) && !config.enable_gtid {
+        let setting = if identity.flavor == Flavor::MariaDb { "gtid_strict_mode" } else { "gtid_mode" };
+        findings.add(
+            Severity::Warning,
+            "gtid-off",
+            &format!("is replicated by file and position: {setting} is not ON"),
+            format!(
+                "Tasks cannot resume after a failover to a replica. Set {setting}=ON. A task that started \
+                 with positions keeps using them until it is started from scratch."
+            ),
+        );
+    }
+    if let Some(value) = server.non_durable_value("sync_binlog") {
+        findings.add(
+            Severity::Warning,
+            "sync-binlog",
+            &format!("may lose the end of its binlog in a power failure: sync_binlog is {value}"),
+            "The target would then have transactions that the binlog lacks, and the tasks would stop. Run \
+             'SET GLOBAL sync_binlog=1;' on the source, and add the setting to its option file.",
+        );
+    }
+    if let Some(value) = server.non_durable_value("innodb_flush_log_at_trx_commit") {
+        findings.add(
+            Severity::Warning,
+            "source-durability",
+            &format!("may lose commits in a crash: innodb_flush_log_at_trx_commit is {value}"),
+            "The target would keep rows that the source has lost. Run 'SET GLOBAL \
+             innodb_flush_log_at_trx_commit=1;' on the source, and add the setting to its option file.",
+        );
+    }
+}

@@ -1,0 +1,128 @@
+//! Pre-check of the lock under which a full load opens its snapshot of a MySQL source.
+use dm_proto::{
+    config::{Consistency, SubtaskConfig, TaskMode},
+    error::{Code, Scope},
+};
+use dm_worker_db::{failure::Failure, privileges::Grants, source::SourceIdentity};
+
+use super::CheckItems;
+
+pub const ITEM: &str = "dump_lock";
+const GLOBAL_LOCK_PRIVILEGES: &[&str] = &["RELOAD", "FLUSH_TABLES"];
+const TABLE_LOCK_PRIVILEGES: &[&str] = &["LOCK TABLES"];
+
+/// Reports how the load will get a consistent snapshot: with a global read lock, with table locks, or without
+/// a lock by GTID. Fails the item if no method is available.
+///
+/// The load tries the methods in the same order. If a managed server rejects a lock despite the grant, the
+/// load uses the next method.
+pub fn check_dump_lock(
+    identity: &SourceIdentity,
+    subtask: &SubtaskConfig,
+    grants: &Grants,
+    items: &mut CheckItems,
+) {
+    let reads = matches!(subtask.task_mode, TaskMode::Full | TaskMode::All | TaskMode::Dump);
+    if !reads || identity.flavor != dm_binlog::Flavor::MySql {
+        return;
+    }
+    let user = grants.account();
+    let kind = subtask.mydumper.consistency;
+    let can_use = |lock: Consistency, names: &[&str]| {
+        (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
+    };
+    if can_use(Consistency::Flush, GLOBAL_LOCK_PRIVILEGES) {
+        return items.pass(ITEM);
+    }
+    let lacks = format!("source account {user} lacks RELOAD");
+    if can_use(Consistency::Lock, TABLE_LOCK_PRIVILEGES) {
+        let prefix = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
+        return items.pass_with_message(
+            ITEM,
+            format!("{prefix}the snapshot is opened under LOCK TABLES ... READ on the copied tables"),
+        );
+    }
+    let privilege = if kind == Consistency::Flush { "RELOAD" } else { "LOCK TABLES" };
+    let lacking = |message: String| {
+        Failure::new(Code::CheckFailed, message)
+            .advise_grants(Scope::Upstream, vec![grants.grant_globally(&[privilege])])
+    };
+    let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
+    if allows_no_lock && identity.enforces_gtids() {
+        let prefix =
+            if kind == Consistency::Auto { format!("{lacks} and LOCK TABLES: ") } else { String::new() };
+        let message = format!(
+            "{prefix}the snapshot is opened without a lock, so tables without a key cannot be copied while \
+             the source is written to continuously"
+        );
+        return match kind {
+            Consistency::None => items.pass_with_message(ITEM, message),
+            _ => items.warn_about(ITEM, &lacking(message)),
+        };
+    }
+    let message = match kind {
+        Consistency::Auto => format!(
+            "cannot open a consistent snapshot: {lacks} and LOCK TABLES, and gtid_mode is {}",
+            identity.variable("gtid_mode")
+        ),
+        Consistency::None => format!(
+            "`--consistency none` needs GTIDs, and gtid_mode of the source is {}",
+            identity.variable("gtid_mode")
+        ),
+        Consistency::Flush => format!("{lacks}, which `--consistency flush` needs"),
+        Consistency::Lock => {
+            format!("account {user} lacks LOCK TABLES on the source, which `--consistency lock` needs")
+        }
+    };
+    let failure = match kind {
+        Consistency::None => Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(
+            "Remove the argument from `extra-args`, or run 'SET GLOBAL gtid_mode=ON;' on the source.",
+        ),
+        _ => lacking(message),
+    };
+    items.fail_unless_role_grants(ITEM, grants, failure);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use dm_proto::config::TaskConfig;
+
+    use super::*;
+
+    #[test]
+    fn reports_the_snapshot_method() {
+        let identity = |gtids: &str| {
+            let variables = [("version", "8.0.36"), ("gtid_mode", gtids)];
+            SourceIdentity::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+        };
+        let run_check = |gtids: &str, grant: &str, arguments: &str| {
+            let file = format!(
+                "{{name: t, task-mode: all, target-database: {{host: h, port: 1, user: u}}, \
+                 mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
+            );
+            let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();
+            let grants =
+                Grants::parse([format!("GRANT SELECT{grant} ON *.* TO `u`@`%`").as_str()].into_iter());
+            let mut items = CheckItems::default();
+            check_dump_lock(&identity(gtids), &subtask, &grants, &mut items);
+            let item = items.into_list().remove(0);
+            (item.state, item.message, item.instruction)
+        };
+        for (gtids, grant, arguments, state, expected) in [
+            ("ON", ", RELOAD", "", "success", ""),
+            ("OFF", ", LOCK TABLES", "", "success", "LOCK TABLES"),
+            ("ON", "", "", "warning", "without a lock"),
+            ("OFF_PERMISSIVE", "", "", "failure", "OFF_PERMISSIVE"),
+            ("ON", ", RELOAD", "--consistency lock", "failure", "lacks LOCK TABLES"),
+            ("ON", ", LOCK TABLES", "--consistency flush", "failure", "lacks RELOAD"),
+            ("ON", ", RELOAD", "--consistency none", "success", "without a lock"),
+            ("OFF", ", RELOAD", "--consistency none", "failure", "needs GTIDs"),
+        ] {
+            let (found, message, remedy) = run_check(gtids, grant, arguments);
+            assert_eq!(found, state, "{gtids} {grant} {arguments}: {message}");
+            assert!(message.contains(expected), "{message}");
+            assert_eq!(state == "success", remedy.is_empty(), "{remedy}");
+        }
+    }
+}

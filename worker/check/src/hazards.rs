@@ -1,0 +1,163 @@
+//! Pre-checks of triggers, events, cascades, replication and what the accounts cannot see. `doctor` repeats them.
+use dm_proto::{
+    config::{SubtaskConfig, TaskMode},
+    error::Scope,
+};
+use dm_worker_core::{
+    guards::{
+        Hazard, MigratedTables,
+        automation::{Offenders, TriggersAndEvents},
+        cascades::{self, TargetKeys},
+        replica::ReplicaState,
+        visibility,
+    },
+    rules::Rules,
+};
+use dm_worker_db::{failure::Failure, source::SourceIdentity};
+use mysql_async::Conn;
+
+use super::{CheckItems, load_privileges, other_objects};
+
+/// Records the results of the checks.
+struct HazardReport<'a> {
+    items: &'a mut CheckItems,
+    /// The task resumes, and was first started by a release without these checks.
+    lenient: bool,
+}
+
+impl HazardReport<'_> {
+    /// Passes the item if `failure` is `None`. Otherwise fails the item, or only warns in lenient mode.
+    fn add_result(&mut self, item: &str, failure: Option<Failure>) {
+        match failure {
+            None => self.items.pass(item),
+            Some(failure) if self.lenient => self.items.warn_about(item, &failure),
+            Some(failure) => self.items.fail(item, &failure),
+        }
+    }
+
+    /// Records the item of a hazard, which passes if there are no offending `objects`.
+    fn add_hazard(&mut self, hazard: Hazard, objects: &[String]) {
+        self.add_result(hazard.item(), hazard.failure(objects));
+    }
+
+    fn add_triggers_and_events(&mut self, offenders: &Offenders) {
+        self.add_hazard(Hazard::Triggers, &offenders.triggers);
+        self.add_hazard(Hazard::Events, &offenders.events);
+    }
+}
+
+/// Checks for conditions outside the binlog that would leave wrong data on the target: triggers, events,
+/// foreign key cascades, unlogged replication and hidden objects.
+///
+/// `resumes` is true if the task has a checkpoint. `target` is `None` for a dump.
+pub async fn check_hazards(
+    subtask: &SubtaskConfig,
+    resumes: bool,
+    source: &mut Conn,
+    target: Option<&mut Conn>,
+    items: &mut CheckItems,
+) {
+    // Invalid rules are reported by the check of the tables.
+    let Ok(rules) = Rules::new(subtask) else { return };
+    if let Err(failure) = Box::pin(run_hazard_checks(subtask, &rules, resumes, source, target, items)).await {
+        items.fail(visibility::ITEM, &failure);
+    }
+}
+
+/// Checks the target for triggers and events, for a task that only loads dump files.
+pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut CheckItems) {
+    let Ok(rules) = Rules::new(subtask) else { return };
+    match TriggersAndEvents::read(target, subtask).await {
+        Ok(automation) => HazardReport { items, lenient: false }
+            .add_triggers_and_events(&automation.affecting_rules(&rules)),
+        Err(failure) => items.fail(Hazard::Triggers.item(), &failure),
+    }
+}
+
+/// Adds an item for each hazard that applies to the task's mode. Fails if a query fails.
+///
+/// `resumes` is true if the task continues from a checkpoint.
+async fn run_hazard_checks(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    resumes: bool,
+    source: &mut Conn,
+    mut target: Option<&mut Conn>,
+    items: &mut CheckItems,
+) -> Result<(), Failure> {
+    let identity = SourceIdentity::read(source).await?;
+    let migrated = MigratedTables::read(source, rules).await?;
+    let mut report = HazardReport { items, lenient: false };
+    let mut target_is_tidb = false;
+    if let Some(target) = target.as_deref_mut() {
+        let automation = TriggersAndEvents::read(target, subtask).await?;
+        report.lenient = resumes && automation.legacy_task;
+        report.add_triggers_and_events(&automation.affecting_tables(&migrated));
+        let grants = visibility::read_grants(target, Scope::Downstream).await?;
+        target_is_tidb = grants.is_tidb();
+        for finding in visibility::hidden_triggers_and_events(&grants, &migrated) {
+            report.items.warn_about(visibility::ITEM, &finding);
+        }
+    }
+    let grants = visibility::read_grants(source, Scope::Upstream).await?;
+    let schemas = visibility::read_schemas(source).await?;
+    let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
+    match visibility::hidden_tables(&grants, &schemas, subtask, rules) {
+        // The stream does not skip a hidden table: it stops at the table's first change.
+        Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
+        failure => report.add_result(visibility::ITEM, failure),
+    }
+    if copies && let Some(finding) = visibility::hidden_databases(&grants, subtask) {
+        report.items.warn_about(visibility::ITEM, &finding);
+    }
+    let servers = (&mut *source, target.as_deref_mut());
+    other_objects::check_unmigrated_objects(
+        subtask,
+        rules,
+        &grants,
+        &schemas,
+        &migrated,
+        servers,
+        report.items,
+    )
+    .await;
+    if copies && !resumes {
+        load_privileges::check_load_privileges(subtask, rules, &identity, &grants, source, report.items)
+            .await?;
+    }
+    let Some(target) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
+    check_replica(&identity, source, &mut report).await;
+    if identity.logs_cascades() {
+        return Ok(());
+    }
+    let mut keys = cascades::read_cascading_keys(source).await?;
+    keys.retain(|key| rules.migrates(&key.child));
+    let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
+    if !keys.is_empty() {
+        let missing = TargetKeys::read(target, !target_is_tidb).await?.missing_cascades(&keys, rules);
+        match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
+            // The stream may still add the key. The running task checks again when it has caught up.
+            Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),
+            _ => lost.extend(missing),
+        }
+    }
+    report.add_hazard(Hazard::Cascades, &cascades::describe_lost_cascades(&lost));
+    Ok(())
+}
+
+/// Reports a hazard if the source is a replica or a Galera node that does not write replicated changes to its
+/// binlog. A stopped replica or a failed query is only a warning.
+async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut HazardReport<'_>) {
+    let hazard = Hazard::UnloggedReplica;
+    let finding = match ReplicaState::read(source, identity).await {
+        Ok(ReplicaState::Stopped) => {
+            hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
+        }
+        Ok(state) => return report.add_hazard(hazard, &state.offenders()),
+        // The missing REPLICATION CLIENT privilege is a failure of its own.
+        Err(failure) => Some(failure),
+    };
+    if let Some(finding) = finding {
+        report.items.warn_about(hazard.item(), &finding);
+    }
+}

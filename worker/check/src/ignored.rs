@@ -1,0 +1,85 @@
+//! Applies `ignore-checking-items` to the results of the pre-check.
+use std::collections::BTreeSet;
+
+use dm_proto::CheckState;
+
+use super::{
+    CheckItems,
+    items::{SOURCE_CONNECTION, TARGET_CONNECTION},
+    start_point::START_TIME_ITEM,
+};
+
+/// The items that cannot be ignored, because the task cannot be checked or run without them.
+const MANDATORY_ITEMS: [&str; 9] = [
+    SOURCE_CONNECTION,
+    TARGET_CONNECTION,
+    "source_config",
+    "task_config",
+    "deadline",
+    "table_map",
+    "rules",
+    "replication_loop",
+    START_TIME_ITEM,
+];
+/// Pairs of a name in `ignore-checking-items` and an additional item that the name covers.
+const ITEM_ALIASES: [(&str, &str); 7] = [
+    ("downstream_table_empty", super::target_rows::ITEM),
+    ("table_schema", "table_keys"),
+    ("primary_key", "table_keys"),
+    ("table_schema", "target_columns"),
+    ("table_schema", "target_table_engine"),
+    ("dump_privilege", "select_privilege"),
+    ("dump_privilege", "dump_lock"),
+];
+
+/// Removes the warnings of ignored items, and downgrades their failures to warnings, so that the operator
+/// still sees what may stop the task later. `MANDATORY_ITEMS` stay unchanged, even with `all`.
+pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
+    let all = ignored.contains("all");
+    let covers = |item: &str| {
+        let part = ITEM_ALIASES.iter().any(|(name, of)| *of == item && ignored.contains(*name));
+        !MANDATORY_ITEMS.contains(&item) && (all || part || ignored.contains(item))
+    };
+    let list = items.list_mut();
+    list.retain(|item| item.state() != CheckState::Warning || !covers(&item.name));
+    for item in list.iter_mut().filter(|item| item.state() == CheckState::Failure) {
+        if covers(&item.name) {
+            item.state = CheckState::Warning.into();
+            item.message = format!("ignored through `ignore-checking-items`: {}", item.message);
+            item.error = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dm_proto::error::Code;
+    use dm_worker_db::failure::Failure;
+
+    fn states(ignored: &[&str]) -> Vec<(String, String)> {
+        let mut items = CheckItems::default();
+        for name in ["version", "binlog_format", "target_columns", "source_connection", START_TIME_ITEM] {
+            items.fail(name, &Failure::new(Code::CheckFailed, "why"));
+        }
+        items.warn("server_id", "m", "");
+        apply_ignored_items(&ignored.iter().map(ToString::to_string).collect(), &mut items);
+        items.into_list().into_iter().map(|i| (i.name, i.state)).collect()
+    }
+
+    #[test]
+    fn ignoring_downgrades_failures_and_removes_warnings() {
+        let state = |ignored: &[&str], name: &str| {
+            states(ignored).into_iter().find(|(n, _)| n == name).map(|(_, s)| s)
+        };
+        assert_eq!(state(&[], "binlog_format").as_deref(), Some("failure"));
+        assert_eq!(state(&["binlog_format"], "binlog_format").as_deref(), Some("warning"));
+        assert_eq!(state(&["binlog_format"], "version").as_deref(), Some("failure"));
+        assert_eq!(state(&["table_schema"], "target_columns").as_deref(), Some("warning"));
+        assert_eq!(state(&["all"], "version").as_deref(), Some("warning"));
+        assert_eq!(state(&["all"], "source_connection").as_deref(), Some("failure"));
+        assert_eq!(state(&["all"], START_TIME_ITEM).as_deref(), Some("failure"));
+        assert_eq!(state(&["version"], "server_id").as_deref(), Some("warning"));
+        assert_eq!(state(&["server_id"], "server_id"), None);
+    }
+}

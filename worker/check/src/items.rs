@@ -1,0 +1,159 @@
+//! Collects the results of a pre-check.
+use std::time::{Duration, Instant};
+
+use dm_proto::{
+    CheckState,
+    pb::ServerFacts,
+    worker::{CheckItem, CheckResponse, ShardDefinition},
+};
+use dm_worker_db::{failure::Failure, privileges::Grants};
+
+/// Limits the pre-check of one subtask, so that a hung database cannot block the response.
+pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The item that reports whether the source accepts connections.
+pub const SOURCE_CONNECTION: &str = "source_connection";
+/// The item that reports whether the target accepts connections.
+pub const TARGET_CONNECTION: &str = "target_connection";
+
+/// The results of a pre-check, in the order of checking. Items have the names that `ignore-checking-items`
+/// uses.
+#[derive(Debug)]
+pub struct CheckItems {
+    started: Instant,
+    list: Vec<CheckItem>,
+    source: Option<ServerFacts>,
+    shards: Vec<ShardDefinition>,
+}
+
+impl Default for CheckItems {
+    fn default() -> Self {
+        Self { started: Instant::now(), list: Vec::new(), source: None, shards: Vec::new() }
+    }
+}
+
+impl CheckItems {
+    /// Returns the time since the pre-check started.
+    pub fn elapsed(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// Records that the item `name` has passed.
+    pub fn pass(&mut self, name: &str) {
+        self.list.push(CheckItem {
+            name: name.to_owned(),
+            state: CheckState::Success.into(),
+            ..CheckItem::default()
+        });
+    }
+
+    /// Records that the item `name` has passed, with an informational message.
+    pub fn pass_with_message(&mut self, name: &str, message: String) {
+        self.list.push(CheckItem {
+            name: name.to_owned(),
+            state: CheckState::Success.into(),
+            message,
+            ..CheckItem::default()
+        });
+    }
+
+    /// Appends the results of checks that ran concurrently.
+    pub fn append(&mut self, other: CheckItems) {
+        self.list.extend(other.list);
+    }
+
+    /// Returns the results so far, for modification.
+    pub fn list_mut(&mut self) -> &mut Vec<CheckItem> {
+        &mut self.list
+    }
+
+    /// Records a warning for the item `name`. `instruction` tells the operator what to do.
+    pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<String>) {
+        self.list.push(CheckItem {
+            name: name.to_owned(),
+            state: CheckState::Warning.into(),
+            message: message.into(),
+            instruction: instruction.into(),
+            ..CheckItem::default()
+        });
+    }
+
+    /// Records an error as a warning.
+    pub fn warn_about(&mut self, name: &str, failure: &Failure) {
+        self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
+        if let Some(item) = self.list.last_mut() {
+            item.grants.clone_from(&failure.grants);
+            item.error = Some((&failure.error).into());
+        }
+    }
+
+    /// Records that a rule of the task matches something on this source. The master needs this because other
+    /// sources may share the rule without matching it.
+    pub fn mark_rule_used(&mut self, name: &str, rule: String) {
+        self.pass(name);
+        self.set_last_rule(rule);
+    }
+
+    /// Attributes the most recent result to a rule of the task.
+    pub fn set_last_rule(&mut self, rule: String) {
+        if let Some(item) = self.list.last_mut() {
+            item.rule = rule;
+        }
+    }
+
+    /// Records that the item `name` has failed.
+    pub fn fail(&mut self, name: &str, failure: &Failure) {
+        self.list.push(CheckItem {
+            name: name.to_owned(),
+            state: CheckState::Failure.into(),
+            message: failure.error.message.clone(),
+            instruction: failure.error.workaround.to_string(),
+            error: Some((&failure.error).into()),
+            grants: failure.grants.clone(),
+            ..CheckItem::default()
+        });
+    }
+
+    /// Fails the item `name` for a missing privilege, or only warns if the account has roles that may grant it.
+    pub fn fail_unless_role_grants(&mut self, name: &str, grants: &Grants, mut failure: Failure) {
+        if grants.has_roles() {
+            failure.error.message.push_str(", unless a role grants it");
+            return self.warn_about(name, &failure);
+        }
+        self.fail(name, &failure);
+    }
+
+    /// Downgrades the failures of the item `name` to warnings, and appends `explanation` to their messages.
+    pub fn downgrade_to_warning(&mut self, name: &str, explanation: &str) {
+        for item in
+            self.list.iter_mut().filter(|item| item.name == name && item.state() == CheckState::Failure)
+        {
+            item.state = CheckState::Warning.into();
+            item.message = format!("{}: {explanation}", item.message);
+            item.error = None;
+        }
+    }
+
+    /// Passes the item `name` if `condition` is true, and otherwise fails it with the result of `failure`.
+    pub fn require(&mut self, name: &str, condition: bool, failure: impl FnOnce() -> Failure) {
+        if condition { self.pass(name) } else { self.fail(name, &failure()) }
+    }
+
+    /// Records the source's version and settings.
+    pub fn set_source_facts(&mut self, facts: ServerFacts) {
+        self.source = Some(facts);
+    }
+
+    /// Records a shard's definition, which the leader compares with those of the other shards.
+    pub fn add_shard(&mut self, definition: ShardDefinition) {
+        self.shards.push(definition);
+    }
+
+    pub fn into_response(self) -> CheckResponse {
+        CheckResponse { items: self.list, source: self.source, shards: self.shards }
+    }
+
+    pub fn into_list(self) -> Vec<CheckItem> {
+        self.list
+    }
+}

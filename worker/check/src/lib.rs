@@ -1,0 +1,263 @@
+//! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to a scratch table in the meta schema.
+mod added_tables;
+mod base_privileges;
+mod binlog_db;
+mod checkpoint;
+mod collations;
+mod columns;
+mod connections;
+mod definition_cache;
+mod definitions;
+pub mod doctor;
+mod dump_lock;
+mod expressions;
+mod hazards;
+mod ignored;
+mod items;
+pub mod listing;
+mod load_privileges;
+mod loops;
+mod other_objects;
+mod profile;
+mod sequences;
+mod session;
+mod source;
+mod start_point;
+mod table_map;
+mod tables;
+mod target;
+mod target_rows;
+
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
+    error::{Code, Scope},
+    worker::{CheckRequest, CheckResponse},
+};
+use dm_worker_core::{
+    added::ADDED_TABLES,
+    checkpoint::check_stored_format,
+    context::{ProfileCache, lane_count},
+};
+use dm_worker_db::failure::Failure;
+
+use definition_cache::DefinitionCache;
+pub use items::CheckItems;
+use items::PRE_CHECK_TIMEOUT;
+
+/// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
+/// Stores the target's profile in `checked_target`.
+pub async fn run_pre_check(request: &CheckRequest, checked_target: &ProfileCache) -> CheckResponse {
+    let mut items = CheckItems::default();
+    if tokio::time::timeout(PRE_CHECK_TIMEOUT, run_all_checks(request, checked_target, &mut items))
+        .await
+        .is_err()
+    {
+        items.fail(
+            "deadline",
+            &Failure::new(
+                Code::CheckOpenDatabase,
+                format!(
+                    "the pre-check timed out after {PRE_CHECK_TIMEOUT:?} for source {}",
+                    request.source_id
+                ),
+            )
+            .workaround(
+                "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
+                 both to find slow or blocked queries. Then retry.",
+            ),
+        );
+    }
+    items.into_response()
+}
+
+/// Runs every check that applies to the request, and adds the results to `items`.
+async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, items: &mut CheckItems) {
+    let source = match SourceConfig::parse(&request.source_config) {
+        Ok(source) => source,
+        Err(error) => return items.fail("source_config", &error.into()),
+    };
+    let subtask = if request.task_config.is_empty() {
+        // No task can start on a source with invalid filters.
+        if let Err(failure) =
+            dm_worker_core::rules::compile_event_filters(&source.filters, source.case_sensitive)
+        {
+            items.fail("source_config", &failure);
+        }
+        None
+    } else {
+        match parse_subtasks(&request.task_config, &request.source_id) {
+            Ok((subtask, others)) => Some((subtask.with_source(&source), others)),
+            Err(failure) => return items.fail("task_config", &failure),
+        }
+    };
+    let (subtask, others) = subtask.unzip();
+    let (mut source_conn, identity) = source::check_source(&source, subtask.as_ref(), items).await.unzip();
+    let Some(subtask) = subtask else {
+        if !source.relay.enable {
+            items.downgrade_to_warning(
+                "replication_privilege",
+                "only tasks that copy tables without replicating the binlog can run",
+            );
+        }
+        if let Some(conn) = &mut source_conn {
+            start_point::check_relay_start_position(&source, conn, items).await;
+        }
+        if let Some(identity) = &identity {
+            start_point::check_validation_start_time(request, &source, identity, items).await;
+        }
+        return;
+    };
+    if let Some(conn) = &mut source_conn {
+        connections::check_free_connections(
+            conn,
+            source_connections_needed(&subtask),
+            Scope::Upstream,
+            items,
+        )
+        .await;
+    }
+    if subtask.task_mode == TaskMode::Dump {
+        // A dump writes nothing to the target, which need not exist.
+        if let Some(conn) = &mut source_conn {
+            hazards::check_hazards(&subtask, false, conn, None, items).await;
+        }
+        return ignored::apply_ignored_items(&subtask.ignore_checks, items);
+    }
+    // These checks use separate connections, so they run concurrently.
+    let (mut session_items, mut profile_items) = (CheckItems::default(), CheckItems::default());
+    let server_checks = async {
+        let mut conn = target::check_target(&subtask, items).await?;
+        connections::check_free_connections(
+            &mut conn,
+            target_connections_needed(&subtask),
+            Scope::Downstream,
+            items,
+        )
+        .await;
+        let has_checkpoint = checkpoint::checkpoint_exists(&subtask, &mut conn).await;
+        let readable = check_stored_format(&mut conn, &subtask, &subtask.source_id).await;
+        Some((conn, has_checkpoint, readable))
+    };
+    let (session, profile) = (
+        session::check_target_session(&subtask, identity.as_ref(), &mut session_items),
+        profile::check_target_profile(&subtask, &mut profile_items),
+    );
+    let reached = async { server_checks.await.ok_or(()) };
+    let concurrent_checks = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
+    // Report an unreachable target immediately, and only once.
+    let (mut target, profile) = tokio::try_join!(Box::pin(reached), concurrent_checks).ok().unzip();
+    let profile = profile.flatten();
+    checked_target.set(&subtask, profile.clone());
+    if target.is_some() {
+        items.append(session_items);
+        items.append(profile_items);
+    }
+    if let (Some((target, ..)), TaskMode::Load) = (&mut target, subtask.task_mode) {
+        hazards::check_load_from_files(&subtask, target, items).await;
+    }
+    // The tables in dump files need not exist on the source.
+    if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
+        (source_conn, target, subtask.task_mode == TaskMode::Load)
+    {
+        let has_run = has_checkpoint == Ok(true)
+            || checkpoint::load_has_started(&subtask, &mut target).await == Ok(true);
+        if has_run {
+            // The web page offers to start over only if this item is present.
+            items.pass("checkpoint");
+        }
+        let resumes = match has_checkpoint {
+            Ok(exists) => exists && !request.begins_anew,
+            Err(failure) => {
+                items.fail("target_columns", &failure);
+                return ignored::apply_ignored_items(&subtask.ignore_checks, items);
+            }
+        };
+        let profile = profile.unwrap_or_default();
+        loops::check_replication_loops(request, &subtask, &mut conn, &mut target, items).await;
+        let mut cache = DefinitionCache::default();
+        tables::check_tables(&subtask, &profile, resumes, (&mut conn, &mut cache), &mut target, items).await;
+        hazards::check_hazards(&subtask, resumes, &mut conn, Some(&mut target), items).await;
+        let obstacles = Box::pin(dm_worker_objects::preview_accounts(&source, &mut conn, &subtask)).await;
+        for obstacle in obstacles.unwrap_or_else(|failure| vec![failure]) {
+            items.warn_about(dm_worker_objects::ITEM, &obstacle);
+        }
+        if !resumes {
+            let subtasks = (&subtask, others.as_deref().unwrap_or_default());
+            Box::pin(definitions::report_shard_definitions(
+                subtasks,
+                &profile,
+                (&mut conn, &mut target),
+                items,
+            ))
+            .await;
+        }
+        let cached = (&mut conn, &cache);
+        definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;
+        start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;
+        if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
+            items.fail(ADDED_TABLES, &failure);
+        } else if resumes {
+            added_tables::check_added_tables(
+                &source,
+                &subtask,
+                &others.unwrap_or_default(),
+                &mut conn,
+                &mut target,
+                items,
+            )
+            .await;
+        } else if request.begins_anew || !has_run {
+            let servers = (&mut conn, &mut target);
+            Box::pin(target_rows::check_target_rows(&subtask, request.begins_anew, servers, items)).await;
+        }
+    }
+    ignored::apply_ignored_items(&subtask.ignore_checks, items);
+}
+
+/// The connections for catalog queries, DDL and locks, in addition to those that read or write rows.
+const AUXILIARY_CONNECTIONS: u64 = 3;
+
+/// Returns how many connections the subtask opens to the source at most.
+fn source_connections_needed(subtask: &SubtaskConfig) -> u64 {
+    let readers = match subtask.task_mode {
+        TaskMode::Full | TaskMode::All | TaskMode::Dump => subtask.mydumper.threads,
+        TaskMode::Incremental | TaskMode::Load | TaskMode::LoadSync => 0,
+    };
+    u64::from(readers) + AUXILIARY_CONNECTIONS
+}
+
+/// Returns how many connections the subtask opens to the target at most. The load closes its connections
+/// before the sync starts.
+fn target_connections_needed(subtask: &SubtaskConfig) -> u64 {
+    u64::from(lane_count(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + AUXILIARY_CONNECTIONS
+}
+
+/// Parses a task file, and returns the subtask of `source_id` and the subtasks of the other sources.
+fn parse_subtasks(
+    task_config: &str,
+    source_id: &str,
+) -> Result<(SubtaskConfig, Vec<SubtaskConfig>), Failure> {
+    let task = TaskConfig::parse(task_config)?;
+    let own = task.subtask(source_id).ok_or_else(|| {
+        Failure::new(
+            Code::SubtaskNotFound,
+            format!("source {source_id} is not listed in the task's `mysql-instances`"),
+        )
+    })?;
+    Ok((own, task.subtasks.into_iter().filter(|other| other.source_id != source_id).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn needed_connections_are_capped_by_the_lane_limit() {
+        let task = |count: u32| {
+            let target = "target-database: {host: h, port: 1, user: u}";
+            let instances = format!("mysql-instances: [{{source-id: s, syncer-thread: {count}}}]");
+            parse_subtasks(&format!("name: t\ntask-mode: all\n{target}\n{instances}\n"), "s").unwrap().0
+        };
+        assert_eq!((target_connections_needed(&task(20)), target_connections_needed(&task(500))), (23, 67));
+    }
+}

@@ -1,0 +1,107 @@
+//! Reports the views, triggers, stored routines and events that a task does not or cannot migrate.
+use dm_proto::{
+    config::{ObjectGroup, SubtaskConfig},
+    error::Scope,
+};
+use dm_schema::TableName;
+use dm_worker_core::{
+    guards::{MigratedTables, format_name_list, visibility::visibility_finding},
+    rules::Rules,
+};
+use dm_worker_db::{
+    catalog::{self, StoredObjectKind},
+    failure::{Failure, from_mysql},
+    privileges::Grants,
+};
+use dm_worker_objects::preview_objects;
+use mysql_async::Conn;
+
+use super::CheckItems;
+pub use dm_worker_objects::ITEM;
+
+const KINDS: [(&str, StoredObjectKind, ObjectGroup); 4] = [
+    ("views", StoredObjectKind::View, ObjectGroup::Views),
+    ("triggers", StoredObjectKind::Trigger, ObjectGroup::Triggers),
+    ("stored routines", StoredObjectKind::Routine, ObjectGroup::Routines),
+    ("events", StoredObjectKind::Event, ObjectGroup::Events),
+];
+
+/// Warns about the views, triggers, stored routines and events in the migrated databases that `objects` does not
+/// select, and about obstacles to those that it selects. `schemas` are the databases that the account can see.
+pub async fn check_unmigrated_objects(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    grants: &Grants,
+    schemas: &[String],
+    migrated: &MigratedTables,
+    (source, target): (&mut Conn, Option<&mut Conn>),
+    items: &mut CheckItems,
+) {
+    let mut wanted = migrated.source_schemas();
+    wanted.extend(
+        schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
+    );
+    let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
+    if let Some(target) = target {
+        findings = preview_objects(source, target, subtask).await;
+    }
+    let selects = |group| subtask.objects.contains(&group);
+    for (label, kind, group) in KINDS {
+        if selects(group) {
+            continue;
+        }
+        let rows = match catalog::list_stored_objects(source, kind).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                findings.push(from_mysql(
+                    &error,
+                    Scope::Upstream,
+                    format!("cannot list the {label} of the source"),
+                ));
+                continue;
+            }
+        };
+        let mut names: Vec<String> = rows
+            .iter()
+            .filter(|(schema, _, table)| match table.as_str() {
+                "" => wanted.contains(schema.as_str()),
+                table => rules.migrates(&TableName::new(schema, table)),
+            })
+            .map(|(schema, name, _)| TableName::new(schema, name).to_string())
+            .collect();
+        names.sort();
+        if !names.is_empty() {
+            lists.push(format!("{label} {}", format_name_list(&names)));
+        }
+    }
+    let hidden: Vec<TableName> = wanted
+        .into_iter()
+        .map(TableName::schema_only)
+        .filter(|db| {
+            !((selects(ObjectGroup::Triggers) || grants.sees_triggers(db))
+                && (selects(ObjectGroup::Events) || grants.sees_events(&db.schema))
+                && (selects(ObjectGroup::Routines) || grants.sees_routines(&db.schema)))
+        })
+        .collect();
+    let what = "all triggers, events and stored routines, which are not migrated,";
+    findings.extend(visibility_finding(
+        grants,
+        Scope::Upstream,
+        what,
+        &["TRIGGER", "EVENT", "EXECUTE"],
+        &hidden,
+    ));
+    if !lists.is_empty() {
+        items.warn(
+            ITEM,
+            format!("these objects are not migrated: {}", lists.join("; ")),
+            "To migrate them, add `objects: [views, routines, triggers, events]` to the task file. If you create \
+             them yourself, create triggers and enable events only after the migration.",
+        );
+    } else if findings.is_empty() {
+        items.pass(ITEM);
+    }
+    for finding in &findings {
+        items.warn_about(ITEM, finding);
+    }
+}

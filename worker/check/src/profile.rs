@@ -1,0 +1,151 @@
+//! Pre-check of the target's capabilities, and of the table features that the target lacks.
+use std::collections::BTreeMap;
+
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
+use dm_schema::{SqlMode, TableModel, TableName, Transcoder, TypeKind, lex::tokenize};
+use dm_target::{Feature, Profile, probe};
+use dm_worker_core::{context::target_address, target_server::errors::classify_target_error};
+use dm_worker_db::{
+    catalog,
+    failure::{Failure, RetryPolicy, from_mysql},
+    source::SourceIdentity,
+};
+use mysql_async::Conn;
+
+use super::CheckItems;
+
+const ITEM: &str = "target_profile";
+
+/// Probes the capabilities of the target, and reports them as an item. Returns `None` if the probe fails.
+pub async fn check_target_profile(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Profile> {
+    match probe(&target_address(subtask), &subtask.meta_schema, &subtask.task)
+        .await
+        .map_err(|e| classify_target_error(&e))
+    {
+        Ok(profile) => {
+            items.pass_with_message(ITEM, profile.to_string());
+            return Some(profile);
+        }
+        Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
+            items.warn(
+                ITEM,
+                failure.message_with_cause(),
+                "No action is needed. The task waits for the target.",
+            );
+        }
+        Err(failure) => items.fail(ITEM, &failure),
+    }
+    None
+}
+
+/// Reports a failure if a case-insensitive target would merge two tables whose target names differ only in
+/// letter case.
+pub fn check_name_case(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut CheckItems) {
+    let mut seen = BTreeMap::new();
+    for (name, to) in pairs.iter().filter(|_| profile.folds_names) {
+        if let Some((other, _)) =
+            seen.insert(to.quoted().to_lowercase(), (name, to)).filter(|(_, same)| *same != to)
+        {
+            let message = format!(
+                "tables {other} and {name} would become one table, because table names on the target are \
+                 case-insensitive"
+            );
+            let remedy = "Set `case-sensitive: true`, and route one of the tables to a different name.";
+            items.fail(
+                "table_schema",
+                &Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy),
+            );
+        }
+    }
+}
+
+/// Fails if a migrated table has a cascading foreign key, the source does not log cascades, and the target
+/// does not enforce foreign keys. The child rows on the target would stay unchanged.
+pub async fn check_cascade_support(
+    profile: &Profile,
+    pairs: &[(TableName, TableName)],
+    source: &mut Conn,
+) -> Result<(), Failure> {
+    if !profile.lacks.contains(&Feature::ForeignKeys) || SourceIdentity::read(source).await?.logs_cascades() {
+        return Ok(());
+    }
+    let keys = catalog::list_foreign_keys(source).await;
+    let keys =
+        keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
+    let migrated = |child: &TableName| pairs.iter().any(|(name, _)| name == child);
+    let Some((child, ..)) = keys.iter().find(|(child, _, cascades)| *cascades && migrated(child)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "table {child} has a cascading foreign key, but the source does not log cascaded changes and the \
+         target does not perform them"
+    );
+    let remedy = "Use a target that enforces foreign keys (TiDB 6.6 or later with `tidb_enable_foreign_key`), or \
+     exclude the table with block-allow-list.";
+    Err(Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy))
+}
+
+/// Describes the features of a table definition that the target lacks. Returns first the features that the
+/// target rejects, then the features that it ignores or supports only in part.
+pub fn unsupported_features(
+    profile: &Profile,
+    model: &TableModel,
+    create: &str,
+) -> (Vec<String>, Vec<String>) {
+    let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+    let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
+    let (mut rejected, mut ignored) = (Vec::new(), Vec::new());
+    for feature in &profile.lacks {
+        let (used, label) = match feature {
+            Feature::FulltextKeys => (has_keyword("FULLTEXT"), "FULLTEXT indexes"),
+            Feature::DescendingKeys => (has_keyword("DESC"), "the descending order of indexes"),
+            Feature::Checks => (has_keyword("CHECK"), "CHECK constraints"),
+            Feature::ForeignKeys => (!model.foreign_keys.is_empty(), "foreign keys"),
+            Feature::NumberFormats => {
+                let rounds = tokens
+                    .windows(2)
+                    .any(|t| (t[0].is_word("FLOAT") || t[0].is_word("DOUBLE")) && t[1].is_punct('('));
+                (rounds || has_keyword("ZEROFILL"), "ZEROFILL and the digits of FLOAT(m,d)")
+            }
+            Feature::SpatialTypes => {
+                (model.columns.iter().any(|c| c.ty.kind == TypeKind::Geometry), "spatial types")
+            }
+            Feature::Subpartitions => (has_keyword("SUBPARTITION"), "subpartitions"),
+            Feature::InvisibleColumns => {
+                (model.columns.iter().any(|c| c.invisible), "the INVISIBLE attribute of columns")
+            }
+            Feature::ExpressionKeys => (
+                model.keys.iter().flat_map(|key| &key.parts).any(|part| part.column.is_none()),
+                "functional indexes",
+            ),
+            Feature::AlterAlgorithms | Feature::ListedParents => continue,
+        };
+        match feature {
+            _ if !used => {}
+            Feature::ExpressionKeys => {
+                ignored.push(format!("the target rejects most {label}: {}", model.name))
+            }
+            Feature::SpatialTypes | Feature::Subpartitions => {
+                rejected.push(format!("the target does not support {label}: {}", model.name))
+            }
+            _ => ignored.push(format!("the target ignores {label}: {}", model.name)),
+        }
+    }
+    for column in model.columns.iter().filter(|c| !profile.converts_text && c.ty.kind.is_text()) {
+        let Some(charset) = column.charset.as_deref().filter(|charset| *charset != "ascii") else { continue };
+        let problem = match (Transcoder::for_charset(charset), column.ty.kind) {
+            (Transcoder::AsciiOnly | Transcoder::Unknown, _) => {
+                "cannot be converted exactly, so a non-ASCII value"
+            }
+            (Transcoder::Table(_) | Transcoder::Gb18030, TypeKind::TinyText | TypeKind::Text) => {
+                "needs more bytes as UTF-8, so a value that exceeds its TEXT type"
+            }
+            _ => continue,
+        };
+        ignored.push(format!("{charset} {problem} stops the task: column {} of {}", column.name, model.name));
+    }
+    (rejected, ignored)
+}

@@ -1,0 +1,237 @@
+//! Pre-checks of the source.
+use dm_binlog::Flavor;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig, TaskMode},
+    error::{Code, Scope},
+    pb::ServerFacts,
+};
+use dm_worker_db::{
+    failure::{Failure, from_mysql},
+    privileges::Grants,
+    source::{self, SourceIdentity, check_replication_login},
+};
+use mysql_async::Conn;
+
+use super::{CheckItems, base_privileges::check_source_privileges, dump_lock, items::SOURCE_CONNECTION};
+
+/// Checks the version, the binlog settings and the privileges of the source. Returns the connection and the
+/// source's identity for further checks, or `None` if they are unavailable.
+pub async fn check_source(
+    source: &SourceConfig,
+    subtask: Option<&SubtaskConfig>,
+    items: &mut CheckItems,
+) -> Option<(Conn, SourceIdentity)> {
+    let mut conn = match source::connect(source).await {
+        Ok(conn) => conn,
+        Err(failure) => {
+            items.fail(SOURCE_CONNECTION, &failure);
+            return None;
+        }
+    };
+    items.pass(SOURCE_CONNECTION);
+    let identity = match SourceIdentity::read(&mut conn).await {
+        Ok(identity) => identity,
+        Err(failure) => {
+            items.fail("version", &failure);
+            return None;
+        }
+    };
+    items.set_source_facts(server_facts(&identity));
+    check_version_and_server_id(&identity, items);
+    if subtask.is_none() {
+        // The masters store the flavour with the source.
+        let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
+        items.pass_with_message("flavor", flavor.to_owned());
+    }
+    let syncs = subtask.map_or(source.require_binlog || source.relay.enable, |s| {
+        !matches!(s.task_mode, TaskMode::Full | TaskMode::Load)
+    });
+    if syncs {
+        check_binlog_settings(&identity, subtask, items);
+        check_gtid_mode(source, &identity, items);
+    }
+    // Without this check, a rejected login would only show after the load.
+    if syncs && let Err(failure) = check_replication_login(source, &identity).await {
+        items.fail("replication_privilege", &failure);
+    }
+    match Grants::read(&mut conn).await {
+        Ok(grants) => {
+            check_source_privileges(subtask, &grants, syncs, items);
+            if let Some(subtask) = subtask {
+                dump_lock::check_dump_lock(&identity, subtask, &grants, items);
+            }
+        }
+        Err(error) => {
+            items.fail(
+                "replication_privilege",
+                &from_mysql(&error, Scope::Upstream, "cannot read the grants of the account on the source"),
+            );
+        }
+    }
+    Some((conn, identity))
+}
+
+fn server_facts(identity: &SourceIdentity) -> ServerFacts {
+    ServerFacts {
+        version: identity.version.clone(),
+        mariadb: identity.flavor == Flavor::MariaDb,
+        row_binlog: identity.is_on("log_bin")
+            && identity.variable("binlog_storage_engine").is_empty()
+            && logs_rows(identity),
+        gtid: identity.enforces_gtids(),
+        case_sensitive: identity.variable("lower_case_table_names") == "0",
+    }
+}
+
+fn logs_rows(identity: &SourceIdentity) -> bool {
+    // A server without this variable supports only ROW.
+    let format = identity.variable("binlog_format");
+    format.is_empty() || format.eq_ignore_ascii_case("ROW")
+}
+
+fn source_check_failure(message: String, remedy: &str) -> Failure {
+    Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy)
+}
+
+/// Warns about an untested source version, and reports a failure if `server_id` is 0.
+fn check_version_and_server_id(identity: &SourceIdentity, items: &mut CheckItems) {
+    let number: Vec<u32> =
+        identity.version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect();
+    let oldest: &[u32] = match identity.flavor {
+        Flavor::MySql => &[5, 7],
+        Flavor::MariaDb => &[10, 2],
+    };
+    if number.as_slice() < oldest {
+        items.warn(
+            "version",
+            format!("source version {} is older than the oldest tested version", identity.version),
+            "Use MySQL 5.7 or later, or MariaDB 10.2 or later.",
+        );
+    } else {
+        items.pass("version");
+    }
+    items.require("server_id", identity.server_id != 0, || {
+        source_check_failure("server_id of the source is 0".to_owned(), "Set server_id to a unique number.")
+    });
+}
+
+/// Checks that the source writes binlog files in row format, with a usable row image. Without a `subtask`, a
+/// wrong `binlog_format` is only a warning.
+fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+    let on = identity.is_on("log_bin");
+    items.require("binlog_enable", on, || {
+        source_check_failure(
+            format!("log_bin is {}, and should be ON", identity.variable("log_bin")),
+            "Enable binary logging (log-bin in the server's option file) and restart the source.",
+        )
+    });
+    if !on {
+        return;
+    }
+    // MariaDB 12.3 added this variable. If it is absent or empty, the binlog is in ordinary files.
+    let storage_engine = identity.variable("binlog_storage_engine");
+    if !storage_engine.is_empty() {
+        let message = format!(
+            "binlog_storage_engine is {storage_engine} on the source: such a binlog has no file positions, which \
+             a task needs"
+        );
+        let remedy = "Remove binlog_storage_engine from the source's option file and restart the server, so that it \
+         writes ordinary binlog files.";
+        items.fail("binlog_enable", &source_check_failure(message, remedy));
+        return;
+    }
+    let format = identity.variable("binlog_format");
+    let in_rows = logs_rows(identity);
+    let message = format!("binlog_format is {format}, and should be ROW");
+    let remedy = "Run 'SET GLOBAL binlog_format=ROW;' on the source, and have all its clients reconnect.";
+    if !in_rows && subtask.is_none() {
+        // A task that only copies tables needs no row events. The pre-check of any other task repeats this
+        // check.
+        items.warn("binlog_format", message, remedy);
+    } else {
+        items.require("binlog_format", in_rows, || source_check_failure(message, remedy));
+    }
+    check_row_image(identity, subtask, items);
+}
+
+/// Checks `binlog_row_image`. Partial row images are a warning, or a failure if the task has routes: routes
+/// can merge tables, and then only the full row image identifies a row.
+fn check_row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+    const ITEM: &str = "binlog_row_image";
+    const REMEDY: &str =
+        "Run 'SET GLOBAL binlog_row_image=FULL;' on the source, and have all its clients reconnect.";
+    let image = identity.variable(ITEM);
+    let is = |name: &str| image.eq_ignore_ascii_case(name);
+    let partial = is("MINIMAL") || is("NOBLOB");
+    if is("FULL") {
+        items.pass(ITEM);
+    } else if partial && subtask.is_none_or(|s| s.routes.is_empty()) {
+        let mariadb_caveat = match identity.flavor {
+            Flavor::MariaDb => {
+                "; a column that a REPLACE resets to its default keeps its old value on the target if the REPLACE runs in a trigger or through a view, or without binlog_annotate_row_events"
+            }
+            Flavor::MySql => "",
+        };
+        items.warn(
+            ITEM,
+            format!(
+                "binlog_row_image is {image}: changes to tables with several unique indexes are applied \
+                 serially, and the task stops at a table that several sources write to or that has a \
+                 non-literal default{mariadb_caveat}"
+            ),
+            REMEDY,
+        );
+    } else {
+        let reason =
+            if partial { ", because routed tables need full row images to identify rows" } else { "" };
+        items.fail(
+            ITEM,
+            &source_check_failure(format!("binlog_row_image is {image}, and should be FULL{reason}"), REMEDY),
+        );
+    }
+}
+
+/// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
+fn check_gtid_mode(source: &SourceConfig, identity: &SourceIdentity, items: &mut CheckItems) {
+    const ITEM: &str = "gtid_mode";
+    if !source.enable_gtid || identity.enforces_gtids() {
+        return items.pass(ITEM);
+    }
+    if identity.flavor == Flavor::MariaDb {
+        return items.pass_with_message(
+            ITEM,
+            "gtid_strict_mode is OFF on the source: the task stops if the source logs sequence numbers \
+             out of order within a domain"
+                .to_owned(),
+        );
+    }
+    let mode = identity.variable(ITEM);
+    let message = format!("enable-gtid is set, but gtid_mode of the source is {mode}");
+    items.fail(ITEM, &Failure::new(Code::CheckGtidMode, message));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// None of the test servers supports `binlog_storage_engine`.
+    #[test]
+    fn a_binlog_without_positions_is_rejected() {
+        for (storage_engine, states) in [("", vec!["success"; 3]), ("innodb", vec!["success", "failure"])] {
+            let variables = [
+                ("version", "12.3.1-MariaDB"),
+                ("log_bin", "ON"),
+                ("binlog_storage_engine", storage_engine),
+                ("binlog_format", "ROW"),
+                ("binlog_row_image", "FULL"),
+            ];
+            let identity = SourceIdentity::from_variables(
+                variables.map(|(name, value)| (name.to_owned(), value.to_owned())),
+            );
+            let mut items = CheckItems::default();
+            check_binlog_settings(&identity, None, &mut items);
+            let items = items.into_list();
+            assert_eq!(items.iter().map(|i| i.state.as_str()).collect::<Vec<_>>(), states, "{items:?}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Pre-check of the position at which replication starts.
+use dm_proto::{
+    config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
+    worker::CheckRequest,
+};
+use dm_worker_db::{
+    failure::Failure,
+    source::{SourceIdentity, check_binlog_available, check_start_time_allowed, resolve_start_time},
+};
+use mysql_async::Conn;
+
+use super::CheckItems;
+
+const ITEM: &str = "meta_position";
+/// This item cannot be ignored, because every later start would fail on the same invalid start time.
+pub const START_TIME_ITEM: &str = "start_time";
+
+/// Checks that the source still has its binlog from the task's start time or start position, and warns if a
+/// new incremental task has neither. The position is not checked if the task begins with a load or resumes
+/// from a checkpoint.
+pub async fn check_start_position(
+    request: &CheckRequest,
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+    resumes: bool,
+    conn: &mut Conn,
+    items: &mut CheckItems,
+) {
+    let is_incremental = subtask.task_mode == TaskMode::Incremental;
+    let checked = match &subtask.start {
+        _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
+            Ok(identity) if !identity.is_on("log_bin") => return,
+            Ok(identity) => match check_start_time_allowed(subtask.task_mode, &request.start_time) {
+                Ok(()) => resolve_start_time(source, &identity, &request.start_time).await.map(drop),
+                rejected => rejected,
+            },
+            Err(failure) => Err(failure),
+        },
+        Some(start) if is_incremental && !resumes && start.ensure_specified(&subtask.source_id).is_err() => {
+            start.ensure_specified(&subtask.source_id).map_err(Failure::from)
+        }
+        Some(start) if is_incremental && !resumes => match SourceIdentity::read(conn).await {
+            // A separate item reports a disabled binlog.
+            Ok(identity) if !identity.is_on("log_bin") => return,
+            Ok(identity) => check_binlog_available(source, &identity, start).await,
+            Err(failure) => Err(failure),
+        },
+        None if is_incremental && !resumes => {
+            return items.warn(
+                ITEM,
+                "the task has no `meta`, so it starts at the current end of the source's binlog",
+                "If the data on the target is older than that, specify `meta` or `--start-time`. \
+                 Otherwise the changes in between will be missing.",
+            );
+        }
+        _ => return,
+    };
+    let item = if request.start_time.is_empty() { ITEM } else { START_TIME_ITEM };
+    match checked {
+        Ok(()) => items.pass(item),
+        Err(failure) => items.fail(item, &failure),
+    }
+}
+
+/// Checks that the source still has its binlog from the configured start position of the relay log, if there
+/// is one.
+pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, items: &mut CheckItems) {
+    let relay = &source.relay;
+    let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
+    let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
+    // With an empty GTID set, the relay log starts at the beginning of the binlog.
+    let anywhere = start.file.is_none() && start.gtid.as_deref().is_none_or(str::is_empty);
+    if !relay.enable || anywhere {
+        return;
+    }
+    let checked = match SourceIdentity::read(conn).await {
+        Ok(identity) => check_binlog_available(source, &identity, &start).await,
+        Err(failure) => Err(failure),
+    };
+    match checked {
+        Ok(()) => items.pass("relay_position"),
+        Err(failure) => items.fail(
+            "relay_position",
+            &failure.context("cannot start the relay log at the configured position"),
+        ),
+    }
+}
+
+/// Checks that the source's binlog covers the start time of a request without a task, if it has one.
+pub async fn check_validation_start_time(
+    request: &CheckRequest,
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    items: &mut CheckItems,
+) {
+    if request.start_time.is_empty() {
+        return;
+    }
+    match resolve_start_time(source, identity, &request.start_time).await {
+        Ok(_) => items.pass(START_TIME_ITEM),
+        Err(failure) => items.fail(START_TIME_ITEM, &failure),
+    }
+}

@@ -1,0 +1,146 @@
+//! Stores and reads a source's lookalike tables, which share the list of online schema changes.
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_proto::config::SubtaskConfig;
+use dm_schema::{TableName, quote_string};
+use dm_target::{ALL_DEFINITIONS, CheckpointRow};
+use dm_worker_db::{
+    catalog::list_user_tables,
+    connection::{BatchQuery as _, QueryTimeout, SharedConnection},
+    failure::Failure,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    compression::decompress_if_needed,
+    stored::{StoredOnlineDdl, StoredStatement},
+};
+use crate::{context::SubtaskContext, rules::Rules};
+
+const SOURCE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(120));
+const TARGET_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
+/// Earlier releases would skip a lookalike's rows. They fail to read this text, and quote it in their error.
+const GUARD: &str = "written by a later version: run that one";
+
+/// The stored form of [`StoredOnlineDdl`].
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum OnlineRecord {
+    Change { schema: String, table: String, real: String, statements: Vec<StoredStatement> },
+    Lookalike { schema: String, table: String, statements: String },
+}
+
+impl From<StoredOnlineDdl> for OnlineRecord {
+    fn from(StoredOnlineDdl { schema, table, real, statements }: StoredOnlineDdl) -> Self {
+        match real.is_empty() {
+            true => Self::Lookalike { schema, table, statements: GUARD.to_owned() },
+            false => Self::Change { schema, table, real, statements },
+        }
+    }
+}
+
+impl From<OnlineRecord> for StoredOnlineDdl {
+    fn from(record: OnlineRecord) -> Self {
+        match record {
+            OnlineRecord::Change { schema, table, real, statements } => {
+                Self { schema, table, real, statements }
+            }
+            OnlineRecord::Lookalike { schema, table, .. } => Self::lookalike(TableName { schema, table }),
+        }
+    }
+}
+
+pub fn lookalike_names(online: &[StoredOnlineDdl]) -> BTreeSet<TableName> {
+    online.iter().filter(|entry| entry.is_lookalike()).map(StoredOnlineDdl::shadow_table).collect()
+}
+
+/// Returns the subtask's current lookalikes as entries for its checkpoint.
+pub fn lookalike_entries(context: &SubtaskContext) -> Vec<StoredOnlineDdl> {
+    context.status.lookalikes.names().into_iter().map(StoredOnlineDdl::lookalike).collect()
+}
+
+/// Returns the lookalikes in the base record or in the global row of the definitions. A damaged record has none; the
+/// sync unit reports the damage before it applies anything.
+fn parse_lookalikes(record: &[u8]) -> BTreeSet<TableName> {
+    #[derive(Deserialize)]
+    struct Record {
+        online: Vec<StoredOnlineDdl>,
+    }
+    let record =
+        decompress_if_needed(record).ok().and_then(|text| serde_json::from_slice::<Record>(&text).ok());
+    record.map(|record| lookalike_names(&record.online)).unwrap_or_default()
+}
+
+/// Sets the subtask's lookalikes from its checkpoint.
+pub fn restore_lookalikes(context: &SubtaskContext, checkpoint: &CheckpointRow) {
+    let global = checkpoint.definitions.iter().flatten().find(|row| row.schema.is_empty());
+    let record = global.and_then(|row| row.text.as_ref()).unwrap_or(&checkpoint.schemas);
+    context.status.lookalikes.set(parse_lookalikes(record));
+}
+
+/// Sets the lookalikes of `rules` outside a running subtask: from the checkpoint, or without one from the source's
+/// `tables`. The target is queried only if a table has a matching name.
+pub async fn read_lookalikes(
+    rules: &Rules,
+    subtask: &SubtaskConfig,
+    tables: &[TableName],
+) -> Result<(), Failure> {
+    if !tables.iter().any(|name| rules.may_be_lookalike(name)) {
+        return Ok(());
+    }
+    // The global row sorts first, and overrides the base record.
+    let sql = format!(
+        "SELECT definition FROM {} WHERE source_id = {} AND schema_name = '' AND table_name IN ('', {}) \
+         ORDER BY table_name LIMIT 1",
+        TableName::new(&subtask.meta_schema, format!("{}_definition", subtask.task)).quoted(),
+        quote_string(&subtask.source_id),
+        quote_string(ALL_DEFINITIONS)
+    );
+    let mut target = SharedConnection::new(subtask.target.clone());
+    let message = "cannot read the task's checkpoint from the target";
+    let records: Vec<Vec<u8>> = TARGET_TIMEOUT.query(message, Box::pin(target.query_rows(sql))).await?;
+    rules.lookalikes.set(
+        records.first().map_or_else(|| rules.find_lookalikes(tables), |record| parse_lookalikes(record)),
+    );
+    Ok(())
+}
+
+/// Returns the lookalikes among the source's current tables.
+pub async fn source_lookalikes(
+    context: &SubtaskContext,
+    rules: &Rules,
+) -> Result<BTreeSet<TableName>, Failure> {
+    let mut source = SharedConnection::new(context.source.from.clone());
+    let tables = SOURCE_TIMEOUT
+        .query("cannot list the source's tables", Box::pin(list_user_tables(&mut source)))
+        .await?;
+    Ok(rules.find_lookalikes(&tables))
+}
+
+/// Sets the lookalikes of a stream that starts without a load. The source may have changed since the start position,
+/// so the target's tables count too, unless routes rename them.
+pub async fn find_initial_lookalikes(context: &SubtaskContext) -> Result<(), Failure> {
+    let (rules, mut target) = (Rules::new(&context.subtask)?, context.target_connection.clone());
+    let tables = TARGET_TIMEOUT
+        .query("cannot list the target's tables", Box::pin(list_user_tables(&mut target)))
+        .await?;
+    let keeps_name = |name: &TableName| rules.target_of(name).is_ok_and(|to| to.as_ref() == Some(name));
+    let mut names = rules.find_lookalikes(&tables);
+    names.retain(|name| rules.possible_originals(name).iter().all(keeps_name));
+    names.extend(source_lookalikes(context, &rules).await?);
+    context.status.lookalikes.set(names);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_forms_round_trip() {
+        let golden = r#"[{"schema":"d","table":"_t_gho","real":"t","statements":[]},{"schema":"d","table":"_c_new","statements":"written by a later version: run that one"}]"#;
+        let entries: Vec<StoredOnlineDdl> = serde_json::from_str(golden).unwrap();
+        assert_eq!(lookalike_names(&entries), BTreeSet::from([TableName::new("d", "_c_new")]));
+        assert_eq!(serde_json::to_string(&entries).unwrap(), golden);
+    }
+}

@@ -1,0 +1,110 @@
+//! Workarounds for a task that cannot resume from its checkpoint, so that its tables have to be reloaded.
+use std::{sync::Arc, time::Duration};
+
+use dm_proto::{config::TaskMode, error::Code};
+use dm_worker_db::{failure::Failure, source::SourceCatalog};
+use tracing::warn;
+
+use crate::{context::SubtaskContext, rules::Rules};
+
+/// A longer list would bury the rest of the workaround.
+const MAX_LISTED_TABLES: usize = 20;
+/// Limits how long the failure is delayed, because the source itself may be what has failed.
+const LIST_TABLES_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the instructions for reloading a task's tables.
+pub fn reload_instructions() -> &'static str {
+    Code::LoadNotRestartable.entry().workaround
+}
+
+/// Returns the instructions for a source whose binlog history differs from the history that was replicated.
+pub fn diverged_source_instructions() -> &'static str {
+    Code::SourceLacksTransactions.entry().workaround
+}
+
+/// Appends the names of the task's target tables to a workaround that advises a reload. Returns the failure
+/// unchanged if it has no such advice, or if the tables cannot be listed.
+pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext) -> Failure {
+    if !failure.advises_reload {
+        return failure;
+    }
+    let names = match tokio::time::timeout(LIST_TABLES_TIMEOUT, list_target_tables(context)).await {
+        Ok(Ok(names)) if !names.is_empty() => names,
+        Ok(Ok(_)) => return failure,
+        Ok(Err(error)) => {
+            warn!(%error, "cannot list the tables to reload");
+            return failure;
+        }
+        Err(_) => {
+            warn!("timed out listing the tables to reload");
+            return failure;
+        }
+    };
+    failure.edit_workaround(|advice| {
+        let advice = match reload_restores_all_rows(context) && names.len() <= MAX_LISTED_TABLES {
+            true => with_truncate_statements(advice, &names),
+            false => advice.to_owned(),
+        };
+        format!("{advice} The copied tables on the target are {}.", format_table_list(&names))
+    })
+}
+
+/// Returns whether a new load would copy every row again. Otherwise the user has to decide which rows to delete.
+fn reload_restores_all_rows(context: &SubtaskContext) -> bool {
+    let subtask = &context.subtask;
+    matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
+        && context.other_subtasks.is_empty()
+        && subtask.routes.is_empty()
+        && subtask.filters.is_empty()
+        && subtask.expressions.is_empty()
+        && subtask.mydumper.condition.is_none()
+        && subtask.mydumper.tables == Default::default()
+}
+
+/// Inserts the statements that empty `tables` into the instructions for a reload.
+fn with_truncate_statements(advice: &str, tables: &[String]) -> String {
+    const STEP: &str = "empty the copied tables on the target";
+    let sql = tables.iter().map(|table| format!("TRUNCATE TABLE {table};")).collect::<Vec<_>>().join(" ");
+    advice.replacen(
+        STEP,
+        &format!("{STEP} with \"SET foreign_key_checks = 0; {sql} SET foreign_key_checks = 1;\""),
+        1,
+    )
+}
+
+/// Returns the sorted, distinct target names of the source's migrated tables.
+async fn list_target_tables(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+    let rules = Rules::for_attempt(context)?;
+    let tables = SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?;
+    let mut names = Vec::new();
+    for table in tables {
+        names.extend(rules.target_of(&table)?.map(|target| target.to_string()));
+    }
+    names.sort_unstable();
+    names.dedup();
+    Ok(names)
+}
+
+fn format_table_list(names: &[String]) -> String {
+    let first = names[..names.len().min(MAX_LISTED_TABLES)].join(", ");
+    match names.len().saturating_sub(MAX_LISTED_TABLES) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reload_errors_are_marked_and_long_table_lists_are_truncated() {
+        for code in [Code::LoadNotRestartable, Code::SourceLacksTransactions, Code::MetaMissingAtTarget] {
+            assert!(Failure::new(code, "").advises_reload, "{code:?}");
+        }
+        let name = |i| format!("`a`.`t{i}`");
+        assert_eq!(format_table_list(&[name(1), name(2)]), "`a`.`t1`, `a`.`t2`");
+        let many: Vec<String> = (0..MAX_LISTED_TABLES + 3).map(name).collect();
+        assert!(format_table_list(&many).ends_with("`a`.`t19` and 3 more"));
+    }
+}

@@ -1,0 +1,195 @@
+//! Checks that the executed set is still valid for the server at the source's address.
+use dm_binlog::{Flavor, Gtid, GtidSet};
+use dm_proto::error::Code;
+use dm_target::{CheckpointRow, ExecutedSet};
+use dm_worker_db::{
+    failure::Failure,
+    source::{SourceFingerprint, SourceGtids},
+};
+use tracing::warn;
+
+use super::{
+    applied_before::AppliedBefore, earlier_gtids::lacks_only_earlier_gtids, resume_location::ResumeLocation,
+    verify_source::verify_source_fingerprint,
+};
+use crate::context::SubtaskContext;
+
+/// The name under which this check reports its findings.
+const CHECK: &str = "source_continuity";
+
+/// Fails unless the source has all applied transactions under the same ids: it must have their GTIDs or, in
+/// position mode, be the same server. Returns the source's GTIDs in GTID mode.
+pub async fn check_source_continuity(
+    context: &SubtaskContext,
+    checkpoint: &CheckpointRow,
+    executed: &ExecutedSet,
+) -> Result<Option<SourceGtids>, Failure> {
+    check_replication_mode(context, executed)?;
+    if !matches!(executed, ExecutedSet::Position(_)) {
+        return check_has_applied_gtids(context, checkpoint, executed).await.map(Some);
+    }
+    let (previous, current) = (&checkpoint.source_identity, context.identity.unique_id());
+    if *previous == current {
+        // A task that has started by position is still in its first generation.
+        let has_switched =
+            context.identity.flavor == Flavor::MariaDb && context.gtid_mode() && checkpoint.generation > 1;
+        let message = format!(
+            "the source has logged a GTID out of order, so the task replicates by binlog position from server \
+             {current}, and cannot follow a failover"
+        );
+        let finding = has_switched.then(|| Failure::new(Code::ReplicatingByPosition, message));
+        context.status.set_findings(CHECK, finding.as_slice());
+        return Ok(None);
+    }
+    Err(Failure::new(
+        Code::SourceIdentityChanged,
+        format!(
+            "the task replicates by binlog position from server {previous}, but the source's address \
+             leads to server {current}, whose binlog has different positions"
+        ),
+    ))
+}
+
+/// Returns the source's GTIDs. Fails if a replicated transaction is missing: the source is then another
+/// server, or has lost data. Only warns about missing GTIDs from before the task's start.
+async fn check_has_applied_gtids(
+    context: &SubtaskContext,
+    checkpoint: &CheckpointRow,
+    applied: &ExecutedSet,
+) -> Result<SourceGtids, Failure> {
+    let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
+    let source = SourceGtids::read(&context.source, &context.identity).await?;
+    let missing = source.missing_gtids(applied);
+    let earlier = tolerated_gtids(context, checkpoint, &source, applied, &missing)?;
+    let finding = earlier.as_ref().map(|earlier| {
+        let server = context.identity.unique_id();
+        let message =
+            format!("source server {server} lacks GTIDs from before the start of the task: {earlier}");
+        Failure::new(Code::SourceLacksEarlierGtids, message)
+    });
+    context.status.set_findings(CHECK, finding.as_slice());
+    context.status.set_tolerated_gtids(earlier);
+    if missing.is_empty()
+        || finding.is_some()
+        || Box::pin(binlog_has_applied_gtids(context, &source, applied, fingerprint.as_ref())).await?
+    {
+        return Ok(source);
+    }
+    Err(missing_gtids_error(context, &source, &missing, fingerprint.as_ref()))
+}
+
+/// Returns the `missing` GTIDs if there are any, and the task can continue without them.
+fn tolerated_gtids(
+    context: &SubtaskContext,
+    checkpoint: &CheckpointRow,
+    source: &SourceGtids,
+    applied: &ExecutedSet,
+    missing: &str,
+) -> Result<Option<GtidSet>, Failure> {
+    let records = AppliedBefore::parse(&checkpoint.windows)?;
+    let Some(start) = records.iter().find_map(AppliedBefore::start_gtids).filter(|_| !missing.is_empty())
+    else {
+        return Ok(None);
+    };
+    let parse = |text: &str| {
+        GtidSet::parse(context.identity.flavor, text).map_err(|e| {
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("cannot parse the GTID set {text:?} in the checkpoint"),
+            )
+            .cause(e)
+        })
+    };
+    let missing = parse(missing)?;
+    Ok(lacks_only_earlier_gtids(&context.identity, source, applied, &parse(start)?, &missing)
+        .then_some(missing))
+}
+
+/// Returns whether the binlog of a MariaDB source has the applied GTIDs that its variables do not show. A
+/// lower sequence number replaces the higher one in `gtid_binlog_state`.
+async fn binlog_has_applied_gtids(
+    context: &SubtaskContext,
+    source: &SourceGtids,
+    applied: &ExecutedSet,
+    fingerprint: Option<&SourceFingerprint>,
+) -> Result<bool, Failure> {
+    let ExecutedSet::MariaDb(applied) = applied else { return Ok(false) };
+    let Some(location) = ResumeLocation::find(context, fingerprint).await? else { return Ok(false) };
+    match verify_source_fingerprint(context, fingerprint, false).await {
+        Err(failure) if failure.error.is(Code::SourceIdentityChanged) => return Ok(false),
+        verified => verified?,
+    };
+    let missing = applied.last().filter(|gtid| !source.contains(gtid)).collect();
+    location.binlog_has(context, missing).await
+}
+
+fn missing_gtids_error(
+    context: &SubtaskContext,
+    source: &SourceGtids,
+    missing: &str,
+    fingerprint: Option<&SourceFingerprint>,
+) -> Failure {
+    let failure = Failure::new(
+        Code::SourceLacksTransactions,
+        format!("the source lacks transactions that are applied on the target: {missing}"),
+    );
+    let failure = match context.identity.enforces_gtids() {
+        true => failure,
+        false => failure
+            .context("gtid_strict_mode of the source is OFF, so it may have logged lower sequence numbers"),
+    };
+    // A source that has the last applied transaction is not lagging. It may have been restored from a backup
+    // without the older GTIDs.
+    let last = fingerprint.and_then(|p| Gtid::parse(context.identity.flavor, &p.applied.as_ref()?.gtid).ok());
+    let Some(accepts) =
+        last.filter(|last| source.contains(last)).and_then(|_| source.mark_executed_sql(missing))
+    else {
+        return failure;
+    };
+    failure.workaround(format!(
+        "If the source was restored from a backup that has the rows of these transactions, run \
+         `{accepts}` there, then `resume-task`. If it lacks their rows, point the source at the server \
+         that the task replicated from."
+    ))
+}
+
+/// Fails if the task runs by GTID and the source has another flavour or no longer provides GTIDs. A task that
+/// started by position continues by position, even if the source has enabled GTIDs since.
+fn check_replication_mode(context: &SubtaskContext, executed: &ExecutedSet) -> Result<(), Failure> {
+    let flavor = match executed {
+        ExecutedSet::Position(_) => {
+            if context.source.enable_gtid && context.gtid_mode() {
+                warn!(
+                    "the task replicates by binlog position and continues by position; to switch to GTIDs: \
+                     pause-task, put the position that query-status shows into `meta`, stop-task, \
+                     start-task --remove-meta"
+                );
+            }
+            return Ok(());
+        }
+        ExecutedSet::MySql(_) => Flavor::MySql,
+        ExecutedSet::MariaDb(_) => Flavor::MariaDb,
+    };
+    if context.identity.flavor != flavor {
+        return Err(Failure::new(
+            Code::SourceIdentityChanged,
+            format!(
+                "the task has replicated from a {flavor} server, but the source's address leads to a {} \
+                 server",
+                context.identity.flavor
+            ),
+        ));
+    }
+    if context.gtid_mode() {
+        return Ok(());
+    }
+    let (code, setting) = match flavor {
+        Flavor::MySql => (Code::CheckGtidMode, "gtid_mode"),
+        Flavor::MariaDb => (Code::GtidStrictModeOff, "gtid_strict_mode"),
+    };
+    Err(Failure::new(
+        code,
+        format!("the task replicates by GTID, but {setting} of the source was switched off"),
+    )
+    .workaround(format!("Set {setting}=ON on the source again, then run `resume-task`.")))
+}

@@ -1,0 +1,372 @@
+//! The format in which the checkpoint stores table definitions.
+use std::{collections::BTreeMap, fmt::Display, sync::Arc};
+
+use dm_binlog::{BinlogPosition, Gtid, GtidSet};
+use dm_proto::error::Code;
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
+use dm_worker_db::failure::Failure;
+use serde::{Deserialize, Serialize};
+
+use crate::checkpoint::{compression::decompress_if_needed, lookalikes::OnlineRecord};
+
+/// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredDdl {
+    pub sql: String,
+    pub mode: u64,
+}
+
+/// A table definition: its CREATE TABLE statement and the statements that have altered it since.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTable {
+    pub schema: String,
+    pub table: String,
+    pub create: String,
+    pub mode: u64,
+    #[serde(default)]
+    pub altered: Vec<StoredDdl>,
+    /// The source's executed GTIDs when the definition was read from it. The definition already includes
+    /// their DDL.
+    #[serde(default)]
+    pub known_gtids: String,
+    /// With `known_pos`, the equivalent of `known_gtids` for a source without GTIDs.
+    #[serde(default)]
+    pub known_file: String,
+    #[serde(default)]
+    pub known_pos: u64,
+    /// The identity of the MariaDB server that `known_file` belongs to. Earlier releases did not store it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub known_server: String,
+    /// Whether the stream reads the binlog of `known_server`.
+    #[serde(skip)]
+    pub is_from_current_server: bool,
+    /// The default character set of the database when a binlog statement created the table.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub charset: String,
+    #[serde(default, skip_serializing_if = "StoredMerge::is_empty")]
+    pub merge: StoredMerge,
+    /// Set from `binlog-schema update` until a row event confirms the definition. It holds the CREATE TABLE of the
+    /// previous definition, or is empty if there was none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<String>,
+}
+
+/// The state of a shard that is merged with other shards into one target table. Column names are in lower
+/// case.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMerge {
+    /// The columns whose target values may differ from the source's in rows that have not changed since.
+    #[serde(default)]
+    pub loose: Vec<String>,
+    /// The columns that this shard has dropped and the target still has.
+    #[serde(default)]
+    pub left: Vec<String>,
+    /// When each column of `left` was dropped, as a sequence number from the masters (see `ShardTurn`).
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub left_when: BTreeMap<String, u64>,
+    /// When this shard's DDL added each column to the target, in the same numbering.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub made: BTreeMap<String, u64>,
+    /// The shard's last DDL statement, with target names.
+    #[serde(default)]
+    pub ddl: String,
+    /// The number of DDL statements that the shard has had.
+    #[serde(default)]
+    pub ddls: u32,
+    /// The target names of the columns that another shard has already renamed and this shard has not.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub renamed: BTreeMap<String, String>,
+    /// Whether the definition was read from the source before any rows arrived, whose columns may have had
+    /// other names.
+    #[serde(default)]
+    pub unchecked: bool,
+}
+
+impl StoredMerge {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// An online schema change in progress: what the tool has done to the shadow table so far. An entry without
+/// `real` records a lookalike instead.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "OnlineRecord", into = "OnlineRecord")]
+pub struct StoredOnlineDdl {
+    pub schema: String,
+    /// The shadow table.
+    pub table: String,
+    /// The table that is changed, in the same schema.
+    pub real: String,
+    /// The statements that have altered the shadow table since its creation, in order.
+    pub statements: Vec<StoredStatement>,
+}
+
+/// A statement to be executed later.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredStatement {
+    /// The statement in canonical form, with source names.
+    pub sql: String,
+    /// The SQL mode, as in [`StoredDdl`].
+    pub mode: u64,
+    /// The statements that prepare the target session.
+    pub session: Vec<String>,
+}
+
+impl StoredOnlineDdl {
+    pub fn lookalike(TableName { schema, table }: TableName) -> Self {
+        Self { schema, table, ..Self::default() }
+    }
+
+    pub fn is_lookalike(&self) -> bool {
+        self.real.is_empty()
+    }
+
+    pub fn shadow_table(&self) -> TableName {
+        TableName::new(&self.schema, &self.table)
+    }
+
+    pub fn real_table(&self) -> TableName {
+        TableName::new(&self.schema, &self.real)
+    }
+}
+
+/// The effects of a DDL event that was about to be executed when the checkpoint was written. They are valid
+/// only if its transaction is in the executed set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingDdl {
+    pub transaction: String,
+    /// The definitions that the event's statements produce.
+    pub after: Vec<StoredTable>,
+    /// The tables that no longer exist after the event.
+    pub gone: Vec<(String, String)>,
+    /// All online schema changes in progress after the event, or `None` if they are unchanged.
+    #[serde(default)]
+    pub online: Option<Vec<StoredOnlineDdl>>,
+    /// With `pos`, the start of the transaction, for `binlog skip` and `binlog replace`.
+    #[serde(default)]
+    pub file: String,
+    #[serde(default)]
+    pub pos: u64,
+    /// The start of the statement's own event. A binlog operator may name either position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement_pos: Option<u64>,
+    /// The new default character sets of the databases that the event changes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub charsets: BTreeMap<String, String>,
+    /// The target tables and databases (with an empty table name) that the event removes and that other
+    /// sources may write to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removes: Vec<(String, String)>,
+}
+
+/// All tracked definitions of a source. The field names are part of the checkpoint format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredTables {
+    #[serde(with = "shared")]
+    pub tables: Vec<Arc<StoredTable>>,
+    /// The online schema changes in progress.
+    #[serde(default)]
+    pub online: Vec<StoredOnlineDdl>,
+    #[serde(default)]
+    pub pending: Option<PendingDdl>,
+    /// The cluster whose masters assigned the sequence numbers in [`StoredMerge`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub cluster: String,
+    /// Default character sets of the source's databases.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub charsets: BTreeMap<String, String>,
+}
+
+impl StoredTables {
+    /// Parses the stored definitions, which may be compressed. Empty input yields no tables.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Failure> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        let broken = |cause: &dyn Display| {
+            Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint")
+                .cause(cause)
+        };
+        let text = decompress_if_needed(bytes).map_err(|e| broken(&e))?;
+        serde_json::from_slice(&text).map_err(|e| broken(&e))
+    }
+
+    /// Serialises the definitions as JSON. The caller compresses the result if necessary.
+    pub fn encode(&self) -> Vec<u8> {
+        // Serialisation cannot fail, because all keys are strings.
+        serde_json::to_vec(self).unwrap_or_default()
+    }
+
+    /// Assigns the definitions to `cluster`. If they came from another cluster, clears the sequence numbers
+    /// that order the shards' column changes: each cluster counts from the start, so an old number would look
+    /// recent.
+    pub fn for_cluster(mut self, cluster: &str) -> Self {
+        if self.cluster != cluster {
+            let numbered = |t: &Arc<StoredTable>| !(t.merge.left_when.is_empty() && t.merge.made.is_empty());
+            for table in self.tables.iter_mut().filter(|t| numbered(t)) {
+                let merge = &mut Arc::make_mut(table).merge;
+                merge.left_when.clear();
+                merge.made.clear();
+            }
+            cluster.clone_into(&mut self.cluster);
+        }
+        self
+    }
+
+    /// Adds a table from its `SHOW CREATE TABLE` output at the start of the stream.
+    pub fn add_table(&mut self, name: &TableName, create: String) {
+        self.tables.push(Arc::new(StoredTable::from_create(name, create)));
+    }
+
+    pub fn by_name(self) -> BTreeMap<TableName, Arc<StoredTable>> {
+        self.tables.into_iter().map(|t| (t.name(), t)).collect()
+    }
+}
+
+/// Serialises `Vec<Arc<StoredTable>>` as a plain list of tables.
+mod shared {
+    use std::sync::Arc;
+
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    use super::StoredTable;
+
+    pub fn serialize<S: Serializer>(tables: &[Arc<StoredTable>], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(tables.iter().map(Arc::as_ref))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<Arc<StoredTable>>, D::Error> {
+        Ok(Vec::<StoredTable>::deserialize(from)?.into_iter().map(Arc::new).collect())
+    }
+}
+
+impl StoredTable {
+    /// Returns whether this definition was read from the source after the transaction that has `gtid` and
+    /// ends at `end`.
+    pub fn includes_transaction(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
+        // MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
+        let Some(gtid) = gtid.filter(|_| !self.is_from_current_server) else {
+            let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
+            return !known.file.is_empty() && known >= *end;
+        };
+        !self.known_gtids.is_empty()
+            && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid))
+    }
+
+    /// Compares `known_server` with the current `server`. A stream that has switched to positions has passed the
+    /// locations of previous servers, and could not compare them with its own.
+    pub fn set_current_server(&mut self, server: &str, by_position: bool) {
+        self.is_from_current_server = self.known_server == server;
+        if by_position && !self.is_from_current_server {
+            self.known_gtids.clear();
+            self.known_file.clear();
+        }
+    }
+
+    /// Creates a definition from a CREATE TABLE statement, without a binlog location.
+    pub fn from_create(name: &TableName, create: String) -> Self {
+        Self { schema: name.schema.clone(), table: name.table.clone(), create, ..Self::default() }
+    }
+
+    pub fn name(&self) -> TableName {
+        TableName::new(&self.schema, &self.table)
+    }
+
+    /// Returns the definition that `binlog-schema update` has replaced, if it is still stored.
+    pub fn replaced_model(&self) -> Result<Option<TableModel>, Failure> {
+        let create = self.replaced.clone().filter(|create| !create.is_empty());
+        create.map(|create| Self::from_create(&self.name(), create).model()).transpose()
+    }
+
+    /// Records that column `from` is called `to` on the target. Does nothing if the table lacks `from` or
+    /// already has `to`.
+    pub fn rename_target_column(&mut self, from: &str, to: &str) -> Result<(), Failure> {
+        let written = self.model_with_target_names()?;
+        if written.column(from).is_none() || written.column(to).is_some() {
+            return Ok(());
+        }
+        let renamed = &mut self.merge.renamed;
+        match renamed.values_mut().find(|target_name| target_name.eq_ignore_ascii_case(from)) {
+            Some(target_name) => to.clone_into(target_name),
+            None => _ = renamed.insert(from.to_lowercase(), to.to_owned()),
+        }
+        renamed.retain(|own, target_name| *own != target_name.to_lowercase());
+        Ok(())
+    }
+
+    /// Returns the table's model with the column names of the target, as used for writing rows.
+    pub fn model_with_target_names(&self) -> Result<TableModel, Failure> {
+        let model = self.model()?;
+        Ok(if self.merge.renamed.is_empty() {
+            model
+        } else {
+            model.with_renamed_columns(&self.merge.renamed)
+        })
+    }
+
+    /// Parses the CREATE TABLE statement, applies the later ALTERs, and returns the model under the table's
+    /// current name.
+    pub fn model(&self) -> Result<TableModel, Failure> {
+        let name = self.name();
+        let broken = |e: &dyn std::fmt::Display| {
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("cannot parse the tracked definition of table {name}"),
+            )
+            .cause(e)
+        };
+        let mode = SqlMode::from_bits(self.mode);
+        let charset = Some(self.charset.clone()).filter(|c| !c.is_empty());
+        let defaults = TableDefaults { charset, collation: None };
+        let mut model =
+            TableModel::parse_create(&self.create, mode, &name.schema, &defaults).map_err(|e| broken(&e))?;
+        for change in &self.altered {
+            model.apply_alter(&change.sql, SqlMode::from_bits(change.mode)).map_err(|e| broken(&e))?;
+        }
+        if !self.altered.is_empty() {
+            model.inherit_defaults(&defaults);
+        }
+        Ok(model.renamed(name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn altered_table_round_trips() {
+        let name = TableName::new("a", "t");
+        let mut stored = StoredTables::default();
+        stored.add_table(&name, "CREATE TABLE `t` (`id` int NOT NULL, PRIMARY KEY (`id`))".to_owned());
+        Arc::make_mut(&mut stored.tables[0])
+            .altered
+            .push(StoredDdl { sql: "ALTER TABLE `a`.`t` ADD COLUMN `v` int".to_owned(), mode: 0 });
+        let back = StoredTables::decode(&stored.encode()).unwrap();
+        assert_eq!(back, stored);
+        let model = back.tables[0].model().unwrap();
+        assert_eq!(model.columns.len(), 2);
+        assert_eq!(model.name, name);
+    }
+
+    /// A DROP COLUMN that follows the creation of a column must not appear to precede it.
+    #[test]
+    fn sequence_numbers_of_another_cluster_are_cleared() {
+        let mut table =
+            StoredTable::from_create(&TableName::new("a", "t"), "CREATE TABLE `t` (`id` int)".to_owned());
+        table.merge.left = vec!["b".to_owned()];
+        table.merge.left_when = BTreeMap::from([("b".to_owned(), 700)]);
+        table.merge.made = BTreeMap::from([("c".to_owned(), 900)]);
+        let stored = StoredTables { tables: vec![Arc::new(table)], ..StoredTables::default() };
+        let ours = StoredTables { cluster: "one".to_owned(), ..stored.clone() };
+        let back = StoredTables::decode(&ours.encode()).unwrap();
+        assert_eq!(back.clone().for_cluster("one"), ours);
+        // Earlier releases did not store the cluster.
+        for other in [back.for_cluster("two"), stored.for_cluster("two")] {
+            let merge = &other.tables[0].merge;
+            assert!(merge.left_when.is_empty() && merge.made.is_empty(), "{merge:?}");
+            assert_eq!((merge.left.as_slice(), other.cluster.as_str()), (["b".to_owned()].as_slice(), "two"));
+        }
+    }
+}

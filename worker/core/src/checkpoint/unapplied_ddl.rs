@@ -1,0 +1,102 @@
+//! Scans the binlog after a checkpoint for DDL statements, ignoring row events.
+use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, position_after};
+use dm_proto::config::SourceConfig;
+use dm_replication::StartAt;
+use dm_schema::ddl::DdlStatement;
+use dm_target::{ExecutedSet, ResumePoint, TxnId};
+use dm_worker_db::{
+    failure::Failure,
+    source::{SourceIdentity, connect_binlog, corrupt_event_failure, next_event},
+};
+
+use crate::transaction::{
+    statement::{SourceSyntax, parse_statement},
+    text,
+};
+
+/// Reads the source's binlog up to `until` or its end, and calls `visit` for each statement that is not in
+/// `executed`. Reads nothing if `executed` has no position to start from.
+///
+/// The second argument of `visit` is the statement's timestamp if the event does not show that it had an
+/// effect. Statements that cannot be parsed are skipped, because the sync unit reports them when it gets
+/// there.
+pub async fn scan_unapplied_ddl(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    executed: &ExecutedSet,
+    until: &BinlogPosition,
+    mut visit: impl FnMut(&[DdlStatement], Option<u32>),
+) -> Result<(), Failure> {
+    let start = match executed.resume_point() {
+        ResumePoint::Gtid(set) => StartAt::Gtid(set),
+        ResumePoint::Position(Some(at)) => StartAt::at_or_before(at.clone()),
+        ResumePoint::Position(None) => return Ok(()),
+    };
+    let author = SourceSyntax {
+        mariadb: identity.flavor == dm_binlog::Flavor::MariaDb,
+        lower_case: identity.stores_lower_case_names(),
+        collations: std::sync::Arc::default(),
+    };
+    let mut client = connect_binlog(source, identity, start).await?;
+    let mut decoder = Decoder::new(identity.flavor);
+    let (mut at, mut gtid): (BinlogPosition, Option<Gtid>) = Default::default();
+    while at.file.is_empty() || at < *until {
+        let bytes = next_event(&mut client).await?;
+        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
+        if let Event::Rotate(rotate) = &event {
+            at = BinlogPosition {
+                file: String::from_utf8_lossy(rotate.file).into_owned(),
+                pos: rotate.position,
+            };
+            continue;
+        }
+        if matches!(event, Event::Format(_)) {
+            // The source resends this event when the stream starts in the middle of a file.
+            continue;
+        }
+        let before = at.pos;
+        at.pos = header.end_position_low_bits(at.pos).map_or(at.pos, |bits| position_after(at.pos, bits));
+        match &event {
+            Event::Heartbeat(_) => {
+                // A heartbeat has the server's position: after omitted transactions, or at the end of the
+                // binlog.
+                at.pos = position_after(before, header.log_pos);
+                if at.pos == before {
+                    break;
+                }
+            }
+            Event::Gtid(head) => gtid.clone_from(&head.gtid),
+            Event::AnonymousGtid(_) => gtid = None,
+            Event::MariaGtid(head) => gtid = Some(head.gtid.clone()),
+            Event::Query(query) => {
+                let (sql, garbled) = text::decode_query(query);
+                if matches!(sql.trim(), "BEGIN" | "COMMIT" | "ROLLBACK") {
+                    continue;
+                }
+                let name = match (executed, &gtid) {
+                    (ExecutedSet::Position(set), _) => {
+                        let generation = set.generation();
+                        Some(TxnId::Position { generation, end: at.clone() })
+                    }
+                    (_, gtid) => gtid.clone().map(TxnId::Gtid),
+                };
+                if name.is_some_and(|name| executed.contains(&name)) {
+                    continue;
+                }
+                if let Ok(mut statement) = parse_statement(query, &sql, garbled, &author, &header, false) {
+                    let unconfirmed_at = query.vars.ddl_xid.is_none().then_some(header.timestamp);
+                    // If the server logs effects and has logged none, an `IF NOT EXISTS` statement did
+                    // nothing.
+                    let had_no_effect = |part: &DdlStatement| {
+                        part.if_not_exists && unconfirmed_at.is_some() && identity.logs_ddl_effects()
+                    };
+                    statement.statements.retain(|part| !had_no_effect(part));
+                    visit(&statement.statements, unconfirmed_at);
+                }
+            }
+            _ => {}
+        }
+    }
+    client.close().await;
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! The context that a subtask passes to its units.
+use std::sync::Arc;
+
+use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_target::Profile;
+use dm_worker_db::{connection::SharedConnection, source::SourceIdentity};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use super::{Process, RetryHints};
+use crate::{desired::DesiredSubtask, status::SubtaskStatus};
+
+/// The configuration and shared handles of one attempt. They are fixed while its units run.
+#[derive(Clone)]
+pub struct SubtaskContext {
+    pub process: Arc<Process>,
+    pub cluster_id: String,
+    /// The clusters that this one was recovered from. Their meta rows count as this cluster's.
+    pub former_clusters: Vec<String>,
+    /// Epoch of the binding.
+    pub epoch: u64,
+    pub source_id: String,
+    pub task: String,
+    pub source: Arc<SourceConfig>,
+    pub subtask: Arc<SubtaskConfig>,
+    /// The server behind the source's address, as seen at the beginning of the attempt.
+    pub identity: SourceIdentity,
+    /// The target's features, as detected at the start of the attempt.
+    pub profile: Arc<Profile>,
+    /// The shared connection for queries on the target.
+    pub target_connection: SharedConnection,
+    /// The subtasks of the task's other sources, which may write to the same target tables.
+    pub other_subtasks: Vec<SubtaskConfig>,
+    pub status: Arc<SubtaskStatus>,
+    pub retry_hints: Arc<RetryHints>,
+    pub apply_gate: Arc<super::ApplyGate>,
+    /// The leader's desired state as it changes while the attempt runs.
+    pub desired: watch::Receiver<Option<DesiredSubtask>>,
+    /// Cancelled when the unit has to drain, checkpoint and end.
+    pub drain: CancellationToken,
+}
+
+impl SubtaskContext {
+    /// Returns a copy that does not share `target_connection`, and so does not keep that connection open.
+    pub fn with_own_connection(&self) -> Self {
+        Self { target_connection: SharedConnection::new(self.subtask.target.clone()), ..self.clone() }
+    }
+
+    /// Returns whether transactions are identified by GTID, which is the default if the source has GTIDs.
+    pub fn gtid_mode(&self) -> bool {
+        self.identity.uses_gtids(&self.source)
+    }
+}

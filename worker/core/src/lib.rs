@@ -1,0 +1,22 @@
+//! The state and the mechanisms of a subtask that several of the worker's features share.
+
+pub mod added;
+pub mod checkpoint;
+pub mod context;
+pub mod desired;
+pub mod guards;
+pub mod metrics;
+pub mod rules;
+pub mod scan;
+#[cfg(feature = "simulation")]
+pub mod simulation;
+pub mod status;
+pub mod stream;
+pub mod tables;
+pub mod target_server;
+#[cfg(feature = "test-switches")]
+pub mod test_switches;
+pub mod transaction;
+pub mod translation;
+pub mod unit;
+pub mod verification;

@@ -1,0 +1,161 @@
+//! Parses the expression filters of a subtask and binds them to table definitions.
+use std::sync::Arc;
+
+use dm_proto::{config::ExpressionFilterConfig, error::Code};
+use dm_schema::{
+    BoundExpression, Expression, ExpressionError, SUPPORTED_EXPRESSIONS, TableModel, TableName, quote_string,
+};
+use dm_worker_db::failure::Failure;
+
+/// The row image that an expression is evaluated on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RowImageKind {
+    Insert,
+    UpdateOld,
+    UpdateNew,
+    Delete,
+}
+
+impl RowImageKind {
+    /// Returns the key of the task file that holds the expression for this row image.
+    fn config_key(self) -> &'static str {
+        match self {
+            RowImageKind::Insert => "insert-value-expr",
+            RowImageKind::UpdateOld => "update-old-value-expr",
+            RowImageKind::UpdateNew => "update-new-value-expr",
+            RowImageKind::Delete => "delete-value-expr",
+        }
+    }
+}
+
+/// The expression filters of a subtask. They are parsed up front, so that a task never starts with a filter
+/// that it cannot evaluate.
+pub struct ExpressionRules {
+    rules: Vec<ExpressionRule>,
+    case_sensitive: bool,
+}
+
+struct ExpressionRule {
+    name: String,
+    table: TableName,
+    parts: Vec<(RowImageKind, String, Expression)>,
+}
+
+/// An expression filter that is bound to the columns of one table. It skips a row change if all its
+/// expressions for that kind of change are true.
+#[derive(Debug)]
+pub struct BoundRule {
+    pub name: String,
+    pub parts: Vec<(RowImageKind, BoundExpression)>,
+}
+
+impl ExpressionRules {
+    pub fn new(filters: &[ExpressionFilterConfig], case_sensitive: bool) -> Result<Self, Failure> {
+        let rules = filters.iter().map(ExpressionRule::new).collect::<Result<_, _>>()?;
+        Ok(Self { rules, case_sensitive })
+    }
+
+    /// Returns the names of the expression filters that apply to a source table.
+    pub fn filter_names(&self, source: &TableName) -> impl Iterator<Item = &str> {
+        self.rules_for_table(source).map(|rule| rule.name.as_str())
+    }
+
+    /// Returns SQL conditions that limit the load to the rows whose INSERT no expression filter would skip.
+    ///
+    /// `NOW()` is evaluated in `zone`, or in the source's global time zone if `zone` is `None`.
+    pub fn load_conditions(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
+        let skipped = self.conditions(model, RowImageKind::Insert, zone)?;
+        Ok(skipped.iter().map(|condition| format!("({condition} IS NOT TRUE)")).collect())
+    }
+
+    /// Returns the expressions of a table's filters for one kind of row image, as SQL conditions for a UTC session.
+    pub fn conditions(
+        &self,
+        model: &TableModel,
+        kind: RowImageKind,
+        zone: Option<&str>,
+    ) -> Result<Vec<String>, Failure> {
+        // Bind first, so that the load rejects the same expressions as the sync unit.
+        let bound = self.bind(model)?;
+        let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
+        let mut conditions = Vec::new();
+        for (rule, bound) in self.rules_for_table(&model.name).zip(bound.iter()) {
+            for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
+                if *image == kind {
+                    // The newline terminates a trailing comment in the expression.
+                    let text = localise_time_functions(text, expression, &zone);
+                    conditions.push(format!("({text}\n)"));
+                }
+            }
+        }
+        Ok(conditions)
+    }
+
+    fn rules_for_table(&self, source: &TableName) -> impl Iterator<Item = &ExpressionRule> {
+        let same =
+            |a: &str, b: &str| a == b || (!self.case_sensitive && a.to_lowercase() == b.to_lowercase());
+        self.rules
+            .iter()
+            .filter(move |r| same(&r.table.schema, &source.schema) && same(&r.table.table, &source.table))
+    }
+
+    /// Binds the filters of a table to its columns. Fails if an expression does not fit the definition.
+    pub fn bind(&self, model: &TableModel) -> Result<Arc<[BoundRule]>, Failure> {
+        self.rules_for_table(&model.name).map(|rule| rule.bind(model)).collect()
+    }
+}
+
+impl ExpressionRule {
+    fn new(filter: &ExpressionFilterConfig) -> Result<Self, Failure> {
+        let given = [
+            (RowImageKind::Insert, &filter.insert),
+            (RowImageKind::UpdateOld, &filter.update_old),
+            (RowImageKind::UpdateNew, &filter.update_new),
+            (RowImageKind::Delete, &filter.delete),
+        ];
+        let mut parts = Vec::new();
+        for (image, text) in given {
+            let Some(text) = text else { continue };
+            let parsed = Expression::parse(text)
+                .map_err(|e| invalid_expression_error(&filter.name, image, text, &e))?;
+            parts.push((image, text.clone(), parsed));
+        }
+        Ok(Self { name: filter.name.clone(), table: TableName::new(&filter.schema, &filter.table), parts })
+    }
+
+    fn bind(&self, model: &TableModel) -> Result<BoundRule, Failure> {
+        let parts = self.parts.iter().map(|(image, text, parsed)| {
+            let bound = parsed.bind(model);
+            bound.map(|b| (*image, b)).map_err(|e| invalid_expression_error(&self.name, *image, text, &e))
+        });
+        Ok(BoundRule { name: self.name.clone(), parts: parts.collect::<Result<_, _>>()? })
+    }
+}
+
+/// Rewrites the current-time functions in an expression so that a UTC session evaluates them in `zone`.
+fn localise_time_functions(text: &str, expression: &BoundExpression, zone: &str) -> String {
+    let mut out = text.to_owned();
+    let mut ranges = expression.local_times().to_vec();
+    ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
+    ranges.dedup();
+    for range in ranges {
+        let Some(call) = text.get(range.clone()) else { continue };
+        let now = format!("CONVERT_TZ(NOW(),'+00:00',{zone})");
+        let day =
+            call.to_ascii_uppercase().starts_with("CUR") && !call.to_ascii_uppercase().contains("STAMP");
+        out.replace_range(range, &if day { format!("DATE({now})") } else { now });
+    }
+    out
+}
+
+fn invalid_expression_error(name: &str, image: RowImageKind, text: &str, error: &ExpressionError) -> Failure {
+    let key = image.config_key();
+    Failure::new(
+        Code::ExpressionFilterGrammar,
+        format!("expression-filter `{name}`: cannot evaluate {key} `{text}`: {error}"),
+    )
+    .workaround(format!(
+        "Correct the expression in the task file, then start the task again. Expressions support \
+             {SUPPORTED_EXPRESSIONS}."
+    ))
+}

@@ -1,0 +1,157 @@
+//! Checks for each type of key that every row belongs to exactly one chunk.
+use dm_schema::{SqlMode, TableDefaults, TableName};
+use dm_tests::{Database, DatabaseOptions};
+use dm_worker_db::source::connect_for_scan;
+
+use super::*;
+use crate::scan::show_create;
+
+/// Column definitions with a key, and the values of row `i` of 300. Rows 0 and 301 are inserted after the
+/// table is split.
+const SPLITTABLE_TABLES: &[(&str, &str)] = &[
+    ("id BIGINT UNSIGNED PRIMARY KEY", "CAST(i AS UNSIGNED) * i * 200000000000000"),
+    ("`we``ird` INT PRIMARY KEY", "(i - 150) * 7"),
+    ("d DECIMAL(30, 10) PRIMARY KEY", "(i - 150) / 7"),
+    ("s VARCHAR(40) COLLATE utf8mb4_general_ci PRIMARY KEY", "CONCAT('é''\\\\ ', i * 7919 % 307)"),
+    ("s VARCHAR(40) COLLATE utf8mb4_bin PRIMARY KEY", "CONCAT(CHAR(65 + i % 58 USING utf8mb4), i)"),
+    ("s CHAR(9) CHARACTER SET latin1 COLLATE latin1_german1_ci PRIMARY KEY", "CONCAT('ä ', i)"),
+    ("s VARCHAR(9) CHARACTER SET utf16 PRIMARY KEY", "CONCAT('ж', i)"),
+    ("b VARBINARY(20) PRIMARY KEY", "UNHEX(LEFT(SHA2(i, 256), 40))"),
+    ("b BINARY(12) PRIMARY KEY", "UNHEX(CONCAT(LPAD(HEX(i), 4, '0'), '00'))"),
+    ("d DATE PRIMARY KEY", "'2020-02-01' + INTERVAL i DAY"),
+    ("d DATETIME(6) PRIMARY KEY", "'2020-02-01 10:00:00.5' + INTERVAL i * 777777 MICROSECOND"),
+    (
+        "t TIMESTAMP(3) NOT NULL DEFAULT '2020-01-01', UNIQUE (t)",
+        "'2020-02-01 10:00:00.5' + INTERVAL i SECOND",
+    ),
+    ("t TIME PRIMARY KEY", "SEC_TO_TIME((i - 150) * 5000)"),
+    // All rows have the same value in the first column, so the later columns must split the table.
+    (
+        "a INT, s VARCHAR(9) COLLATE utf8mb4_general_ci, n INT, PRIMARY KEY (a, s, n)",
+        "7, IF(i % 2, 'a', 'A'), i",
+    ),
+    ("d DATE, b VARBINARY(9), PRIMARY KEY (d, b)", "'2020-02-01' + INTERVAL i DIV 100 DAY, i"),
+    // The second key is the usable one.
+    ("e ENUM('x', 'y'), n INT NOT NULL, PRIMARY KEY (e, n), UNIQUE (n)", "1 + i % 2, i"),
+    ("n INT, v INT, UNIQUE (n)", "IF(i % 3, i, NULL), i"),
+    ("n INT NOT NULL, v INT, UNIQUE (n, v)", "i DIV 3, NULL"),
+];
+/// The tables that are split without a scan.
+const DENSE_TABLES: &[(&str, &str)] = &[
+    ("id INT PRIMARY KEY", "i - 150"),
+    ("id INT, PRIMARY KEY (id DESC)", "i"),
+    ("id INT(8) ZEROFILL PRIMARY KEY", "i + i DIV 4"),
+    ("id BIGINT UNSIGNED PRIMARY KEY", "18446744073709551314 + i"),
+    ("id BIGINT PRIMARY KEY", "-9223372036854775808 + i"),
+    // Some chunks are empty.
+    ("id SMALLINT NOT NULL, UNIQUE (id)", "IF(i < 100, i, i + 100)"),
+];
+const UNSPLITTABLE_TABLES: &[(&str, &str)] = &[
+    ("n INT, KEY (n)", "i"),
+    ("f DOUBLE PRIMARY KEY", "i / 3"),
+    ("s VARCHAR(40) NOT NULL, UNIQUE (s(10))", "i"),
+];
+const ROWS_PER_CHUNK: u64 = 20;
+
+async fn query_count(conn: &mut Conn, sql: String) -> u64 {
+    let number: Option<u64> = conn.query_first(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+    number.unwrap()
+}
+
+/// Returns the number of index entries that the session has read sequentially.
+async fn scanned_keys(conn: &mut Conn) -> u64 {
+    let sql = "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_read_next', 'Handler_read_prev')";
+    let counters: Vec<(String, u64)> = conn.query(sql).await.unwrap();
+    counters.iter().map(|(_, count)| count).sum()
+}
+
+async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) {
+    let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
+    let mut writer = source.conn().await.unwrap();
+    writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
+    let mut conn = connect_for_scan(&source.source_config().unwrap()).await.unwrap();
+    let tables = [SPLITTABLE_TABLES, DENSE_TABLES, UNSPLITTABLE_TABLES].concat();
+    for (table_index, case @ (columns, values)) in tables.iter().enumerate() {
+        let name = TableName::new("d", format!("t{table_index}"));
+        let table = name.quoted();
+        let fill = |from: u32, to: u32| {
+            format!(
+                "INSERT INTO {table} WITH RECURSIVE n AS (SELECT {from} AS i UNION ALL SELECT i + 1 FROM n WHERE i < {to}) \
+                 SELECT {values} FROM n"
+            )
+        };
+        for sql in [format!("CREATE TABLE {table} ({columns}) ENGINE=InnoDB"), fill(1, 300)] {
+            writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+        }
+        let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
+        let model =
+            TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+        let scanned_before = scanned_keys(&mut conn).await;
+        let plan = ChunkPlan::split(&mut conn, family, &table, &model, 300, ROWS_PER_CHUNK).await.unwrap();
+        if DENSE_TABLES.contains(case) {
+            assert_eq!(scanned_keys(&mut conn).await, scanned_before, "{columns}: the key was scanned");
+        }
+        let chunks = plan.conditions.len();
+        if UNSPLITTABLE_TABLES.contains(case) {
+            assert_eq!(plan.conditions, [""], "{columns}");
+        } else {
+            assert!((9..=20).contains(&chunks), "{columns}: {chunks} chunks: {:?}", plan.conditions);
+        }
+        // Insert rows beyond the previous minimum and maximum.
+        for sql in [fill(0, 0), fill(301, 301)] {
+            writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
+        }
+        let mut read = 0;
+        for condition in &plan.conditions {
+            read += query_count(&mut conn, format!("SELECT COUNT(*) FROM {table}{condition}")).await;
+        }
+        assert_eq!(read, 302, "{columns}: rows in all chunks: {:?}", plan.conditions);
+        let fits = plan.conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
+        let fits: Vec<String> = fits.map(|c| format!("(({c}) IS TRUE)")).collect();
+        let misplaced = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
+        assert_eq!(
+            query_count(&mut conn, misplaced).await,
+            0,
+            "{columns}: rows that are not in exactly one chunk"
+        );
+    }
+}
+
+#[tokio::test]
+async fn mariadb_tables_are_split_by_any_key() {
+    assert_chunks_partition_rows(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
+}
+
+#[tokio::test]
+async fn mysql_tables_are_split_by_any_key() {
+    assert_chunks_partition_rows(dm_tests::Flavor::MySql, Flavor::MySql).await;
+}
+
+#[test]
+fn key_ranges_render_as_where_clauses() {
+    let split_key = |columns: &str| {
+        let create = format!("CREATE TABLE `t` ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4");
+        let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default());
+        SplitKey::choose(&model.unwrap())
+    };
+    let key = split_key("`a` int NOT NULL, `s` varchar(9) NOT NULL, PRIMARY KEY (`a`,`s`)").unwrap();
+    let bound = |a: &str, s: &str| key.bound(&[a.as_bytes(), s.as_bytes()]).unwrap();
+    let (low, high) = (bound("1", "x"), bound("2", "y"));
+    let full = KeyRange::full(key);
+    assert_eq!(full.where_clause(), "");
+    let middle = full.clone().split_at(low.clone()).1.split_at(high.clone()).0;
+    assert_eq!(full.split_at(high).0.split_at(low).1, middle);
+    assert_eq!(
+        middle.where_clause(),
+        " WHERE (`a` > 1 OR (`a` = 1 AND `s` > _utf8mb4 X'78')) AND (`a` < 2 OR (`a` = 2 AND `s` <= _utf8mb4 X'79'))"
+    );
+    let key = split_key("`a` int DEFAULT NULL, UNIQUE KEY `a` (`a`)").unwrap();
+    let bound = key.bound(&[b"5"]).unwrap();
+    let full = KeyRange::full(key);
+    assert_eq!(full.where_clause_without_nulls(), " WHERE `a` IS NOT NULL");
+    let (first, last) = full.split_at(bound);
+    assert_eq!(first.where_clause_without_nulls(), " WHERE `a` IS NOT NULL AND `a` <= 5");
+    assert_eq!(first.where_clause(), " WHERE (`a` <= 5 OR `a` IS NULL)");
+    assert_eq!(last.where_clause(), " WHERE `a` > 5");
+    assert!(split_key("`f` float NOT NULL, PRIMARY KEY (`f`)").is_none());
+}

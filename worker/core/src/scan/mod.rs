@@ -1,0 +1,43 @@
+//! Reads the rows of tables from a consistent snapshot.
+//!
+//! A caller opens a [`Snapshot`], reads each [`TableDefinition`] in it, splits the tables into key ranges with a
+//! [`ChunkPlan`], and reads each range with a [`RowReader`]. A [`Throttle`] limits the rate, and [`Progress`] counts
+//! the rows. This module writes nothing, and does not know where the rows go.
+mod chunks;
+mod definitions;
+mod key_range;
+mod progress;
+mod row_reader;
+mod snapshot;
+mod throttle;
+
+use std::time::Duration;
+
+use dm_proto::error::Code;
+use dm_worker_db::connection::QueryTimeout;
+
+pub use self::{
+    chunks::{CHUNK_BYTES, ChunkPlan, MIN_CHUNK_ROWS},
+    definitions::{
+        DatabaseList, TableDefinition, list_tables, lock_and_probe_size, lock_definition, parse_definition,
+        show_create, table_changed_error,
+    },
+    key_range::{KeyBound, KeyRange, SplitKey},
+    progress::{Progress, apply_rate_limit},
+    row_reader::{RowQuery, RowReader, text_values},
+    snapshot::{
+        Snapshot,
+        connections::join_readers,
+        end_of_binlog,
+        read_lock::{ReadLock, list_nontransactional_tables, read_lock_for_dump},
+        table_fingerprints::TableFingerprints,
+        unlocked::GRANT_LOCK_WORKAROUND,
+    },
+    throttle::Throttle,
+};
+
+/// The timeout for a short statement on the source.
+pub const QUERY_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(30)).with_code(Code::LoadFailed);
+/// The timeout for a statement that may scan an entire index or table on the source.
+const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(600)).with_code(Code::LoadFailed);

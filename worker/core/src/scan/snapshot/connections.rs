@@ -1,0 +1,63 @@
+//! Spreads thousands of tables over more connections than the task has `threads`.
+//!
+//! For each statement, the server searches all metadata locks of the session. The source's work therefore grows
+//! with the square of the tables per connection.
+use std::sync::Arc;
+
+use dm_dial::Query as _;
+use dm_proto::config::SourceConfig;
+use dm_worker_db::{connection::read_connection_usage, failure::Failure, source::connect_for_scan};
+use futures::future::{TryJoinAll, join_all, try_join_all};
+use mysql_async::Conn;
+use tokio::sync::Semaphore;
+use tracing::info;
+
+use crate::scan::QUERY_TIMEOUT;
+
+const TABLES_PER_CONNECTION: usize = 500;
+const MAX_CONNECTIONS_PER_THREAD: usize = 5;
+/// The optional connections take at most one in this many of the source's free connections.
+const FREE_CONNECTIONS_DIVISOR: u64 = 8;
+
+/// Opens the connections beyond `threads` for a snapshot of `tables` tables, as far as the source can spare them.
+/// A single thread keeps its single connection.
+pub(super) async fn open_optional(
+    source: &SourceConfig,
+    conn: &mut Conn,
+    threads: usize,
+    tables: usize,
+) -> Result<Vec<Conn>, Failure> {
+    let total = tables.div_ceil(TABLES_PER_CONNECTION).min(threads * MAX_CONNECTIONS_PER_THREAD);
+    if threads == 1 || total <= threads {
+        return Ok(Vec::new());
+    }
+    let log = |failure: &Failure| info!(%failure, "reading the tables with fewer connections");
+    let spare = QUERY_TIMEOUT.query("cannot count the source's connections", count_spare(conn)).await?;
+    let opened = join_all((0..spare).take(total - threads).map(|_| connect_for_scan(source))).await;
+    Ok(opened.into_iter().filter_map(|conn| conn.inspect_err(log).ok()).collect())
+}
+
+/// Returns the number of connections that the source can spare. An account with a limit can spare none, because
+/// the task and its neighbours may need the rest.
+async fn count_spare(conn: &mut Conn) -> mysql_async::Result<u64> {
+    if conn.query_first("SELECT @@SESSION.max_user_connections").await? != Some(0_i64) {
+        return Ok(0);
+    }
+    let (max, used) = read_connection_usage(conn).await?;
+    Ok(max.saturating_sub(used) / FREE_CONNECTIONS_DIVISOR)
+}
+
+/// Runs the work of all connections, at most `threads` at a time, and returns the results in order.
+pub fn join_readers<T, F: Future<Output = Result<T, Failure>>>(
+    readers: impl Iterator<Item = F>,
+    threads: usize,
+) -> TryJoinAll<impl Future<Output = Result<T, Failure>>> {
+    let turns = Arc::new(Semaphore::new(threads));
+    try_join_all(readers.map(|reader| {
+        let turn = Arc::clone(&turns).acquire_owned();
+        async move {
+            let _turn = turn.await;
+            reader.await
+        }
+    }))
+}

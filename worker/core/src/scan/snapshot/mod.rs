@@ -1,0 +1,169 @@
+//! A consistent snapshot of the source on several connections, and its binlog position.
+pub mod connections;
+mod locked;
+mod mariadb;
+pub mod read_lock;
+pub mod table_fingerprints;
+pub mod unlocked;
+
+use std::iter;
+
+use dm_binlog::{BinlogLocation, Flavor};
+use dm_dial::Query as _;
+use dm_proto::error::{Code, Scope};
+use dm_schema::TableName;
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy, from_mysql},
+    source::{connect, connect_for_scan, read_binlog_status},
+};
+use futures::future::try_join_all;
+use mysql_async::Conn;
+
+use self::{read_lock::ReadLock, table_fingerprints::TableFingerprints};
+use super::{QUERY_TIMEOUT, definitions::lock_definition};
+use crate::context::SubtaskContext;
+
+/// An open snapshot: every read on its connections sees the source as it was at one moment.
+pub struct Snapshot {
+    pub conn: Conn,
+    /// Further connections with the same read view.
+    pub extra_conns: Vec<Conn>,
+    /// The number of connections that may execute a statement at the same time.
+    pub threads: usize,
+    /// The snapshot contains every transaction up to this position. Unless `upper_bound` is set, it contains
+    /// no later one.
+    pub location: BinlogLocation,
+    /// Set if the position is inexact because the source could not be locked. The read view is then between
+    /// `location` and this position.
+    pub upper_bound: Option<BinlogLocation>,
+    /// The locking method, as the progress report shows it.
+    pub method: &'static str,
+    /// The table definitions from before the snapshot was opened.
+    pub fingerprints: TableFingerprints,
+}
+
+impl Snapshot {
+    /// Opens a snapshot for up to `readers` concurrent readers.
+    ///
+    /// `wanted` selects the tables that will be read. The function acquires `lock`, so its tables do not
+    /// change after the moment of the snapshot.
+    pub async fn open(
+        context: &SubtaskContext,
+        readers: u32,
+        wanted: impl Fn(&TableName) -> Result<bool, Failure> + Send,
+        lock: &ReadLock,
+    ) -> Result<Self, Failure> {
+        let mut fingerprints = TableFingerprints::read(context, readers, wanted).await?;
+        let source = &context.source;
+        let mut conn = connect_for_scan(source).await?;
+        let mut extra_conns = try_join_all((1..readers).map(|_| connect_for_scan(source))).await?;
+        let (threads, tables) = (1 + extra_conns.len(), fingerprints.names().count());
+        extra_conns.extend(connections::open_optional(source, &mut conn, threads, tables).await?);
+        let opened = match context.identity.flavor {
+            Flavor::MariaDb => {
+                lock.acquire(source).await?;
+                match needs_no_position(context) {
+                    true => mariadb::open_without_binlog(conn).await?,
+                    false => mariadb::open(conn, extra_conns, threads).await?,
+                }
+            }
+            Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
+        };
+        Ok(Self { fingerprints, threads, ..opened })
+    }
+
+    /// Describes the locking method and the binlog position for the progress report.
+    pub fn describe(&self) -> String {
+        format!("{}: {}, gtid-set: {}", self.method, self.location.position.text(), self.location.gtids)
+    }
+
+    /// Returns all connections, starting with `conn`.
+    pub fn conns(&mut self) -> impl Iterator<Item = &mut Conn> + Send {
+        iter::once(&mut self.conn).chain(&mut self.extra_conns)
+    }
+
+    /// Takes the metadata locks of `tables` on every connection. A connection that opened a table later would
+    /// queue behind an `ALTER TABLE` that is itself waiting for another connection of the snapshot.
+    pub async fn lock_definitions(&mut self, tables: &[TableName]) -> Result<(), Failure> {
+        let threads = self.threads;
+        let locking = self.conns().map(async |conn| {
+            for table in tables {
+                lock_definition(conn, table, 0).await?;
+            }
+            Ok::<_, Failure>(())
+        });
+        connections::join_readers(locking, threads).await.map(drop)
+    }
+
+    /// Returns the connections in the order of [`Self::conns`].
+    pub fn into_conns(self) -> Vec<Conn> {
+        iter::once(self.conn).chain(self.extra_conns).collect()
+    }
+
+    /// Closes the connections of a snapshot, which releases its read view and metadata locks.
+    pub async fn close(conns: Vec<Conn>) -> Result<(), Failure> {
+        let message = "cannot close the snapshot's connections to the source";
+        QUERY_TIMEOUT.query(message, try_join_all(conns.into_iter().map(Conn::disconnect))).await.map(drop)
+    }
+}
+
+/// Returns true for a one-time copy of a source without a binlog.
+fn needs_no_position(context: &SubtaskContext) -> bool {
+    !context.subtask.task_mode.syncs() && !context.identity.is_on("log_bin")
+}
+
+/// Returns the current end of the source's binlog, with its GTIDs.
+pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, Failure> {
+    if needs_no_position(context) {
+        return Ok(BinlogLocation::default());
+    }
+    let mut conn = connect(&context.source).await?;
+    let query = async {
+        match context.identity.flavor {
+            // The account of a one-time copy may lack the privilege for SHOW MASTER STATUS.
+            Flavor::MariaDb if !context.subtask.task_mode.syncs() => {
+                let position = mariadb::begin_with_position(&mut conn).await?;
+                mariadb::with_gtids(&mut conn, position).await
+            }
+            Flavor::MariaDb => {
+                let end = read_binlog_status(&mut conn).await?.ok_or_else(no_binlog_position_error)?;
+                mariadb::with_gtids(&mut conn, end.location.position).await
+            }
+            Flavor::MySql => locked::read_position(context, &mut conn).await,
+        }
+    };
+    let end = QUERY_TIMEOUT.run("cannot read the current binlog position from the source", query).await?;
+    // The connection only read, so an error on disconnect does not matter.
+    drop(conn.disconnect().await);
+    Ok(end)
+}
+
+/// Starts a transaction with a consistent snapshot.
+async fn begin_snapshot(conn: &mut Conn) -> Result<(), Failure> {
+    let sql = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+    conn.query_drop(sql)
+        .await
+        .map_err(|e| source_error(&e, "cannot start a consistent snapshot on the source"))
+}
+
+/// Reads the end of a MySQL server's binlog, and then its `gtid_executed`. The two reads are not atomic.
+async fn mysql_position(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
+    let end = read_binlog_status(conn).await?.ok_or_else(no_binlog_position_error)?;
+    let gtids: Option<String> = conn
+        .query_first("SELECT @@GLOBAL.gtid_executed")
+        .await
+        .map_err(|e| source_error(&e, "cannot read gtid_executed from the source"))?;
+    Ok(BinlogLocation { gtids: gtids.unwrap_or_default().replace(['\n', '\r'], ""), ..end.location })
+}
+
+/// Converts the error of a query on the source into a failure with `message`.
+fn source_error(error: &mysql_async::Error, message: &str) -> Failure {
+    from_mysql(error, Scope::Upstream, message)
+}
+
+fn no_binlog_position_error() -> Failure {
+    Failure::new(Code::DumpFailed, "the source reports no binlog position for a snapshot")
+        .scope(Scope::Upstream)
+        .retry_policy(RetryPolicy::Manual)
+        .workaround("Enable the binlog on the source (`log_bin`), then run `resume-task`.")
+}

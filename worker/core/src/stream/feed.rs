@@ -1,0 +1,227 @@
+//! Reads binlog events from the source or from this worker's relay log of the source.
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Flavor, GtidSet, type_code};
+use dm_proto::error::{Code, Scope};
+use dm_relay::RelayError;
+use dm_replication::{BinlogClient, ReplicationError, StartAt};
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy},
+    source::{next_event, open_binlog},
+};
+use tracing::{info, warn};
+
+use crate::{context::SubtaskContext, status::RelayStatus};
+
+/// How often a feed that reads from the source checks whether the relay log has caught up.
+const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+enum FeedInput {
+    Source(BinlogClient),
+    Relay(Box<dm_relay::RelayReader>),
+}
+
+/// A stream of binlog events that can switch from the source to the relay log between any two events.
+pub struct BinlogFeed {
+    input: FeedInput,
+    relay_switch: Option<RelaySwitch>,
+}
+
+/// The state that is needed to switch to the relay log.
+struct RelaySwitch {
+    relay: Arc<RelayStatus>,
+    /// The identity of the source server.
+    server: String,
+    file: String,
+    /// The end offset and the bytes of the last event that was read from a binlog file.
+    last: Option<(u64, Bytes)>,
+    /// The start GTIDs that a MariaDB source has not reached yet. Up to them, it omits transactions that the relay
+    /// log would return, and that the reader would reject as out of order.
+    unreached_gtids: Option<GtidSet>,
+    /// Decodes MariaDB's GTID_LIST events.
+    list_decoder: Decoder,
+    polled_at: Instant,
+}
+
+impl BinlogFeed {
+    /// Creates a feed that reads from an open source connection and never switches to the relay log.
+    pub fn from_client(client: BinlogClient) -> Self {
+        Self { input: FeedInput::Source(client), relay_switch: None }
+    }
+
+    /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
+    /// on. Otherwise connects to the source without waiting for the relay log.
+    pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
+        let relay = context.process.statuses.relay(&context.source_id);
+        let server = context.identity.unique_id();
+        if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
+            match log.open_reader(&server, &at).await {
+                Ok(Some(reader)) => {
+                    info!(?at, "reading the binlog from the relay log");
+                    return Ok(Self { input: FeedInput::Relay(Box::new(reader)), relay_switch: None });
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(%error, "cannot read the relay log");
+                }
+            }
+        }
+        let relay_switch = relay.map(|relay| RelaySwitch::new(relay, server, &at));
+        let client = open_binlog(&context.source, &context.identity, at).await?;
+        Ok(Self { input: FeedInput::Source(client), relay_switch })
+    }
+
+    /// Waits for the next event. This is not cancellation safe: do not call it again after a cancelled call.
+    pub async fn next(&mut self) -> Result<Bytes, Failure> {
+        if let Some(change) = &mut self.relay_switch
+            && change.polled_at.elapsed() >= RELAY_POLL_INTERVAL
+            && let Some(reader) = change.try_open_relay().await
+        {
+            info!(file = %change.file, "switching from the source to the relay log");
+            self.relay_switch = None;
+            let previous = std::mem::replace(&mut self.input, FeedInput::Relay(Box::new(reader)));
+            previous.close().await;
+        }
+        match &mut self.input {
+            FeedInput::Relay(reader) => reader.next().await.map_err(relay_failure),
+            FeedInput::Source(client) => {
+                let event = next_event(client).await?;
+                if let Some(change) = &mut self.relay_switch {
+                    change.record_event(&event);
+                }
+                Ok(event)
+            }
+        }
+    }
+
+    /// Returns whether events currently come from the relay log.
+    pub fn is_relayed(&self) -> bool {
+        matches!(self.input, FeedInput::Relay(_))
+    }
+
+    /// Closes the connection to the source, if there is one.
+    pub async fn close(self) {
+        self.input.close().await;
+    }
+}
+
+impl FeedInput {
+    async fn close(self) {
+        if let Self::Source(client) = self {
+            client.close().await;
+        }
+    }
+}
+
+impl RelaySwitch {
+    fn new(relay: Arc<RelayStatus>, server: String, start: &StartAt) -> Self {
+        let unreached_gtids = match start {
+            StartAt::Gtid(gtids @ GtidSet::MariaDb(_)) => Some(gtids.clone()),
+            _ => None,
+        };
+        Self {
+            relay,
+            server,
+            file: String::new(),
+            last: None,
+            unreached_gtids,
+            list_decoder: Decoder::new(Flavor::MariaDb),
+            polled_at: Instant::now(),
+        }
+    }
+
+    /// Removes the start GTIDs that a GTID_LIST event reports as reached. MariaDB sends this event at the start of a
+    /// file, and after the last omitted transaction of each domain.
+    fn record_reached_gtids(&mut self, kind: u8, event: &Bytes) {
+        let Some(unreached) = &mut self.unreached_gtids else { return };
+        self.list_decoder.observe_format_description(event);
+        if kind == type_code::MARIA_GTID_LIST
+            && let Ok((_, Event::MariaGtidList(list))) = self.list_decoder.decode(event)
+        {
+            unreached.subtract(&GtidSet::MariaDb(list.position()));
+        }
+        // A heartbeat means that the source is at the end of its binlog.
+        self.unreached_gtids.take_if(|unreached| unreached.is_empty() || kind == type_code::HEARTBEAT);
+    }
+
+    /// Tracks the last event, after which the feed can switch to the relay log. A new file, or a logged event
+    /// without a position, prevents a switch until the next event that has a position.
+    fn record_event(&mut self, event: &Bytes) {
+        let Ok(header) = EventHeader::parse(event) else { return };
+        let kind = header.type_code;
+        self.record_reached_gtids(kind, event);
+        if matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
+            return;
+        }
+        match header.next_position() {
+            Some(_) if self.unreached_gtids.is_some() => {}
+            Some(end) => self.last = Some((u64::from(end), event.clone())),
+            None if kind == type_code::ROTATE => {
+                // An artificial ROTATE names the next file, or the file in which the stream starts.
+                let mut decoder = Decoder::new(self.relay.log().map_or(Flavor::MySql, |l| l.flavor()));
+                if let Ok((_, Event::Rotate(rotate))) = decoder.decode(event) {
+                    self.file = String::from_utf8_lossy(rotate.file).into_owned();
+                    self.last = None;
+                }
+            }
+            // Some sources log no positions for the events inside a transaction.
+            None if !header.is_artificial() && kind != type_code::FORMAT_DESCRIPTION => self.last = None,
+            None => {}
+        }
+    }
+
+    /// Opens the relay log directly after the last recorded event. Returns `None` if it does not have that
+    /// event.
+    async fn try_open_relay(&mut self) -> Option<dm_relay::RelayReader> {
+        let (end, event) = self.last.clone()?;
+        self.polled_at = Instant::now();
+        let found = self
+            .relay
+            .log()?
+            .open_reader_after(&self.server, &BinlogPosition::new(&self.file, end), event)
+            .await;
+        found.unwrap_or_else(|error| {
+            warn!(%error, "cannot read the relay log");
+            None
+        })
+    }
+}
+
+/// Converts a relay log error into a retryable failure. The next attempt verifies the source again, and reads
+/// from it if necessary.
+fn relay_failure(error: RelayError) -> Failure {
+    Failure::new(Code::RelayWrite, "cannot read the relay log")
+        .scope(Scope::Internal)
+        .cause(error)
+        .retry_policy(RetryPolicy::Unreachable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_switch_inside_a_transaction_without_positions() {
+        let start = StartAt::Position(BinlogPosition::default());
+        let mut change =
+            RelaySwitch::new(Arc::new(RelayStatus::new(Default::default())), String::new(), &start);
+        let mut end_after = |type_code, log_pos: u32, flags: u16| {
+            let mut event = vec![0; 19];
+            event[4] = type_code;
+            event[13..17].copy_from_slice(&log_pos.to_le_bytes());
+            event[17..].copy_from_slice(&flags.to_le_bytes());
+            change.record_event(&event.into());
+            change.last.as_ref().map(|(end, _)| *end)
+        };
+        assert_eq!(end_after(type_code::MARIA_GTID, 400, 0), Some(400));
+        assert_eq!(end_after(type_code::MARIA_GTID_LIST, 400, 0x20), Some(400), "it is not in the file");
+        assert_eq!(end_after(type_code::TABLE_MAP, 0, 0), None);
+        assert_eq!(end_after(type_code::WRITE_ROWS_V1, 0, 0), None);
+        assert_eq!(end_after(type_code::XID, 700, 0), Some(700));
+        assert_eq!(end_after(type_code::HEARTBEAT_V2, 0, 0), Some(700));
+    }
+}

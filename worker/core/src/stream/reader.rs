@@ -1,0 +1,103 @@
+//! Reads binlog events ahead of the consumer, into a queue that is bounded in bytes.
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use bytes::Bytes;
+use dm_worker_db::failure::Failure;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
+    task::JoinHandle,
+};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::feed::BinlogFeed;
+
+const MAX_QUEUED_BYTES: usize = 8 << 20;
+const MAX_QUEUED_EVENTS: usize = 16 << 10;
+
+/// An event with its share of the byte budget, which is released when the event is dequeued.
+type QueuedEvent = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
+
+/// A background task that reads binlog events, and the queue that it fills.
+pub struct BinlogReader {
+    queue: mpsc::Receiver<QueuedEvent>,
+    stop: CancellationToken,
+    task: Option<JoinHandle<()>>,
+    relayed: Arc<AtomicBool>,
+    /// Whether the first event came from the relay log.
+    pub started_from_relay: bool,
+}
+
+impl BinlogReader {
+    /// Spawns the task that reads ahead from `feed`.
+    pub fn start(mut feed: BinlogFeed) -> Self {
+        let (sender, queue) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let budget = Arc::new(Semaphore::new(MAX_QUEUED_BYTES));
+        let stop = CancellationToken::new();
+        let started_from_relay = feed.is_relayed();
+        let relayed = Arc::new(AtomicBool::new(false));
+        let task = tokio::spawn({
+            let (stop, relayed) = (stop.clone(), Arc::clone(&relayed));
+            async move {
+                let reading = async {
+                    loop {
+                        let event = feed.next().await;
+                        relayed.store(feed.is_relayed(), Ordering::Relaxed);
+                        let failed = event.is_err();
+                        let weight = event.as_ref().map_or(1, |b| b.len().clamp(1, MAX_QUEUED_BYTES));
+                        let weight = u32::try_from(weight).unwrap_or(u32::MAX);
+                        let permit = Arc::clone(&budget).acquire_many_owned(weight).await.ok();
+                        if sender.send((event, permit)).await.is_err() || failed {
+                            break;
+                        }
+                    }
+                };
+                tokio::select! {
+                    () = reading => {}
+                    () = stop.cancelled() => {}
+                }
+                feed.close().await;
+            }
+            .in_current_span()
+        });
+        Self { queue, stop, task: Some(task), relayed, started_from_relay }
+    }
+
+    /// Returns whether events come from the relay log, which monitors the source by itself.
+    pub fn is_relayed(&self) -> bool {
+        self.relayed.load(Ordering::Relaxed)
+    }
+
+    /// Returns the next event if it is already queued.
+    pub fn try_next(&mut self) -> Option<Result<Bytes, Failure>> {
+        self.queue.try_recv().ok().map(|(event, _)| event)
+    }
+
+    /// Waits for the next event.
+    pub async fn next(&mut self) -> Result<Bytes, Failure> {
+        match self.queue.recv().await {
+            Some((event, _)) => event,
+            None => Err(Failure::internal("the binlog reader exited unexpectedly")),
+        }
+    }
+
+    /// Stops reading and waits until the connection is closed.
+    pub async fn stop(mut self) {
+        self.stop.cancel();
+        self.queue.close();
+        if let Some(task) = self.task.take() {
+            // A panic of the task has been logged by the runtime.
+            let _ = task.await;
+        }
+    }
+}
+
+impl Drop for BinlogReader {
+    /// Stops the task, and thereby closes the connection, if the unit is dropped while it runs.
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}

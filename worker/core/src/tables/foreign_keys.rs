@@ -1,0 +1,271 @@
+//! Finds the target tables whose changes must stay in order because foreign keys connect them.
+use std::collections::{HashMap, HashSet};
+
+use dm_proto::error::Scope;
+use dm_schema::{TableModel, TableName};
+use dm_worker_db::{failure::Failure, source};
+
+use super::names::lowercase_name;
+use crate::{
+    context::SubtaskContext,
+    guards::{
+        cascades::{self, LostCascade, RiskyChanges},
+        with_guard_timeout,
+    },
+    rules::Rules,
+    target_server::TargetCatalog,
+};
+
+/// A lazily loaded cache of the target's foreign keys.
+pub struct ForeignKeys {
+    /// `None` until a table needs the keys.
+    graph: Option<ForeignKeyGraph>,
+    /// Derived from the keys when a transaction first needs it.
+    risky: Option<RiskyChanges>,
+    /// Whether the source logs the rows that cascading actions change.
+    logs_cascades: bool,
+    /// Whether the target sessions have `foreign_key_checks` on.
+    checked: bool,
+}
+
+struct ForeignKeyGraph {
+    /// The conflict token of each table's group.
+    groups: HashMap<TableName, u64>,
+    /// The child and parent table of each key with a cascading action.
+    cascading: Vec<(TableName, TableName)>,
+}
+
+impl ForeignKeyGraph {
+    /// Builds the graph from `(child, parent, cascades)` triples. Groups without a cascading key are kept
+    /// only if `all` is true.
+    fn new(keys: Vec<(TableName, TableName, bool)>, all: bool) -> Self {
+        let groups = group_tokens(&keys, all);
+        let cascading = keys.into_iter().filter(|k| k.2).map(|(child, parent, _)| (child, parent)).collect();
+        Self { groups, cascading }
+    }
+}
+
+impl ForeignKeys {
+    /// Creates an empty cache. `checked` is whether the target sessions have `foreign_key_checks` on.
+    pub fn new(logs_cascades: bool, checked: bool) -> Self {
+        Self { graph: None, risky: None, logs_cascades, checked }
+    }
+
+    /// Clears the cache, because DDL may have changed the keys.
+    pub fn invalidate(&mut self) {
+        (self.graph, self.risky) = (None, None);
+    }
+
+    /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
+    /// of the task's filters. The result is cached, and is empty if the source logs cascades.
+    pub async fn risky_changes(
+        &mut self,
+        context: &SubtaskContext,
+        rules: &Rules,
+        definitions: &mut TargetCatalog,
+    ) -> Result<&RiskyChanges, Failure> {
+        if self.risky.is_none() && !self.logs_cascades {
+            let keys = match &mut self.graph {
+                Some(keys) => keys,
+                read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
+            };
+            let finding = find_risky_changes(&keys.cascading, context, rules);
+            self.risky = Some(
+                with_guard_timeout(Scope::Upstream, "cannot read the foreign keys of the source", finding)
+                    .await?,
+            );
+        }
+        Ok(self.risky.get_or_insert_default())
+    }
+
+    /// Returns the conflict token that `target` shares with the tables connected to it by foreign keys, or
+    /// `None` if its changes need no ordering against other tables.
+    pub async fn group_token(
+        &mut self,
+        target: &TableName,
+        definitions: &mut TargetCatalog,
+    ) -> Result<Option<u64>, Failure> {
+        // With foreign key checks, order matters even without cascades: a child row must not precede its
+        // parent.
+        if self.logs_cascades && !self.checked {
+            return Ok(None);
+        }
+        let keys = match &mut self.graph {
+            Some(keys) => keys,
+            read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
+        };
+        Ok(keys.groups.get(&lowercase_name(target)).copied())
+    }
+
+    /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`
+    /// if there is no such key, or if the source logs cascades. Call [`Self::group_token`] first, which loads
+    /// the keys.
+    pub async fn referenced_columns(
+        &self,
+        source: &TableModel,
+        target: &TableName,
+        definitions: &TargetCatalog,
+    ) -> Result<Option<Vec<usize>>, Failure> {
+        let rules = self.graph.iter().filter(|_| !self.logs_cascades).flat_map(|keys| &keys.cascading);
+        let keys: Vec<_> =
+            rules.filter(|(_, parent)| lowercase_name(parent) == lowercase_name(target)).cloned().collect();
+        if keys.is_empty() {
+            return Ok(None);
+        }
+        let columns = definitions.referenced_columns(&keys).await?;
+        Ok(Some(columns.iter().filter_map(|name| source.column_index(name)).collect()))
+    }
+
+    /// Returns whether the source omits the effects of cascading actions from its binlog.
+    pub fn has_unlogged_cascades(&self) -> bool {
+        !self.logs_cascades
+    }
+
+    /// Returns whether the target sessions have `foreign_key_checks` on.
+    pub fn checks_enabled(&self) -> bool {
+        self.checked
+    }
+}
+
+/// Finds the updates and deletes of parent tables whose cascading actions the target would miss because of
+/// the task's filters. `target_keys` has the child and the parent of each cascading key on the target.
+///
+/// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's
+/// position. The target therefore decides which tables have a cascading key, and the source supplies the
+/// actions.
+async fn find_risky_changes(
+    target_keys: &[(TableName, TableName)],
+    context: &SubtaskContext,
+    rules: &Rules,
+) -> Result<RiskyChanges, Failure> {
+    let subtask = &context.subtask;
+    let only_selects_tables = subtask.routes.is_empty()
+        && subtask.filters.is_empty()
+        && subtask.expressions.is_empty()
+        && rules.where_condition().is_none();
+    let suspects: Vec<_> = target_keys
+        .iter()
+        .filter(|(child, parent)| {
+            rules.may_write_to(child) && !(only_selects_tables && rules.migrates(parent))
+        })
+        .collect();
+    if suspects.is_empty() {
+        return Ok(RiskyChanges::default());
+    }
+    let source_keys = cascades::read_cascading_keys(&mut source::connect(&context.source).await?).await?;
+    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lowercase_name(child)).collect();
+    let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
+    lost.retain(
+        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&lowercase_name(&child))),
+    );
+    let parents: HashSet<TableName> = source_keys.iter().map(|key| lowercase_name(&key.parent)).collect();
+    for (child, parent) in suspects {
+        if !rules.migrates(parent)
+            && !rules.may_write_to(parent)
+            && !parents.contains(&lowercase_name(parent))
+        {
+            lost.extend(LostCascade::for_excluded_parent(child, parent));
+        }
+    }
+    Ok(RiskyChanges::new(&lost, &source_keys, rules))
+}
+
+/// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
+/// case. `keys` holds `(child, parent, cascades)` triples.
+pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
+    let mut all: Vec<TableName> = targets.iter().map(lowercase_name).collect();
+    let mut next = 0;
+    while let Some(table) = all.get(next).cloned() {
+        for (child, parent, _) in keys {
+            let (child, parent) = (lowercase_name(child), lowercase_name(parent));
+            let other = if child == table {
+                parent
+            } else if parent == table {
+                child
+            } else {
+                continue;
+            };
+            if !all.contains(&other) {
+                all.push(other);
+            }
+        }
+        next += 1;
+    }
+    all
+}
+
+/// Assigns one conflict token to each group of connected tables that has a cascading key, or to every group
+/// if `all` is true.
+///
+/// A cascade must stay in order with the child's own changes, and a parent's change with those of the
+/// children that restrict it.
+fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName, u64> {
+    let mut group: HashMap<TableName, TableName> = HashMap::new();
+    for (child, parent, _) in keys {
+        let name = |of: &TableName, group: &HashMap<TableName, TableName>| {
+            group.get(&lowercase_name(of)).cloned().unwrap_or_else(|| lowercase_name(of))
+        };
+        let (from, into) = (name(child, &group), name(parent, &group));
+        group.entry(lowercase_name(child)).or_insert_with(|| from.clone());
+        group.entry(lowercase_name(parent)).or_insert_with(|| into.clone());
+        for member in group.values_mut().filter(|g| **g == from) {
+            member.clone_from(&into);
+        }
+    }
+    // Name each group after its smallest table, whatever the order of the keys: cached tables keep their
+    // token when the keys are reloaded.
+    let mut least: HashMap<TableName, TableName> = HashMap::new();
+    for (table, name) in &group {
+        let least = least.entry(name.clone()).or_insert_with(|| table.clone());
+        if table < least {
+            least.clone_from(table);
+        }
+    }
+    for name in group.values_mut() {
+        if let Some(least) = least.get(name) {
+            name.clone_from(least);
+        }
+    }
+    let cascading: Vec<TableName> = keys
+        .iter()
+        .filter(|k| all || k.2)
+        .filter_map(|k| group.get(&lowercase_name(&k.0)).cloned())
+        .collect();
+    group
+        .into_iter()
+        .filter(|(_, name)| cascading.contains(name))
+        .map(|(table, name)| (table, xxhash_rust::xxh3::xxh3_64(format!("foreign keys\0{name}").as_bytes())))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_with_cascading_keys_share_a_group() {
+        let t = |n: &str| TableName::new("d", n);
+        let keys = [
+            (t("child"), t("Parent"), true),
+            (t("grandchild"), t("child"), false),
+            (t("other"), t("plain"), false),
+        ];
+        assert_eq!(group_tokens(&keys, true).len(), 5);
+        let groups = super::group_tokens(&keys, false);
+        assert_eq!(groups.len(), 3, "{groups:?}");
+        assert!(groups.contains_key(&t("parent")) && groups[&t("child")] == groups[&t("grandchild")]);
+        // A table that was resolved before the keys were reloaded must have the same token as the others.
+        let mut keys = [(t("child"), t("parent"), true), (t("child"), t("second"), true)];
+        let before = super::group_tokens(&keys, false);
+        keys.reverse();
+        assert_eq!(before, super::group_tokens(&keys, false), "whatever the order");
+    }
+
+    #[test]
+    fn all_tables_that_foreign_keys_connect_are_found() {
+        let t = |n: &str| TableName::new("d", n);
+        let keys = [(t("C"), t("p"), false), (t("g"), t("c"), true), (t("x"), t("y"), true)];
+        assert_eq!(connected_tables(&[t("P")], &keys), [t("p"), t("c"), t("g")]);
+        assert_eq!(connected_tables(&[t("z")], &keys), [t("z")]);
+    }
+}

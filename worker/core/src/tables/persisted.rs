@@ -1,0 +1,239 @@
+//! Mirrors the table definitions in the meta schema, so that a checkpoint writes only those that have
+//! changed.
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    fmt::Display,
+    sync::Arc,
+};
+
+use dm_proto::error::Code;
+use dm_schema::TableName;
+use dm_target::{CheckpointRow, CheckpointUpdate, Definition};
+use dm_worker_db::failure::Failure;
+use serde::{Deserialize, Serialize};
+
+use crate::checkpoint::{
+    compression::compress_if_large,
+    stored::{PendingDdl, StoredOnlineDdl, StoredTable, StoredTables},
+};
+
+/// The size of a definition row in addition to its names and its text.
+const ROW_OVERHEAD_BYTES: usize = 64;
+
+/// How the meta schema stores one table.
+#[derive(Debug, Default, PartialEq)]
+struct PersistedTable {
+    /// The definition, or `None` if the table was dropped.
+    table: Option<Arc<StoredTable>>,
+    /// Whether the base record has this or an older definition of the table.
+    in_base_record: bool,
+    /// Whether the table has its own row, which overrides the base record.
+    has_own_row: bool,
+}
+
+/// The row for the state that belongs to no table. The field names are part of the checkpoint format.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct GlobalState {
+    online: Vec<StoredOnlineDdl>,
+    pending: Option<PendingDdl>,
+    cluster: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    charsets: BTreeMap<String, String>,
+    /// The number of tables that have their own row, so that a lost row is detected.
+    rows: usize,
+}
+
+/// The definitions in the meta schema: a base record of all tables, and a row for each table that has changed
+/// since.
+#[derive(Debug, Default, PartialEq)]
+pub struct PersistedDefinitions {
+    tables: BTreeMap<TableName, PersistedTable>,
+    global: GlobalState,
+    /// Whether an earlier release wrote the definitions, as a single record in another location.
+    needs_upgrade: bool,
+}
+
+/// The definitions that a checkpoint has to write.
+#[derive(Debug, Default)]
+pub struct DefinitionChanges {
+    tables: Vec<(TableName, Option<Arc<StoredTable>>)>,
+    global: GlobalState,
+    schemas: Option<Vec<u8>>,
+    definitions: Vec<Definition>,
+}
+
+fn corrupt_definitions_error(cause: impl Display) -> Failure {
+    Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint").cause(cause)
+}
+
+/// Serialises a stored record. This cannot fail, because all keys are strings.
+fn to_json(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+impl PersistedDefinitions {
+    /// Returns the definitions of a checkpoint, and the record of how they are stored. Fails if a row is
+    /// missing or corrupt.
+    pub fn from_checkpoint(checkpoint: &CheckpointRow) -> Result<(StoredTables, Self), Failure> {
+        let text = StoredTables::decode(&checkpoint.schemas)?;
+        let mut state = Self { needs_upgrade: checkpoint.definitions.is_none(), ..Self::default() };
+        for table in &text.tables {
+            let persisted =
+                PersistedTable { table: Some(Arc::clone(table)), in_base_record: true, has_own_row: false };
+            state.tables.insert(table.name(), persisted);
+        }
+        state.global = GlobalState {
+            online: text.online,
+            pending: text.pending,
+            cluster: text.cluster,
+            charsets: text.charsets,
+            rows: 0,
+        };
+        let mut rows = 0;
+        for Definition { schema, table, text } in checkpoint.definitions.iter().flatten() {
+            let text = text.as_deref().unwrap_or_default();
+            if schema.is_empty() {
+                state.global = serde_json::from_slice(text).map_err(corrupt_definitions_error)?;
+                continue;
+            }
+            rows += 1;
+            let table = TableName::new(schema, table);
+            let persisted = state.tables.entry(table).or_default();
+            persisted.has_own_row = true;
+            persisted.table = match text {
+                [] => None,
+                text => Some(Arc::new(serde_json::from_slice(text).map_err(corrupt_definitions_error)?)),
+            };
+        }
+        if rows != state.global.rows {
+            return Err(corrupt_definitions_error(format!(
+                "found {rows} table definition rows instead of {}",
+                state.global.rows
+            )));
+        }
+        Ok((state.to_stored(), state))
+    }
+
+    fn to_stored(&self) -> StoredTables {
+        StoredTables {
+            tables: self.tables.values().filter_map(|persisted| persisted.table.clone()).collect(),
+            online: self.global.online.clone(),
+            pending: self.global.pending.clone(),
+            cluster: self.global.cluster.clone(),
+            charsets: self.global.charsets.clone(),
+        }
+    }
+
+    /// Returns the writes that bring the meta schema to `next`. Without `next`, returns only the writes that
+    /// upgrade the layout of an earlier release.
+    pub fn changes_to(&self, next: Option<&StoredTables>, max_packet: usize) -> DefinitionChanges {
+        let Some(next) = next else {
+            return match self.needs_upgrade {
+                true => self.full_rewrite(self.to_stored(), max_packet),
+                false => DefinitionChanges::default(),
+            };
+        };
+        let mut tables = Vec::new();
+        let mut rows = self.global.rows;
+        let mut bytes = 0;
+        let mut definitions = Vec::new();
+        let mut write = |name: &TableName, text: Option<Vec<u8>>| {
+            bytes +=
+                name.schema.len() + name.table.len() + text.as_ref().map_or(0, Vec::len) + ROW_OVERHEAD_BYTES;
+            definitions.push(Definition { schema: name.schema.clone(), table: name.table.clone(), text });
+        };
+        let mut present = BTreeSet::new();
+        for table in &next.tables {
+            let name = table.name();
+            let persisted = self.tables.get(&name);
+            let same = |previous: &Arc<StoredTable>| Arc::ptr_eq(previous, table) || previous == table;
+            if !persisted.and_then(|k| k.table.as_ref()).is_some_and(same) {
+                rows += usize::from(!persisted.is_some_and(|k| k.has_own_row));
+                write(&name, Some(to_json(&**table)));
+                tables.push((name.clone(), Some(Arc::clone(table))));
+            }
+            present.insert(name);
+        }
+        for (name, persisted) in
+            self.tables.iter().filter(|(name, k)| k.table.is_some() && !present.contains(name))
+        {
+            // A dropped table that is in the base record needs an empty row as a tombstone.
+            match (persisted.in_base_record, persisted.has_own_row) {
+                (true, false) => rows += 1,
+                (false, true) => rows -= 1,
+                _ => {}
+            }
+            write(name, persisted.in_base_record.then(Vec::new));
+            tables.push((name.clone(), None));
+        }
+        let global = GlobalState {
+            online: next.online.clone(),
+            pending: next.pending.clone(),
+            cluster: next.cluster.clone(),
+            charsets: next.charsets.clone(),
+            rows,
+        };
+        if global != self.global {
+            let text = to_json(&global);
+            bytes += text.len() + ROW_OVERHEAD_BYTES;
+            definitions.push(Definition { schema: String::new(), table: String::new(), text: Some(text) });
+        }
+        // Leave room for escaping.
+        if self.needs_upgrade || bytes > max_packet / 4 {
+            return self.full_rewrite(next.clone(), max_packet);
+        }
+        DefinitionChanges { tables, global, schemas: None, definitions }
+    }
+
+    /// Returns the change that replaces everything by a new base record, compressed if necessary.
+    fn full_rewrite(&self, next: StoredTables, max_packet: usize) -> DefinitionChanges {
+        let schemas = Some(compress_if_large(next.encode(), max_packet));
+        let global = GlobalState {
+            online: next.online,
+            pending: next.pending,
+            cluster: next.cluster,
+            charsets: next.charsets,
+            rows: 0,
+        };
+        let tables = next.tables.into_iter().map(|table| (table.name(), Some(table))).collect();
+        DefinitionChanges { tables, global, schemas, definitions: Vec::new() }
+    }
+
+    /// Records that `changes` have been committed on the target.
+    pub fn mark_written(&mut self, changes: DefinitionChanges) {
+        if changes.is_empty() {
+            return;
+        }
+        self.global = changes.global;
+        let in_text = changes.schemas.is_some();
+        if in_text {
+            self.tables.clear();
+            self.needs_upgrade = false;
+        }
+        for (name, table) in changes.tables {
+            match self.tables.entry(name) {
+                Entry::Occupied(persisted) if table.is_none() && !persisted.get().in_base_record => {
+                    persisted.remove();
+                }
+                persisted => {
+                    let persisted = persisted.or_default();
+                    persisted.table = table;
+                    (persisted.in_base_record, persisted.has_own_row) =
+                        (persisted.in_base_record || in_text, !in_text);
+                }
+            }
+        }
+    }
+}
+
+impl DefinitionChanges {
+    fn is_empty(&self) -> bool {
+        self.schemas.is_none() && self.definitions.is_empty()
+    }
+
+    /// Copies the changes into a checkpoint update.
+    pub fn add_to(&self, update: &mut CheckpointUpdate) {
+        update.schemas.clone_from(&self.schemas);
+        update.definitions.clone_from(&self.definitions);
+    }
+}

@@ -1,0 +1,353 @@
+//! Resolves row events to their table, its definition and its row writer.
+use std::sync::Arc;
+
+use dm_binlog::{BinlogPosition, TableMap};
+use dm_proto::error::Code;
+use dm_schema::{RowWriter, RowWriterOptions, TableModel, TableName, TableTokenReason};
+use dm_worker_db::{
+    failure::{Failure, TableDefect},
+    privileges::Grants,
+    source::{SourceCatalog, corrupt_event_failure},
+};
+use tracing::warn;
+
+use super::{
+    compatibility::{
+        check_replicable, logs_charsets, unlogged_charset_advice, unwritable_event_error,
+        unwritable_table_error,
+    },
+    foreign_keys::{ForeignKeys, connected_tables},
+    live_catalogs::LiveCatalogs,
+    names::table_number,
+    row_definition::DefinitionResolver,
+    running_ddl::RunningDdl,
+    schema_tracker::SchemaTracker,
+    table::ReplicatedTable,
+    unverified::UnverifiedTables,
+    writers::{TokenSwitch, WriterCache},
+};
+use crate::{
+    checkpoint::stored::{PendingDdl, StoredTables},
+    context::SubtaskContext,
+    guards::cascades::RiskyChanges,
+    rules::{Rules, row_filter::RowFilter},
+    status::SubtaskStatus,
+    verification,
+};
+
+/// The advice for an expression filter that does not fit its table, for example after DROP COLUMN.
+const STALE_FILTER_ADVICE: &str = "In the task file, adapt the expression to the table's columns, or remove the filter from \
+ `expression-filters` and `expression-filter`. Then run `stop-task` and `start-task`. The task continues at this row.";
+
+/// The replicated tables of one subtask.
+pub struct TableRegistry {
+    pub tracker: SchemaTracker,
+    pub servers: LiveCatalogs,
+    /// The privileges of the source account, once a statement-format write has needed them.
+    pub source_grants: Option<Grants>,
+    task: String,
+    status: Arc<SubtaskStatus>,
+    /// The time zone in which target-only columns get the current time: as configured, and as resolved on the
+    /// target.
+    time_zone: (Option<String>, Option<String>),
+    foreign_keys: ForeignKeys,
+    writers: WriterCache,
+    unverified: UnverifiedTables,
+    running: Option<RunningDdl>,
+}
+
+impl TableRegistry {
+    pub fn new(context: &SubtaskContext, stored: StoredTables) -> Result<Self, Failure> {
+        let checked = crate::context::foreign_key_checks(&context.subtask);
+        Ok(Self {
+            tracker: SchemaTracker::new(
+                Rules::for_attempt(context)?,
+                context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
+                context.subtask.shard_mode.is_some(),
+                stored.for_cluster(&context.cluster_id),
+            ),
+            servers: LiveCatalogs::new(context),
+            source_grants: None,
+            task: context.task.clone(),
+            status: Arc::clone(&context.status),
+            time_zone: (context.subtask.timezone.clone(), None),
+            foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
+            writers: WriterCache::default(),
+            unverified: UnverifiedTables::new(Arc::clone(&context.status)),
+            running: None,
+        })
+    }
+
+    pub fn source_catalog(&mut self) -> &mut SourceCatalog {
+        &mut self.servers.source
+    }
+
+    /// Records which tables the source has. Their definitions are read only when rows arrive. A failure is
+    /// only logged.
+    pub async fn list_source_tables(&mut self) {
+        match self.servers.source.list_tables().await {
+            Ok(names) => {
+                let catalog = &mut self.tracker;
+                if !catalog.others.is_empty() {
+                    let listed = names.iter().filter(|name| catalog.may_be_shared(name)).cloned().collect();
+                    catalog.listed.initialise(listed);
+                }
+                catalog.add_existing(names.into_iter());
+            }
+            // Without the list, DROP DATABASE needs the operator's decision for more tables.
+            Err(failure) => {
+                warn!(%failure, "cannot list the tables on the source");
+            }
+        }
+    }
+
+    /// Reads the current default character sets of the source's databases, and records those that are not
+    /// tracked yet.
+    pub async fn read_charsets(&mut self) -> Result<(), Failure> {
+        let charsets = self.servers.source.schema_charsets().await?;
+        self.tracker.add_charsets(charsets);
+        Ok(())
+    }
+
+    /// Returns the replicated table for a table map, or `None` if it is filtered out. Every new map is
+    /// checked against the table's definition.
+    pub async fn resolve(
+        &mut self,
+        map: &Arc<TableMap>,
+        at: &BinlogPosition,
+    ) -> Result<Option<Arc<ReplicatedTable>>, Failure> {
+        if let Some(table) = self.writers.get_by_map(map) {
+            return Ok(table);
+        }
+        let name = TableName::new(map.schema_lossy(), map.table_lossy());
+        let filter = RowFilter::new(&self.tracker.rules, &name);
+        let table = match self.tracker.rules.target_of(&name)? {
+            None => None,
+            Some(_) if filter.skips_all() => None,
+            Some(target) => Some(self.prepare_table(map, name, target, at).await?),
+        };
+        self.writers.insert_map(map, table.clone());
+        Ok(table)
+    }
+
+    /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
+    /// of the task's filters.
+    pub async fn risky_changes(&mut self, context: &SubtaskContext) -> Result<&RiskyChanges, Failure> {
+        self.foreign_keys.risky_changes(context, &self.tracker.rules, &mut self.servers.target).await
+    }
+
+    /// Returns the cached result of [`Self::resolve`] for this table map, if there is one.
+    pub fn cached_resolution(&self, map: &Arc<TableMap>) -> Option<Option<Arc<ReplicatedTable>>> {
+        self.writers.get_by_map(map)
+    }
+
+    /// Returns whether skipped rows of a table count as filtered rows in the status. Rows of a table that is
+    /// not migrated do not. `table` is the result of [`Self::resolve`].
+    pub fn counts_as_filtered(&self, map: &TableMap, table: Option<&ReplicatedTable>) -> bool {
+        let rules = &self.tracker.rules;
+        let name = || TableName::new(map.schema_lossy(), map.table_lossy());
+        table.is_some() || (!rules.events.is_empty() && matches!(rules.target_of(&name()), Ok(Some(_))))
+    }
+
+    /// Checks the table's definition against `map`. Returns the cached table, or builds its row writer,
+    /// filters and ordering from the source and target definitions.
+    async fn prepare_table(
+        &mut self,
+        map: &TableMap,
+        name: TableName,
+        target: TableName,
+        at: &BinlogPosition,
+    ) -> Result<Arc<ReplicatedTable>, Failure> {
+        if let Some(error) = &map.columns_error {
+            return Err(corrupt_event_failure(
+                format!("in the table map of {name} at {}", at.text()),
+                error.clone(),
+            ));
+        }
+        let (tracker, servers) = (&mut self.tracker, &mut self.servers);
+        let mut definitions = DefinitionResolver { tracker, servers, map, name: &name, target: &target, at };
+        let mut model = definitions.resolve().await?;
+        if let Some(table) = self.writers.get(&name) {
+            return Ok(Arc::clone(table));
+        }
+        if let Some(error) = &map.metadata_error {
+            warn!(table = %name, %error, "the column metadata in the binlog does not match the table's columns; decoding rows with the \
+             table definition only");
+        }
+        let Some(target_model) = definitions.servers.target.read_model(&target).await? else {
+            return Err(Failure::new(
+                Code::TargetTableMissing,
+                format!(
+                    "cannot apply the changes of {name} at {}: table {target} does not exist on the target",
+                    at.text()
+                ),
+            )
+            .table_defect(target.quoted(), TableDefect::Missing)
+            .with_source_definition(&model));
+        };
+        check_replicable(&model, &target_model)?;
+        definitions.complete_charsets(&mut model).await?;
+        let compared = definitions.model_for_filters(&model).await?;
+        let filter = RowFilter::new(&self.tracker.rules, &name)
+            .with_expressions(&self.tracker.rules, &compared)
+            .map_err(|f| {
+                f.context(format!("rows of {name} at {}", at.text()))
+                    .workaround(STALE_FILTER_ADVICE)
+                    .without_skip()
+            })?;
+        if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
+            model = model.with_renamed_columns(&stored.merge.renamed);
+        }
+        let mut writer = self
+            .build_row_writer(map, &name, &model, &target_model)
+            .map_err(|f| f.with_source_definition(&model))?;
+        self.unverified.report_if_unverifiable(&target, &target_model);
+        if writer.has_auto_datetimes() {
+            let (wanted, found) = &mut self.time_zone;
+            let zone = match found.take() {
+                Some(zone) => zone,
+                None => self.servers.target.resolve_time_zone(wanted.as_deref()).await?,
+            };
+            writer.set_time_zone(&zone);
+            *found = Some(zone);
+        }
+        let group = self.foreign_keys.group_token(&target, &mut self.servers.target).await?;
+        if group.is_some() {
+            writer.use_table_token(TableTokenReason::Requested("foreign keys"), group);
+        }
+        if model.sequence {
+            // The last value of a sequence must be applied last.
+            writer.use_table_token(TableTokenReason::Requested("a sequence"), None);
+        }
+        let doubted = !logs_charsets(map) && writer.distrust_charsets();
+        let charset_advice =
+            doubted.then(|| unlogged_charset_advice(&self.task, &self.tracker.rules.source_id, &name));
+        self.writers.unify_token_modes(&target, &mut writer);
+        let referenced = self.foreign_keys.referenced_columns(&model, &target, &self.servers.target).await?;
+        if referenced.is_some() {
+            writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
+        }
+        let table = Arc::new(ReplicatedTable {
+            miss_observer: (!self.tracker.rules.explains_missed_rows(&name))
+                .then(|| verification::miss_observer(&self.status, &model, &target_model)),
+            source: name,
+            hints: model.column_hints(),
+            writer,
+            cascades: group.is_some() && self.foreign_keys.has_unlogged_cascades(),
+            referenced,
+            foreign_key_checks: self.foreign_keys.checks_enabled(),
+            number: table_number(&target),
+            shared: self.tracker.others_write_to(&target),
+            safe_mode_warned: Arc::default(),
+            charset_advice,
+            sequence: model.sequence,
+            filter,
+        });
+        self.writers.insert(&table);
+        Ok(table)
+    }
+
+    fn build_row_writer(
+        &self,
+        map: &TableMap,
+        name: &TableName,
+        model: &TableModel,
+        target_model: &TableModel,
+    ) -> Result<RowWriter, Failure> {
+        let SchemaTracker { rules, others, .. } = &self.tracker;
+        let target = &target_model.name;
+        let extracted = rules.extracted_columns(name)?;
+        // If several tables merge into one, only the full row image identifies a row.
+        let merged = !others.is_empty() || name != target;
+        let mut writer =
+            RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
+                .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
+        if self.tracker.is_merged(target) {
+            let expected = writer.anticipate_unique_keys(model, target_model, &extracted);
+            expected.map_err(|e| unwritable_table_error(name, target, e))?;
+            let merge = self.tracker.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
+            writer.set_unreliable_columns(&merge.loose);
+            writer.exclude_other_shards(target_model, &merge.left);
+        }
+        #[cfg(feature = "test-switches")]
+        crate::test_switches::inject_writer_faults(&mut writer);
+        Ok(writer)
+    }
+
+    /// Serialises all further changes of a table with one conflict token, because its row images lack unique
+    /// key columns.
+    pub fn switch_to_table_token(&mut self, table: &ReplicatedTable) {
+        let mut writer = table.writer.clone();
+        writer.use_table_token(TableTokenReason::Requested("row images"), None);
+        let target = writer.target().clone();
+        self.writers.unify_token_modes(&target, &mut writer);
+    }
+
+    /// Takes the pending switch to a table token. The caller must apply the table's earlier changes first,
+    /// because they lack that token.
+    pub fn take_token_switch(&mut self) -> Option<TokenSwitch> {
+        self.writers.take_token_switch()
+    }
+
+    /// Applies the effects of a DDL event, and invalidates all cached tables and foreign keys.
+    pub fn apply_ddl(&mut self, pending: PendingDdl) {
+        self.tracker.apply(pending);
+        self.writers.invalidate();
+        self.foreign_keys.invalidate();
+    }
+
+    /// Applies the effects of a DDL event that affects only `targets` (in lower case), and keeps the other
+    /// tables cached.
+    pub fn apply_ddl_to_tables(&mut self, targets: &[TableName], pending: PendingDdl) {
+        self.writers.invalidate_tables(targets, &pending);
+        if targets.len() > 1 {
+            // The DDL may have changed the foreign keys that connect the tables.
+            self.foreign_keys.invalidate();
+        }
+        self.tracker.apply(pending);
+    }
+
+    /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.
+    pub async fn connected_tables(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
+        Ok(connected_tables(targets, &self.servers.target.foreign_keys().await?))
+    }
+
+    /// Registers DDL that runs in the background while rows of other tables are applied. Rows of `targets`
+    /// have to wait, and `pending` takes effect in [`Self::end_ddl`].
+    pub fn begin_ddl(&mut self, targets: Vec<TableName>, pending: PendingDdl) {
+        self.running = Some(RunningDdl { targets, pending });
+    }
+
+    /// Applies the effects of the background DDL, which has finished.
+    pub fn end_ddl(&mut self) {
+        if let Some(RunningDdl { targets, pending }) = self.running.take() {
+            self.apply_ddl_to_tables(&targets, pending);
+        }
+    }
+
+    /// Returns whether a DDL statement is running in the background.
+    pub fn has_running_ddl(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Returns the target tables, in lower case, of the DDL statement that is running in the background, if any.
+    pub fn running_ddl_targets(&self) -> &[TableName] {
+        self.running.as_ref().map_or(&[], |running| &running.targets)
+    }
+
+    /// Returns whether the rows of a table have to wait for the background DDL.
+    pub fn is_blocked_by_ddl(&self, map: &TableMap) -> Result<bool, Failure> {
+        self.running.as_ref().map_or(Ok(false), |running| running.blocks(map, &self.tracker.rules))
+    }
+
+    /// Returns the definitions to store, if they have changed since the last call.
+    pub fn take_changed(&mut self) -> Option<StoredTables> {
+        self.tracker.take_changed().then(|| self.to_stored())
+    }
+
+    /// Returns the tracked definitions, with the pending effects of any background DDL, in the checkpoint's
+    /// format.
+    pub fn to_stored(&self) -> StoredTables {
+        self.tracker.to_stored(self.running.as_ref().map(|running| running.pending.clone()))
+    }
+}

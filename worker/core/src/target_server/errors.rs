@@ -1,0 +1,202 @@
+//! Converts errors of the target protocol into failures of a subtask.
+use dm_proto::error::{Code, Scope};
+use dm_schema::{quote_identifier, quote_string};
+use dm_target::{DdlJobState, Recovery, TargetError};
+use dm_worker_db::{
+    connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE},
+    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED, TableDefect, login_workaround},
+};
+use tracing::warn;
+
+use crate::context::Process;
+
+const UNKNOWN_COLUMN: u16 = 1054;
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// MySQL's `ER_OPTION_PREVENTS_STATEMENT`, which a write gets under `read_only` or `super_read_only`.
+const READ_ONLY: u16 = 1290;
+const NO_DEFAULT_VALUE: u16 = 1364;
+/// MySQL's errors for NULL, a number out of range, a truncated value, an incorrect value and a long value.
+const VALUE_ERRORS: [u16; 5] = [1048, 1264, 1265, 1366, 1406];
+const DISK_FULL: u16 = 1021;
+const TABLE_FULL: u16 = 1114;
+const PACKET_TOO_LARGE: u16 = 1153;
+/// MySQL's error for a row that violates a CHECK constraint.
+const CHECK_VIOLATED: u16 = 3819;
+/// TiDB's error for a row that exceeds its size limit.
+const ROW_TOO_LARGE: u16 = 8025;
+
+/// The workaround for a change that exceeds the target's `max_allowed_packet`.
+pub const RAISE_PACKET_LIMIT_WORKAROUND: &str =
+    "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, then run `resume-task`.";
+
+/// Converts an error of the target protocol into a failure. If the fence rejected a write, also counts and
+/// logs the rejection.
+pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &TargetError) -> Failure {
+    if error.is_fence_rejection() {
+        process.metrics.count_fence_rejection(task, source_id);
+        warn!(error = %error, "the target rejected a write of this worker: another worker has taken over");
+    }
+    classify_target_error(error)
+}
+
+/// Converts an error of the target protocol into a failure with a code, a retry policy and a workaround.
+pub fn classify_target_error(error: &TargetError) -> Failure {
+    let mut failure = Failure::new(error_code(error), error_message(error))
+        .scope(Scope::Downstream)
+        .cause(error.user_cause())
+        .retry_policy(retry_policy(error));
+    if let TargetError::Foreign { found, .. } = error {
+        failure.owner_cluster = Some(found.clone());
+    }
+    match specific_workaround(error) {
+        Some(text) => failure.workaround(text),
+        None => mark_repair(failure, error),
+    }
+}
+
+/// Records what has to be repaired on the target, if the server's error number shows it.
+fn mark_repair(failure: Failure, error: &TargetError) -> Failure {
+    let (context, defect) = match error {
+        TargetError::Sql { code, context, .. } => match *code {
+            1044 | 1142 | 1143 => return failure.missing_privilege(),
+            NO_SUCH_TABLE | UNKNOWN_DATABASE | UNKNOWN_COLUMN => (context, TableDefect::Missing),
+            NO_DEFAULT_VALUE => (context, TableDefect::RequiredColumn),
+            code if VALUE_ERRORS.contains(&code) => (context, TableDefect::Narrow(None)),
+            _ => return failure,
+        },
+        TargetError::Warned { context, .. } => (context, TableDefect::Narrow(None)),
+        _ => return failure,
+    };
+    match context.written_table() {
+        Some(table) => failure.table_defect(table.to_owned(), defect),
+        None => failure,
+    }
+}
+
+fn retry_policy(error: &TargetError) -> RetryPolicy {
+    match error {
+        TargetError::Fenced { epoch_found, .. } => RetryPolicy::Fenced(*epoch_found),
+        // `Unanswered` is not in this list: the statement may be equally slow every time, so its retries are limited.
+        TargetError::Lost { .. }
+        | TargetError::Timeout { .. }
+        | TargetError::DdlStillRunning { .. }
+        | TargetError::DdlJob { .. } => RetryPolicy::Unreachable,
+        error if error.is_transient() => RetryPolicy::Unreachable,
+        other => match other.recovery() {
+            Recovery::Retryable => RetryPolicy::Retry,
+            Recovery::Manual | Recovery::Superseded => RetryPolicy::Manual,
+        },
+    }
+}
+
+fn error_code(error: &TargetError) -> Code {
+    match error {
+        TargetError::Fenced { .. } => Code::Fenced,
+        TargetError::Foreign { .. } => Code::ForeignCluster,
+        TargetError::MetaMissing { .. } => Code::MetaMissingAtTarget,
+        TargetError::Refused1242 { .. } => Code::PacketRefused,
+        TargetError::RowsMissed { .. } => Code::RowMissed,
+        TargetError::Warned { .. } => Code::ValueTruncated,
+        TargetError::CheckFailed { .. } => Code::ValueNotRepresentable,
+        TargetError::FenceNotHeld { .. }
+        | TargetError::NotOneServer { .. }
+        | TargetError::Unsupported { .. } => Code::FenceUnsupported,
+        TargetError::Lost { .. }
+        | TargetError::Timeout { .. }
+        | TargetError::Closed
+        | TargetError::DdlStillRunning { .. }
+        | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
+        TargetError::NoTls { .. }
+        | TargetError::Sql { code: 1044 | 1045 | SECURE_TRANSPORT_REQUIRED, .. } => Code::DatabaseOpen,
+        TargetError::Sql { code: NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
+        TargetError::Sql { code: DISK_FULL | TABLE_FULL | PACKET_TOO_LARGE | ROW_TOO_LARGE, .. } => {
+            Code::TargetFull
+        }
+        error if error.is_too_large() => Code::TargetFull,
+        TargetError::Sql { .. } | TargetError::Unanswered { .. } => Code::DatabaseExecute,
+        TargetError::Later { .. } => Code::LaterFormat,
+        TargetError::Corrupt { .. } => Code::CheckpointBroken,
+        TargetError::Misuse { .. } => Code::Internal,
+    }
+}
+
+/// Describes what failed on which object, followed by a diagnosis if the server's error number allows one.
+fn error_message(error: &TargetError) -> String {
+    let message = error.user_message();
+    let TargetError::Sql { code, .. } = error else { return message };
+    let diagnosis = match *code {
+        1044 | 1045 | SECURE_TRANSPORT_REQUIRED => "access is denied",
+        NO_SUCH_TABLE => "a table does not exist",
+        DISK_FULL | TABLE_FULL => "the disk or the table is full",
+        PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
+        ROW_TOO_LARGE => "a row exceeds the target's size limit",
+        _ if error.is_too_large() => "the transaction exceeds the target's size limit",
+        _ if error.is_transient() => "the target is temporarily rejecting writes",
+        // Scripts that were written for DM search for this prefix.
+        _ => return format!("execute statement failed: {message}"),
+    };
+    format!("{message}: {diagnosis}")
+}
+
+/// Returns a workaround that fits `error` better than the default of its error code, if there is one.
+fn specific_workaround(error: &TargetError) -> Option<String> {
+    let text = match error {
+        // MySQL can alter the columns of a foreign key one table at a time, but MariaDB cannot.
+        TargetError::Sql { code: 1832 | 1833, .. } => {
+            "On the target, drop the foreign key that the error names (ALTER TABLE .. DROP FOREIGN KEY ..), \
+             then run `resume-task`. Add the key again after both of its tables have been altered."
+        }
+        TargetError::Sql { code: CHECK_VIOLATED, message, .. } => {
+            return Some(check_constraint_workaround(message));
+        }
+        TargetError::Unsupported { remedy, .. } | TargetError::CheckFailed { remedy, .. } => remedy.as_str(),
+        TargetError::DdlJob { id, state: DdlJobState::Paused } => {
+            return Some(format!(
+                "Run `ADMIN RESUME DDL JOBS {id}` on the target. The task resumes when the job has finished."
+            ));
+        }
+        TargetError::DdlJob { .. } => "No action is needed. The task resumes when the job has finished.",
+        TargetError::DdlStillRunning { .. } => {
+            "Wait for the statement to finish. `SHOW PROCESSLIST` on the target shows its state."
+        }
+        TargetError::NotOneServer { .. } => {
+            "Set `target-database` to an address that always leads to the same server."
+        }
+        TargetError::NoTls { .. } => {
+            "Check the `security` block of `target-database`, and that TLS is enabled on the target."
+        }
+        TargetError::Sql { code: READ_ONLY, .. } => {
+            "If the target has become a replica, set `target-database` to its primary. Otherwise run \
+             \"SET GLOBAL read_only = OFF;\" on the target."
+        }
+        TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
+        TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
+        TargetError::Sql { code: code @ (1045 | SECURE_TRANSPORT_REQUIRED), .. } => login_workaround(*code)?,
+        TargetError::Unanswered { .. } => {
+            "Check that the table on the target has a primary key or another index that identifies its rows. \
+             If the task has paused, run `resume-task`."
+        }
+        TargetError::Sql { code: ROW_TOO_LARGE, .. } => {
+            "Raise `txn-entry-size-limit` on the TiDB servers and `raft-entry-max-size` on TiKV above the \
+             size of the row, then run `resume-task`."
+        }
+        error if error.is_too_large() => {
+            "Raise `tidb_mem_quota_query` or `txn-total-size-limit` on the target, then run `resume-task`."
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
+
+/// Explains how to disable the CHECK constraint that `server_message` names. A session on a MariaDB source can skip
+/// CHECK constraints, whereas MySQL evaluates every enforced constraint.
+fn check_constraint_workaround(server_message: &str) -> String {
+    let name = server_message.split('\'').nth(1).unwrap_or_default();
+    format!(
+        "The source accepted the row in a session that skips CHECK constraints. On the target, find the table with \
+         `SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE CONSTRAINT_NAME = {}`, \
+         and alter that table with `ALTER CHECK {} NOT ENFORCED`. Then run `resume-task`.",
+        quote_string(name),
+        quote_identifier(name)
+    )
+}

@@ -1,0 +1,145 @@
+//! Handles QUERY and XA events for the assembler.
+use dm_binlog::{BinlogPosition, EventHeader, QueryEvent, XaPrepare};
+use dm_proto::error::Code;
+use dm_schema::ddl::{DdlKind, XaVerb};
+use dm_worker_db::failure::Failure;
+
+use super::Assembler;
+use crate::transaction::{
+    Transaction,
+    statement::{Statement, parse_statement},
+    text::{self, abbreviate_sql},
+    xid::{XaStep, parse_xa_resolution},
+};
+
+impl Assembler {
+    /// Handles a QUERY event (transaction control, DDL or statement-format DML), and returns the transaction
+    /// if the event ends it.
+    pub(super) fn handle_query(
+        &mut self,
+        header: &EventHeader,
+        query: &QueryEvent<'_>,
+        start: BinlogPosition,
+    ) -> Result<Option<Transaction>, Failure> {
+        let (text, garbled) = text::decode_query(query);
+        match text.trim() {
+            "BEGIN" => {
+                self.current_transaction(header, start).begun = true;
+                return Ok(None);
+            }
+            "COMMIT" => return self.finish_transaction().map(Some),
+            "ROLLBACK" => {
+                if let Some(open) = &mut self.open {
+                    open.is_noop = true;
+                }
+                return self.finish_transaction().map(Some);
+            }
+            _ => {}
+        }
+        let author = self.author.clone();
+        let current = self.current_transaction(header, start);
+        let statement = parse_statement(query, &text, garbled, &author, header, current.begun)?;
+        let kind = statement.statements.first().map(|s| s.kind);
+        match kind {
+            Some(DdlKind::Savepoint) => {
+                // Servers write the name in UTF-8, whatever the client's character set is.
+                let logged = std::str::from_utf8(&query.query).unwrap_or(text.as_ref());
+                if current.savepoints.apply_statement(logged, statement.sql_mode, &mut current.events)? {
+                    return Ok(None);
+                }
+                return Err(self.unsupported_event_error(
+                    header,
+                    &format!("a reference to an unknown savepoint: {}", abbreviate_sql(&text)),
+                ));
+            }
+            Some(DdlKind::Xa(verb)) => return self.handle_xa_statement(header, verb, &text),
+            Some(DdlKind::StatementDml) => return self.handle_statement_dml(&statement),
+            _ => {}
+        }
+        // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
+        let creates = statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
+        let first = current.ddl.is_none() && current.events.is_empty();
+        if !current.begun && first {
+            current.ddl = Some(statement);
+            return self.finish_transaction().map(Some);
+        }
+        if creates && first {
+            current.ddl = Some(statement);
+            return Ok(None);
+        }
+        // Any other statement inside a transaction must have no effect on data.
+        if matches!(kind, Some(DdlKind::Skip(_))) {
+            return Ok(None);
+        }
+        Err(self.unsupported_event_error(
+            header,
+            &format!("a DDL statement inside a transaction: {}", abbreviate_sql(&text)),
+        ))
+    }
+
+    /// Skips statement-format DML if the rules exclude all its tables, and fails otherwise. Records the
+    /// statement for a later check of its side effects, and returns the transaction if the statement ends it.
+    fn handle_statement_dml(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
+        let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
+        let decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
+        let skippable =
+            decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.contains_all(tables));
+        let Some(open) = self.open.as_mut().filter(|_| skippable) else {
+            return Err(Failure::new(
+                Code::DmlStatement,
+                format!(
+                    "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
+                    abbreviate_sql(&statement.sql)
+                ),
+            ).workaround("Set `binlog_format=ROW` on the source, including in sessions that are already open. This \
+             affects only later transactions, so skip this transaction with `binlog skip`, then run \
+             `dmctl diff --repair` to write its changes."));
+        };
+        open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
+        if open.begun { Ok(None) } else { self.finish_transaction().map(Some) }
+    }
+
+    /// Handles XA START, END, COMMIT or ROLLBACK. Fails if the statement is out of place in the open
+    /// transaction.
+    fn handle_xa_statement(
+        &mut self,
+        header: &EventHeader,
+        verb: XaVerb,
+        text: &str,
+    ) -> Result<Option<Transaction>, Failure> {
+        let begun = self.open.as_ref().is_some_and(|open| open.begun);
+        let open = self.open.as_mut().filter(|open| open.ddl.is_none() && open.events.is_empty());
+        match (verb, open) {
+            (XaVerb::Start, Some(open)) => {
+                open.begun = true;
+                return Ok(None);
+            }
+            // The XA_PREPARE event that follows ends the transaction.
+            (XaVerb::End, _) if begun => return Ok(None),
+            (XaVerb::Commit | XaVerb::Rollback, Some(open)) => {
+                if let Some(xa) = parse_xa_resolution(text) {
+                    open.xa = Some(xa);
+                    return self.finish_transaction().map(Some);
+                }
+            }
+            _ => {}
+        }
+        Err(self.unsupported_event_error(
+            header,
+            &format!("an unexpected XA statement: {}", abbreviate_sql(text)),
+        ))
+    }
+
+    /// Ends the open transaction at an XA_PREPARE event, and marks it as prepared unless it commits in one
+    /// phase.
+    pub(super) fn handle_xa_prepare(
+        &mut self,
+        event: &XaPrepare<'_>,
+    ) -> Result<Option<Transaction>, Failure> {
+        let mut transaction = self.finish_transaction()?;
+        if !event.one_phase {
+            transaction.xa = Some(XaStep::Prepare(event.into()));
+        }
+        Ok(Some(transaction))
+    }
+}

@@ -1,0 +1,131 @@
+//! Source transactions: how they are assembled from binlog events and buffered until they commit.
+pub mod assembler;
+pub mod excluded;
+pub mod gtid_order;
+pub mod location;
+pub mod observer;
+pub mod operators;
+pub mod prepared_xa;
+pub mod recent;
+pub mod savepoint;
+pub mod spool;
+pub mod spool_space;
+pub mod statement;
+pub mod statement_dml;
+pub mod text;
+pub mod xid;
+
+use std::collections::BTreeSet;
+
+use dm_binlog::{BinlogPosition, Gtid};
+use dm_proto::{error::Code, worker::ErrorOperator};
+use dm_schema::TableName;
+use dm_target::{ExecutedSet, TxnId};
+use dm_worker_db::failure::Failure;
+
+use self::{
+    savepoint::Savepoints, spool::Spool, statement::Statement, statement_dml::StatementDml, xid::XaStep,
+};
+use crate::guards::loops::OriginMarker;
+
+/// A source transaction, as the assembler has read it from the binlog.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// Without a GTID, the end position identifies the transaction.
+    pub gtid: Option<Gtid>,
+    /// The source's timestamp of the first event.
+    pub timestamp: u32,
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+    /// The start of the statement's QUERY event, which follows the GTID event.
+    statement_start: Option<BinlogPosition>,
+    /// The row events.
+    pub events: Spool,
+    /// The origin of the changes, if a raft-dm task wrote them.
+    pub marker: OriginMarker,
+    /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`.
+    pub ddl: Option<Statement>,
+    /// The step of an XA transaction that this event group performs.
+    pub xa: Option<XaStep>,
+    /// The binlog operator that matches this transaction.
+    pub operator: Option<ErrorOperator>,
+    /// The text of the first statement of a skipped transaction, even if it could not be parsed.
+    pub skipped_sql: String,
+    /// The source tables of the skipped row events.
+    pub skipped_tables: BTreeSet<TableName>,
+    /// Whether skipped events may have changed tables that neither `skipped_tables` nor `ddl` names.
+    pub skipped_unknown_tables: bool,
+    /// The default database of the skipped statement.
+    pub schema: String,
+    savepoints: Savepoints,
+    /// Statement-format DML on tables that are not migrated.
+    pub statement_changes: StatementDml,
+    /// Whether BEGIN was read, or is implied by the GTID event.
+    pub begun: bool,
+    standalone: bool,
+    /// Whether the transaction has no effect, so that only its id is added to the executed set.
+    pub is_noop: bool,
+    /// The error for an event that could not be interpreted. It is reported only if the transaction turns out
+    /// not to be in the executed set.
+    pub deferred_failure: Option<Box<Failure>>,
+}
+
+impl Transaction {
+    /// Returns the id of this transaction in `executed`: its end position or its GTID, depending on the kind
+    /// of set.
+    pub fn txn_id(&self, executed: &ExecutedSet) -> Result<TxnId, Failure> {
+        match (executed, &self.gtid) {
+            (ExecutedSet::Position(set), _) => {
+                Ok(TxnId::Position { generation: set.generation(), end: self.end.clone() })
+            }
+            (_, Some(gtid)) => Ok(TxnId::Gtid(gtid.clone())),
+            (_, None) => Err(Failure::new(
+                Code::EventUnsupported,
+                format!(
+                    "the transaction at {} has no GTID: gtid_mode of the source was switched off",
+                    self.start.text()
+                ),
+            )
+            .reload_workaround(format!(
+                "Set gtid_mode=ON on the source again. {}",
+                Code::LoadNotRestartable.entry().workaround
+            ))),
+        }
+    }
+
+    /// Returns whether this transaction, whose end has not been read, may be in `executed`. The result is
+    /// exact for GTIDs only, because position mode identifies a transaction by its end.
+    pub fn may_be_in(&self, executed: &ExecutedSet) -> bool {
+        match (executed, &self.gtid) {
+            (ExecutedSet::Position(set), _) => set.reaches_past(&self.start),
+            (set, Some(gtid)) => set.contains(&TxnId::Gtid(gtid.clone())),
+            (_, None) => false,
+        }
+    }
+
+    /// Returns the position that errors and binlog operators refer to. For a standalone statement this is the
+    /// start of its QUERY event, as in `SHOW BINLOG EVENTS` and DM.
+    pub fn position(&self) -> &BinlogPosition {
+        self.statement_start.as_ref().filter(|_| !self.begun).unwrap_or(&self.start)
+    }
+
+    /// Formats the start, the end and any DDL statement in DM's format, from which scripts extract positions.
+    pub fn location(&self) -> String {
+        let origin =
+            self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::abbreviate_sql(&ddl.sql)));
+        location_text(self.position(), &self.end, self.gtid.as_ref()) + &origin.unwrap_or_default()
+    }
+
+    /// Returns whether an event of this transaction could not be interpreted.
+    pub fn has_deferred_failure(&self) -> bool {
+        self.deferred_failure.is_some()
+    }
+}
+
+/// Formats a binlog range as DM's `startLocation: [...], endLocation: [...]`.
+fn location_text(start: &BinlogPosition, end: &BinlogPosition, gtid: Option<&Gtid>) -> String {
+    let (start, end, gtid) = (start.text(), end.text(), gtid.map(ToString::to_string).unwrap_or_default());
+    format!(
+        "startLocation: [position: {start}, gtid-set: {gtid}], endLocation: [position: {end}, gtid-set: {gtid}]"
+    )
+}

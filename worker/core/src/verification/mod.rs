@@ -1,0 +1,146 @@
+//! Tracks which target tables a diff has verified, and which need a diff because of a later event.
+//!
+//! The rules are in [`Ledger`], which lives in the subtask's status. This layer keeps the ledger on the target.
+mod background;
+mod missed_rows;
+mod store;
+
+use std::time::{Duration, SystemTime};
+
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure};
+use tracing::warn;
+
+pub use self::background::start_reporting;
+pub use self::missed_rows::miss_observer;
+use self::store::LedgerStore;
+pub use crate::status::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
+use crate::{
+    context::SubtaskContext,
+    rules::Rules,
+    status::{Ledger, SubtaskStatus},
+};
+
+/// The name of the guards' finding that rows may be wrong. An equal diff of all tables removes the finding.
+pub const DAMAGE_FINDING: &str = "damaged_rows";
+/// The reason of the risk to all tables that accompanies [`DAMAGE_FINDING`].
+pub const DAMAGE_REASON: &str =
+    "a trigger, an event, a lost cascade or an unlogged change may have affected it";
+/// A stopping unit waits at most this long for its risks to be stored.
+const FLUSH_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(2));
+
+/// Returns the serial of the latest event. The serial is stored first, so that no other worker can give it to a
+/// later event.
+pub async fn current_serial(context: &SubtaskContext) -> Result<u64, Failure> {
+    load(context).await?;
+    let state = &context.status.verification;
+    let (serial, stored) = state.read(|ledger| (ledger.serial(), ledger.stored_serial()));
+    if stored != Some(serial) {
+        update_and_save(context, Ledger::start_using).await?;
+    }
+    Ok(serial)
+}
+
+/// Returns the reason if `table` was put at risk after `serial`, or has received the rows of another table.
+pub async fn risk_since(
+    context: &SubtaskContext,
+    table: &TableName,
+    serial: u64,
+) -> Result<Option<String>, Failure> {
+    load(context).await?;
+    Ok(context.status.verification.read(|ledger| ledger.risk_since(table, serial).map(str::to_owned)))
+}
+
+/// Returns why `table` keeps rows that any of the task's sources has removed, if it does. A repair must not delete
+/// the extra rows of such a table. The reason is stored before its statement enters the executed set.
+pub async fn kept_rows_reason(
+    context: &SubtaskContext,
+    table: &TableName,
+) -> Result<Option<String>, Failure> {
+    let others = context.other_subtasks.iter().map(|other| other.source_id.as_str());
+    let sources: Vec<&str> = others.chain([context.source_id.as_str()]).collect();
+    Box::pin(LedgerStore::new(context).read_kept_rows(&context.target_connection, &sources, table)).await
+}
+
+/// Stores the results of a diff. An equal result clears only the risks up to its serial.
+pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -> Result<(), Failure> {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    if !context.status.is_starting_or_syncing() {
+        // No stream reports the tables that the source has created or dropped.
+        context.status.verification.listing_requests.notify_one();
+    }
+    update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result, now_ms)))
+        .await
+}
+
+/// Returns a scalar SQL expression for the stored serial. From this call on, the serial advances before a
+/// transaction is skipped and before DDL removes rows.
+pub async fn serial_sql(context: &SubtaskContext) -> Result<String, Failure> {
+    current_serial(context).await?;
+    Ok(LedgerStore::new(context).serial_sql())
+}
+
+/// Stores events before they take effect on the target. Pass the result to [`finish_events`] afterwards.
+pub async fn begin_events(context: &SubtaskContext, events: &[TableEvent]) -> Result<PendingEvents, Failure> {
+    update_and_save(context, |ledger| ledger.begin(events)).await
+}
+
+/// Records that the events have taken effect. The result is stored in the background.
+pub fn finish_events(status: &SubtaskStatus, pending: PendingEvents) {
+    status.verification.update(|ledger| ledger.finish(pending));
+    status.verification.save_requests.notify_one();
+}
+
+/// Records a risk that has already taken effect. It is visible at once, and is stored in the background.
+pub fn add_risk(status: &SubtaskStatus, table: &TableName, reason: &str) {
+    status.verification.update(|ledger| ledger.add_risk(table, reason));
+    status.verification.save_requests.notify_one();
+}
+
+/// Has the source's tables listed again if a statement may have created, dropped or renamed a migrated table.
+pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[DdlStatement]) {
+    let changes_list = |part: &DdlStatement| match part.kind {
+        DdlKind::AlterTable => part.tables.len() > 1,
+        DdlKind::CreateIndex | DdlKind::DropIndex | DdlKind::TruncateTable => false,
+        _ => true,
+    };
+    if statements
+        .iter()
+        .filter(|part| changes_list(part))
+        .flat_map(|part| &part.tables)
+        .any(|name| rules.migrates(name))
+    {
+        status.verification.listing_requests.notify_one();
+    }
+}
+
+/// Stores the unsaved risks at once. After a failure, which is logged, the background task keeps trying.
+pub async fn flush(context: &SubtaskContext) {
+    if context.status.verification.read(Ledger::has_unsaved)
+        && let Err(failure) =
+            FLUSH_TIMEOUT.run("the target does not respond", update_and_save(context, |_| ())).await
+    {
+        warn!(%failure, "cannot store which tables need a diff");
+    }
+}
+
+async fn load(context: &SubtaskContext) -> Result<(), Failure> {
+    if context.status.verification.read(|ledger| ledger.loaded_epoch == Some(context.epoch)) {
+        return Ok(());
+    }
+    Box::pin(LedgerStore::new(context).load(&context.target_connection)).await
+}
+
+async fn update_and_save<T>(
+    context: &SubtaskContext,
+    update: impl FnOnce(&mut Ledger) -> T,
+) -> Result<T, Failure> {
+    load(context).await?;
+    let result = context.status.verification.update(update);
+    Box::pin(LedgerStore::new(context).save(&context.target_connection)).await?;
+    Ok(result)
+}

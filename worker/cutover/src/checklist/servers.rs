@@ -1,0 +1,270 @@
+//! Checks that the old side can be closed, and compares the settings that change an application's behaviour.
+use std::collections::BTreeSet;
+
+use dm_binlog::Flavor;
+use dm_proto::pb::{CutoverCheck, StopWrites};
+use dm_worker_db::failure::Failure;
+use mysql_async::Row;
+
+use super::{
+    Checklist, Survey,
+    closing::{is_admin, lax_settings, list},
+};
+use crate::{
+    gate::Link,
+    sessions::{list_sessions, undecided_xa},
+    topology::Topology,
+};
+
+const NAME: &str = "servers";
+/// The global variables that a survey reads.
+pub const SETTINGS: [&str; 20] = [
+    "time_zone",
+    "system_time_zone",
+    "sql_mode",
+    "character_set_server",
+    "collation_server",
+    "transaction_isolation",
+    "tx_isolation",
+    "lower_case_table_names",
+    "auto_increment_increment",
+    "auto_increment_offset",
+    "explicit_defaults_for_timestamp",
+    "max_connections",
+    "max_allowed_packet",
+    "event_scheduler",
+    "read_only",
+    "super_read_only",
+    "innodb_flush_log_at_trx_commit",
+    "sync_binlog",
+    "log_bin_trust_function_creators",
+    "group_replication_single_primary_mode",
+];
+const MUST_BE_EQUAL: [&str; 9] = [
+    "time_zone",
+    "sql_mode",
+    "character_set_server",
+    "collation_server",
+    "transaction_isolation",
+    "lower_case_table_names",
+    "auto_increment_increment",
+    "auto_increment_offset",
+    "explicit_defaults_for_timestamp",
+];
+const MUST_NOT_SHRINK: [&str; 2] = ["max_connections", "max_allowed_packet"];
+/// A prepared XA transaction is a blocker if it outlasts this many of the waits that closing grants it.
+const XA_WAITS: usize = 5;
+
+/// Checks for writes that locking accounts would not stop, and for transactions that closing would have to wait for.
+pub async fn check_old_server(
+    link: &Link,
+    topology: &Topology,
+    survey: &Survey,
+) -> Result<Vec<CutoverCheck>, Failure> {
+    let (server, mut checks) = (&survey.server, Vec::new());
+    let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
+    if receives_replicated_writes(link, survey).await? {
+        let check = if locks_accounts || topology.options.reverse {
+            CutoverCheck::blocker
+        } else {
+            CutoverCheck::warning
+        };
+        let advice = "Use the primary as the source. Or stop the application, wait until this server has all its writes, \
+                      and switch with `--stop-writes manual` and without `--reverse`.";
+        checks.push(check(
+            NAME,
+            format!("{server} is a replica or a cluster node, so closing it does not stop the writes"),
+            advice,
+        ));
+    }
+    if survey.is_on("super_read_only")
+        && (locks_accounts || topology.options.reverse || !survey.events.is_empty())
+    {
+        let check = CutoverCheck::blocker(
+            NAME,
+            format!("{server} has super_read_only, which rejects the switch's changes"),
+            format!("Run this statement on {server}."),
+        );
+        checks.push(check.with_statements(["SET GLOBAL super_read_only = OFF".to_owned()]));
+    }
+    let has_account_lock = survey.identity.version_at_least(if survey.identity.flavor == Flavor::MariaDb {
+        [10, 4]
+    } else {
+        [5, 7]
+    });
+    if locks_accounts && !has_account_lock {
+        checks.push(CutoverCheck::blocker(
+            NAME,
+            format!("the version of {server} cannot lock accounts"),
+            "Use `--stop-writes manual` or `--stop-writes hook`.",
+        ));
+    }
+    checks.extend(check_transactions(link, survey).await?);
+    if checks.is_empty() {
+        checks.push(CutoverCheck::passed(NAME, format!("{server} can be closed")));
+    }
+    let is_exempt = |user: &String| {
+        *user == survey.account.user
+            || survey
+                .logins
+                .iter()
+                .flatten()
+                .any(|login| login.account.user == *user && is_admin(topology, &login.account))
+    };
+    let sessions =
+        list_sessions(link).await?.into_iter().filter(|session| survey.schemas.contains(&session.database));
+    let users: BTreeSet<String> = sessions.map(|session| session.user).filter(is_exempt).collect();
+    if locks_accounts && !users.is_empty() {
+        let message = format!(
+            "these users are active in migrated databases on {server}, and will not be locked: {}",
+            list(users)
+        );
+        checks.push(CutoverCheck::warning(
+            "accounts",
+            message,
+            "If the application logs in as one of them, give it an account of its own first.",
+        ));
+    }
+    Ok(checks)
+}
+
+async fn receives_replicated_writes(link: &Link, survey: &Survey) -> Result<bool, Failure> {
+    let action = "read the replication status";
+    let sql = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'wsrep_cluster_size')";
+    let counters: Vec<(String, u64)> = link.rows(action, sql).await?;
+    let has_peers = counters.iter().any(|(name, count)| *count > u64::from(name == "wsrep_cluster_size"))
+        || survey.setting("group_replication_single_primary_mode") == "OFF";
+    if has_peers || survey.identity.flavor == Flavor::MariaDb {
+        return Ok(has_peers);
+    }
+    let (sql, column) = match survey.identity.version_at_least([8, 1]) {
+        true => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
+        false => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
+    };
+    let channels: Vec<Row> = link.rows(action, sql).await?;
+    Ok(channels
+        .iter()
+        .any(|channel| matches!(channel.get_opt::<String, _>(column), Some(Ok(running)) if running == "Yes")))
+}
+
+async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<CutoverCheck>, Failure> {
+    let (server, mut checks) = (&survey.server, Vec::new());
+    let mut prepared = if survey.can_list_xa() { undecided_xa(link).await? } else { Vec::new() };
+    for _ in 1..XA_WAITS {
+        if !prepared.is_empty() {
+            let still = undecided_xa(link).await?;
+            prepared.retain(|id| still.contains(id));
+        }
+    }
+    if !prepared.is_empty() {
+        let advice = "Let the application commit or roll back the transactions that `XA RECOVER` lists.";
+        checks.push(CutoverCheck::blocker(
+            NAME,
+            format!("{server} has prepared XA transactions: {}", list(prepared)),
+            advice,
+        ));
+    }
+    if survey.grants.has_global(&["PROCESS"]) {
+        let sql =
+            "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 10000";
+        let sessions: Vec<u64> = link.rows("list the open transactions", sql).await?;
+        if !sessions.is_empty() {
+            let message =
+                format!("these sessions have large open transactions on {server}: {}", list(sessions));
+            checks.push(CutoverCheck::warning(
+                NAME,
+                message,
+                "Wait for them. Their rollback would be part of the pause.",
+            ));
+        }
+    }
+    Ok(checks)
+}
+
+/// Adds the lines that concern both servers of a subtask.
+pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &mut Checklist) {
+    for channel in topology.channels() {
+        let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
+        checks.extend(compare_settings(old, new));
+        if !old.sequences.is_empty() && new.identity.flavor != Flavor::MariaDb {
+            let message =
+                format!("these sequences are not migrated to {}: {}", new.server, list(&old.sequences));
+            checks.push(CutoverCheck::warning(
+                "objects",
+                message,
+                "Check that the application does not need them.",
+            ));
+        }
+        if old.identity.server() == new.identity.server() {
+            if topology.options.stop_writes() == StopWrites::Accounts {
+                let message = format!(
+                    "{} is also {}, so locking an account would close both sides",
+                    old.server, new.server
+                );
+                checks.push(CutoverCheck::blocker(
+                    NAME,
+                    message,
+                    "Use `--stop-writes manual` or `--stop-writes hook`.",
+                ));
+            }
+            surveys.entry(channel.from.clone()).and_modify(|old| old.statement_counts = None);
+        }
+    }
+}
+
+fn compare_settings(old: &Survey, new: &Survey) -> Vec<CutoverCheck> {
+    let number = |survey: &Survey, name| survey.setting(name).parse::<u64>().ok().filter(|limit| *limit > 0);
+    let differing =
+        MUST_BE_EQUAL.into_iter().filter(|name| effective_value(old, name) != effective_value(new, name));
+    let shrinking = MUST_NOT_SHRINK
+        .into_iter()
+        .filter(|name| number(old, name).zip(number(new, name)).is_some_and(|(old, new)| new < old));
+    let scheduler = (!old.events.is_empty() && old.is_on("event_scheduler") != new.is_on("event_scheduler"))
+        .then_some("event_scheduler");
+    let warn = |name| {
+        let message = format!(
+            "{name} is '{}' on {}, but '{}' on {}",
+            effective_value(old, name),
+            old.server,
+            effective_value(new, name),
+            new.server
+        );
+        CutoverCheck::warning(
+            "settings",
+            message,
+            "Use the same value, or check that the application works with the new one.",
+        )
+    };
+    let mut checks: Vec<CutoverCheck> = differing.chain(shrinking).chain(scheduler).map(warn).collect();
+    if checks.is_empty() {
+        checks.push(CutoverCheck::passed(
+            "settings",
+            format!("{} has the time zone, sql_mode and collation of {}", new.server, old.server),
+        ));
+    }
+    let lax: Vec<String> = lax_settings(new).into_iter().map(|(name, _)| name).collect();
+    if !lax.is_empty() && !new.can_set_durability() {
+        let message =
+            format!("a crash of {} right after the switch could lose the last replicated rows", new.server);
+        checks.push(CutoverCheck::warning(
+            "settings",
+            message,
+            format!("Set {} to 1 there.", lax.join(" and ")),
+        ));
+    }
+    checks
+}
+
+/// Returns a setting without the differences in spelling between server versions.
+fn effective_value(survey: &Survey, name: &str) -> String {
+    match (name, survey.setting(name)) {
+        ("time_zone", "SYSTEM") => survey.setting("system_time_zone").to_owned(),
+        ("time_zone", "+00:00") => "UTC".to_owned(),
+        ("transaction_isolation", "") => survey.setting("tx_isolation").to_owned(),
+        ("sql_mode", modes) => Vec::from_iter(
+            modes.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect::<BTreeSet<_>>(),
+        )
+        .join(","),
+        (_, value) => value.replace("utf8mb3", "utf8"),
+    }
+}

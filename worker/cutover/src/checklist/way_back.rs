@@ -1,0 +1,182 @@
+//! Proves before the switch that replication can run in the opposite direction.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_proto::{
+    CheckState,
+    config::{SourceConfig, with_values},
+    pb::{CutoverCheck, CutoverCheckState},
+    worker::{CheckRequest, SubtaskFiles},
+};
+use dm_schema::{FilterDecision, TableName};
+use dm_worker_check::run_pre_check;
+use dm_worker_core::{context::ProfileCache, guards::Hazard};
+use dm_worker_db::failure::Failure;
+
+use super::{Checklist, Survey, closing::list, privileges, survey::NEW_TABLE};
+use crate::{
+    plan::Position,
+    reverse_task::{ReverseRules, reverse_files},
+    topology::{Channel, TARGET, Topology},
+};
+
+const NAME: &str = "reverse";
+
+/// Adds the lines about the way back, and the reverse tasks' rules. Obstacles block only a switch with `--reverse`.
+pub async fn check_way_back(
+    topology: &Topology,
+    Checklist { checks, plan, surveys }: &mut Checklist,
+) -> Result<(), Failure> {
+    let Some(target) = surveys.get(TARGET) else { return Ok(()) };
+    let mut found = Vec::new();
+    if !topology.options.back {
+        match invert_rules(topology, surveys, target)? {
+            Ok(rules) => plan.reverse = rules,
+            Err(reason) => {
+                let advice = "Switch without `--reverse`. The source then keeps the data as of the switch.";
+                found.push(CutoverCheck::blocker(NAME, format!("there is no way back: {reason}"), advice));
+            }
+        }
+    }
+    if found.is_empty() {
+        found
+            .extend(surveys.values().filter_map(|survey| privileges::check_way_back(NAME, topology, survey)));
+    }
+    let is_possible = found.is_empty();
+    for channel in &topology.forward {
+        if let Some(rules) = plan.reverse.get(&channel.key).filter(|_| is_possible) {
+            found.extend(pre_check(reverse_files(topology, channel, rules, &Position::default())?).await?);
+            found.extend(warn_about_new_tables(rules));
+        }
+    }
+    if !found.iter().any(CutoverCheck::is_blocker) {
+        let message = if topology.options.reverse {
+            "replication will continue in the opposite direction"
+        } else {
+            "`--reverse` would keep a way back"
+        };
+        found.insert(0, CutoverCheck::passed(NAME, message));
+    }
+    for check in found.iter_mut().filter(|check| check.is_blocker() && !topology.options.reverse) {
+        check.set_state(CutoverCheckState::CutoverCheckWarning);
+    }
+    checks.extend(found);
+    Ok(())
+}
+
+/// Returns each source's reverse rules, or the reason why the target's changes cannot be applied to the sources.
+fn invert_rules(
+    topology: &Topology,
+    surveys: &BTreeMap<String, Survey>,
+    target: &Survey,
+) -> Result<Result<BTreeMap<String, ReverseRules>, String>, Failure> {
+    if target.is_tidb {
+        return Ok(Err("the target is TiDB, which has no binlog".to_owned()));
+    }
+    if !target.identity.is_on("log_bin") {
+        return Ok(Err("binary logging is disabled on the target".to_owned()));
+    }
+    // The origins of each of the target's tables, and of the tables that may be created in each of its databases.
+    let mut origins: BTreeMap<TableName, Vec<(&String, TableName)>> = BTreeMap::new();
+    for channel in &topology.forward {
+        let Some(source) = surveys.get(&channel.key) else { continue };
+        if let Some(reason) = source.tables.iter().find_map(|table| row_difference(channel, table)) {
+            return Ok(Err(reason));
+        }
+        let new_tables = source.schemas.iter().map(|schema| TableName::new(schema, NEW_TABLE));
+        for table in source.tables.iter().chain(&source.sequences).cloned().chain(new_tables) {
+            let name = channel
+                .rules
+                .target_of(&table)?
+                .filter(|name| (name.table == NEW_TABLE) == (table.table == NEW_TABLE));
+            if let Some(name) = name {
+                origins.entry(target.stored_name(name)).or_default().push((&channel.key, table));
+            }
+        }
+    }
+    if let Some((name, _)) =
+        origins.iter().find(|(name, origins)| name.table != NEW_TABLE && origins.len() > 1)
+    {
+        return Ok(Err(format!("several shards are merged into {name}")));
+    }
+    let mut all = BTreeMap::new();
+    for Channel { key, rules: forward, .. } in &topology.forward {
+        let own = origins.iter().filter_map(|(name, origins)| match origins.as_slice() {
+            [(source, table)] if *source == key => Some((name.clone(), table.clone())),
+            _ => None,
+        });
+        let (databases, tables): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            own.partition(|(name, _)| name.table == NEW_TABLE);
+        if databases.is_empty() && tables.is_empty() {
+            // An empty list would select all of the target's databases.
+            return Ok(Err(format!("the task migrates no table of source {key}")));
+        }
+        let databases = databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
+        let mut rules = ReverseRules::invert(&tables, databases, &target.all_tables);
+        let evident = forward.find_lookalikes(tables.values());
+        let hidden =
+            tables.iter().filter(|(_, from)| forward.lookalikes.contains(from) && !evident.contains(*from));
+        rules.lookalikes = hidden.map(|(name, _)| name.table.clone()).collect();
+        if let Some(name) = rules.name_with_wildcards() {
+            return Ok(Err(format!(
+                "the rules of a task cannot name `{name}`, because it contains a wildcard character"
+            )));
+        }
+        all.insert(key.clone(), rules);
+    }
+    Ok(Ok(all))
+}
+
+/// Returns why the target's rows of a table are not meant to be the same as the source's.
+fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -> Option<String> {
+    let names_table = |schema: &str, name: &str| {
+        schema.eq_ignore_ascii_case(&table.schema) && name.eq_ignore_ascii_case(&table.table)
+    };
+    let is_filtered =
+        rules.dml_verdicts(table).iter().any(|verdict| matches!(verdict, FilterDecision::Skip(_)))
+            || subtask.expressions.iter().any(|filter| names_table(&filter.schema, &filter.table))
+            || rules.where_condition().is_some();
+    match (is_filtered, rules.extracted_columns(table).is_ok_and(|columns| columns.is_empty())) {
+        (true, _) => Some(format!("the task filters rows of {table}")),
+        (_, false) => Some(format!("a route adds columns to {table}")),
+        _ => None,
+    }
+}
+
+/// Runs the pre-check of a reverse task, without the items that the switch itself resolves.
+async fn pre_check(
+    SubtaskFiles { source_config, task_config }: SubtaskFiles,
+) -> Result<Vec<CutoverCheck>, Failure> {
+    let without_position = (["mysql-instances", "0", "meta"].map(str::to_owned).to_vec(), None);
+    let request = CheckRequest {
+        source_id: SourceConfig::parse(&source_config)?.source_id,
+        source_config,
+        task_config: with_values(&task_config, [without_position])?,
+        begins_anew: true,
+        ..CheckRequest::default()
+    };
+    let resolved = BTreeSet::from([Hazard::Triggers.item(), Hazard::Events.item(), "target_read_only"]);
+    let items = Box::pin(run_pre_check(&request, &ProfileCache::default())).await.items;
+    let checks = items.into_iter().filter(|item| !resolved.contains(item.name.as_str())).filter_map(|item| {
+        let message = format!("the reverse task, in which source and target are swapped: {}", item.message);
+        match CheckState::parse(&item.state)? {
+            CheckState::Failure => Some(CutoverCheck::blocker(NAME, message, item.instruction)),
+            CheckState::Warning if item.name == "target_columns" => {
+                Some(CutoverCheck::warning(NAME, message, item.instruction))
+            }
+            // The other warnings repeat those of the task's own pre-check.
+            CheckState::Warning | CheckState::Success => None,
+        }
+    });
+    Ok(checks.collect())
+}
+
+fn warn_about_new_tables(rules: &ReverseRules) -> Option<CutoverCheck> {
+    let databases = rules.partial_databases();
+    let message = format!(
+        "tables that are created later in these databases of the target are not replicated back: {}",
+        list(&databases)
+    );
+    (!databases.is_empty()).then(|| {
+        CutoverCheck::warning(NAME, message, "Create no tables there before `dmctl cutover --finish`.")
+    })
+}

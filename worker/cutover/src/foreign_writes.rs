@@ -1,0 +1,170 @@
+//! Finds the changes of migrated tables in a closed server's binlog that replication did not make.
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_binlog::{BinlogPosition, RowsKind};
+use dm_proto::error::Code;
+use dm_replication::{BinlogClient, StartAt};
+use dm_schema::{TableName, ddl::DdlKind};
+use dm_worker_core::{
+    context::Process,
+    rules::Rules,
+    transaction::{
+        Transaction,
+        observer::{Observed, TransactionObserver},
+        spool::SpooledEvent,
+    },
+};
+use dm_worker_db::{
+    failure::Failure,
+    source::{SourceIdentity, connect_binlog, corrupt_event_failure, next_event},
+};
+
+use super::{
+    counters::OWN_STATEMENT_COMMENT,
+    plan::Position,
+    topology::{Server, Topology},
+};
+
+/// Represents the tables of an event that cannot be interpreted, such as DML in statement format.
+const UNKNOWN_TABLES: &str = "unknown tables";
+
+/// A transaction that changes migrated tables.
+pub struct ForeignWrite {
+    pub position: Position,
+    pub tables: Vec<String>,
+}
+
+/// An open binlog stream of one server.
+pub struct WriteDetector {
+    topology: Arc<Topology>,
+    key: String,
+    client: BinlogClient,
+    observer: TransactionObserver,
+    /// Everything before this position has been checked.
+    pub checked: Position,
+    /// Replication has recorded the intent to run a DDL statement, and not yet its completion.
+    pub expects_ddl: bool,
+}
+
+impl WriteDetector {
+    pub async fn open(
+        process: &Process,
+        topology: &Arc<Topology>,
+        server: &Server,
+        identity: &SourceIdentity,
+        start: Position,
+    ) -> Result<Self, Failure> {
+        let channel = topology.channels_from(&server.key).first().copied().ok_or_else(|| {
+            Failure::new(
+                Code::CutoverFailed,
+                format!("cannot watch {server} for writes, because the reverse task was removed"),
+            )
+            .workaround("End the cutover with `dmctl cutover --finish`.")
+        })?;
+        let at = StartAt::at_or_before(start.in_binlog());
+        let observer = TransactionObserver::new(process, identity, Rules::new(&channel.subtask)?, &at);
+        let client = Box::pin(connect_binlog(&channel.source, identity, at)).await?;
+        Ok(Self {
+            topology: Arc::clone(topology),
+            key: server.key.clone(),
+            client,
+            observer,
+            checked: start,
+            expects_ddl: false,
+        })
+    }
+
+    /// Returns the first foreign write before `end`.
+    pub async fn first_write_before(
+        &mut self,
+        end: &BinlogPosition,
+    ) -> Result<Option<ForeignWrite>, Failure> {
+        while self.checked.in_binlog() < *end {
+            if let Some(write) = self.check_next_event().await? {
+                return Ok(Some(write));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for the next event or heartbeat, and returns the foreign write that it completes, if any.
+    pub async fn check_next_event(&mut self) -> Result<Option<ForeignWrite>, Failure> {
+        let mut found = None;
+        let reached = match self.observer.push_event(&next_event(&mut self.client).await?)? {
+            Observed::Transaction(transaction) if transaction.end > self.checked.in_binlog() => {
+                let tables = self.foreign_tables(&transaction)?;
+                let position = self.checked.moved_to(&transaction.start);
+                found =
+                    (!tables.is_empty()).then(|| ForeignWrite { position, tables: Vec::from_iter(tables) });
+                transaction.end
+            }
+            Observed::Heartbeat(position) => position,
+            Observed::Transaction(_) | Observed::Other => self.observer.position().clone(),
+        };
+        if !self.observer.in_transaction() && reached > self.checked.in_binlog() {
+            self.checked = self.checked.moved_to(&reached);
+        }
+        Ok(found)
+    }
+
+    /// Returns the migrated tables that a transaction changes, unless raft-dm wrote it. Each of raft-dm's transactions
+    /// also changes a meta table of its task.
+    fn foreign_tables(&mut self, transaction: &Transaction) -> Result<BTreeSet<String>, Failure> {
+        let (mut tables, mut is_replicated) = (BTreeSet::new(), false);
+        let mut events = transaction.events.read()?;
+        while let Some(event) = events.next_event()? {
+            let (map, kind) = match &event {
+                SpooledEvent::Excluded(rows) => (&rows.table, rows.kind),
+                SpooledEvent::Rows(rows) => (
+                    &rows.table,
+                    rows.decode().map_err(|e| corrupt_event_failure(transaction.end.text(), e))?.kind,
+                ),
+            };
+            let table = TableName::new(map.schema_lossy(), map.table_lossy());
+            match (self.meta_suffix(&table), kind) {
+                (Some(suffix), kind) => {
+                    is_replicated = true;
+                    if suffix == "_ddl" && kind != RowsKind::Delete {
+                        self.expects_ddl = kind == RowsKind::Write;
+                    }
+                }
+                (None, _) => _ = tables.insert(table),
+            }
+        }
+        self.expects_ddl |= is_replicated && !transaction.marker.ddl.is_empty();
+        if let Some(ddl) = &transaction.ddl
+            && !self.expects_ddl
+            && !ddl.sql.contains(OWN_STATEMENT_COMMENT)
+        {
+            let parts = ddl
+                .statements
+                .iter()
+                .filter(|part| part.kind.is_ddl() && part.kind != DdlKind::CreateDatabase);
+            // The original table of CREATE TABLE ... LIKE is only read.
+            let changed = |kind| if kind == DdlKind::CreateTableLike { 1 } else { usize::MAX };
+            tables.extend(parts.flat_map(|part| part.tables.iter().take(changed(part.kind))).cloned());
+        }
+        let channels = self.topology.channels_from(&self.key);
+        tables.retain(|table| {
+            table.schema != self.topology.meta_schema()
+                && channels.iter().any(|c| c.rules.migrates(table) || c.rules.may_be_lookalike(table))
+        });
+        let unknown = transaction.has_deferred_failure().then(|| UNKNOWN_TABLES.to_owned());
+        Ok(tables.iter().map(TableName::to_string).chain(unknown).filter(|_| !is_replicated).collect())
+    }
+
+    /// Returns the part after the task's name if `table` is a meta table of one of the cutover's tasks.
+    fn meta_suffix(&self, table: &TableName) -> Option<String> {
+        let cutover = &self.topology.cutover;
+        // The server may store names in lower case.
+        let name = table
+            .schema
+            .eq_ignore_ascii_case(self.topology.meta_schema())
+            .then(|| table.table.to_lowercase())?;
+        let tasks = cutover.reverse_tasks.iter().chain([&cutover.task]);
+        tasks
+            .filter_map(|task| name.strip_prefix(&task.to_lowercase()))
+            .min_by_key(|suffix| suffix.len())
+            .map(str::to_owned)
+    }
+}

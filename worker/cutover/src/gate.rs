@@ -1,0 +1,187 @@
+//! The connections through which a coordinator changes a server.
+//!
+//! Each connection holds a user lock. A new coordinator kills the holders and takes the locks, so no statement of its
+//! predecessor can run afterwards. A lost connection is never reopened silently: a live gate proves that the server
+//! has neither restarted nor been taken over.
+use std::time::Duration;
+
+use dm_dial::{Query as _, query_until_error};
+use dm_proto::error::Code;
+use dm_worker_db::{
+    connection::{self, convert_rows},
+    failure::{Failure, format_mysql_error},
+    source::{SourceIdentity, read_source_end},
+};
+use futures::future::{BoxFuture, try_join_all};
+use mysql_async::{Conn, Error, prelude::FromRow};
+use tokio::sync::Mutex;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{plan::Position, topology::Server};
+
+/// Triggers and counters are spread over this many connections.
+const CONNECTIONS: usize = 4;
+const QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+/// A statement that waits for a metadata lock blocks all later statements on its table.
+pub const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_timeout = 7200";
+/// MySQL's `ER_NO_SUCH_THREAD`.
+pub const NO_SUCH_THREAD: u16 = 1094;
+
+/// A connection whose errors name its server. A cancelled or timed-out query closes it.
+pub struct Link {
+    pub server: Server,
+    pub is_tidb: bool,
+    conn: Mutex<Option<Conn>>,
+}
+
+impl Link {
+    /// Connects, and reads the server's identity.
+    pub async fn open(server: &Server) -> Result<(Self, SourceIdentity), Failure> {
+        let name =
+            if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
+        let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
+        let mut link = Self { server: server.clone(), is_tidb: false, conn: Mutex::new(Some(conn)) };
+        link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await?;
+        let tidb = link
+            .rows::<(String, String)>(
+                "read the settings",
+                "SHOW VARIABLES WHERE Variable_name = 'tidb_txn_mode'",
+            )
+            .await?;
+        link.is_tidb = !tidb.is_empty();
+        let identity = link
+            .call("read the settings", |conn| Box::pin(async { Ok(SourceIdentity::read(conn).await) }))
+            .await??;
+        Ok((link, identity))
+    }
+
+    /// Runs `work` with a timeout. `action` completes the message "cannot ... on SERVER".
+    pub async fn call<T>(
+        &self,
+        action: &str,
+        work: impl for<'c> FnOnce(&'c mut Conn) -> BoxFuture<'c, mysql_async::Result<T>>,
+    ) -> Result<T, Failure> {
+        let mut slot = self.conn.lock().await;
+        let mut conn = slot.take().ok_or_else(|| self.failure(action, "the connection was lost"))?;
+        let result = tokio::time::timeout(QUERY_TIMEOUT, work(&mut conn)).await;
+        let result =
+            result.map_err(|_| self.failure(action, format!("timed out after {QUERY_TIMEOUT:?}")))?;
+        if matches!(result, Ok(_) | Err(Error::Server(_))) {
+            *slot = Some(conn);
+        }
+        result.map_err(|error| self.failure(action, format_mysql_error(&error)))
+    }
+
+    /// Runs statements in one request, up to the first error.
+    pub async fn execute(&self, action: &str, statements: &[String]) -> Result<(), Failure> {
+        self.execute_tolerating(action, statements, &[]).await.map(drop)
+    }
+
+    /// Like [`Self::execute`], but continues after the `tolerated` error numbers. Returns whether none occurred.
+    pub async fn execute_tolerating(
+        &self,
+        action: &str,
+        statements: &[String],
+        tolerated: &[u16],
+    ) -> Result<bool, Failure> {
+        let (mut done, mut is_clean) = (0, true);
+        while done < statements.len() {
+            let rest = statements[done..].to_vec();
+            let replies = self
+                .call(action, |conn| Box::pin(async move { query_until_error(conn, &rest).await }))
+                .await?;
+            done += replies.len();
+            match replies.into_iter().find_map(Result::err) {
+                Some(error) if tolerated.contains(&error.code) => is_clean = false,
+                Some(error) => return Err(self.failure(action, format_mysql_error(&Error::Server(error)))),
+                None => {}
+            }
+        }
+        Ok(is_clean)
+    }
+
+    pub async fn rows<T: FromRow + Send + 'static>(
+        &self,
+        action: &str,
+        sql: impl Into<String>,
+    ) -> Result<Vec<T>, Failure> {
+        let sql = sql.into();
+        self.call(action, |conn| Box::pin(async move { convert_rows(conn.query(sql).await?) })).await
+    }
+
+    /// Closes the connection, which releases its locks.
+    pub async fn close(&self) {
+        self.conn.lock().await.take();
+    }
+
+    pub fn failure(&self, action: &str, cause: impl std::fmt::Display) -> Failure {
+        Failure::new(Code::CutoverFailed, format!("cannot {action} on {}", self.server))
+            .scope(self.server.scope())
+            .cause(cause)
+    }
+
+    /// Takes a user lock, after killing its holder. The server releases the lock only after the holder's last statement.
+    async fn take_lock(&self, name: &str) -> Result<(), Failure> {
+        let action = "take over from the previous coordinator";
+        let holders = self.rows::<Option<u64>>(action, format!("SELECT IS_USED_LOCK('{name}')")).await?;
+        let kills: Vec<String> = holders.into_iter().flatten().map(|id| format!("KILL {id}")).collect();
+        self.execute_tolerating(action, &kills, &[NO_SUCH_THREAD]).await?;
+        match self.rows::<Option<u8>>(action, format!("SELECT GET_LOCK('{name}', 5)")).await?.as_slice() {
+            [Some(1)] => Ok(()),
+            _ => Err(self.failure(action, format!("another connection holds the user lock {name}"))),
+        }
+    }
+}
+
+/// The locked connections to one server.
+pub struct Gate {
+    pub identity: SourceIdentity,
+    /// Opens and closes the server. Its statements are short, so that a timeout of the switch rarely interrupts one.
+    pub main: Link,
+    /// The connections for the work that grows with the number of tables.
+    pub pool: Vec<Link>,
+}
+
+impl Gate {
+    /// Connects to a server, and disconnects any other coordinator of `task`.
+    pub async fn take(server: &Server, task: &str) -> Result<Self, Failure> {
+        let open = |number: usize| async move {
+            let (link, identity) = Link::open(server).await?;
+            // TiDB does not reveal the holder of a lock.
+            if !link.is_tidb {
+                let hash = xxh3_128(format!("{task}\0{}", server.key).as_bytes());
+                link.take_lock(&format!("raft-dm.cutover.{hash:032x}.{number}")).await?;
+            }
+            Ok::<_, Failure>((link, identity))
+        };
+        let ((main, identity), pool) =
+            tokio::try_join!(Box::pin(open(0)), try_join_all((1..=CONNECTIONS).map(open)))?;
+        Ok(Self { identity, main, pool: pool.into_iter().map(|(link, _)| link).collect() })
+    }
+
+    /// Returns whether no connection is known to be lost.
+    pub fn is_intact(&mut self) -> bool {
+        self.pool.iter_mut().chain([&mut self.main]).all(|link| link.conn.get_mut().is_some())
+    }
+
+    pub fn key(&self) -> &str {
+        &self.main.server.key
+    }
+
+    /// Fails if the server has restarted, or if another coordinator has taken the gate.
+    pub async fn verify(&self) -> Result<(), Failure> {
+        self.main.call("use the coordinator's connection", |conn| Box::pin(conn.ping())).await
+    }
+
+    pub async fn binlog_end(&self) -> Result<Position, Failure> {
+        binlog_end(&self.main, &self.identity).await
+    }
+}
+
+/// Reads the end of a server's binlog.
+pub async fn binlog_end(link: &Link, identity: &SourceIdentity) -> Result<Position, Failure> {
+    let (action, identity) = ("read the binlog position", identity.clone());
+    let end =
+        link.call(action, |conn| Box::pin(async move { Ok(read_source_end(conn, &identity).await) })).await?;
+    end.map(Position::from).map_err(|failure| link.failure(action, &failure.error.raw_cause))
+}

@@ -1,0 +1,140 @@
+//! Ends the sessions and transactions that can still write after their accounts are locked.
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_schema::TableName;
+use dm_worker_db::failure::Failure;
+use mysql_async::Row;
+use tokio::time::{Instant, sleep};
+
+use super::gate::{Link, NO_SUCH_THREAD, SESSION_SETTINGS};
+
+/// How long a stored program, a login or a prepared XA transaction may take to complete.
+const GRACE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A lock wait timeout and a deadlock.
+const LOCK_CONFLICTS: [u16; 2] = [1205, 1213];
+
+/// A row of the process list.
+pub struct Session {
+    pub id: u64,
+    pub user: String,
+    pub database: String,
+    command: String,
+}
+
+/// Lists the other client sessions and the running events. Without PROCESS, these are only the account's own.
+pub async fn list_sessions(link: &Link) -> Result<Vec<Session>, Failure> {
+    let sql = "SELECT ID, IFNULL(USER, ''), IFNULL(DB, ''), IFNULL(COMMAND, '') FROM information_schema.PROCESSLIST \
+               WHERE ID <> CONNECTION_ID() AND USER NOT IN ('system user', 'event_scheduler') \
+               AND COMMAND NOT LIKE 'Binlog Dump%'";
+    let rows = link.rows("list the sessions", sql).await?;
+    Ok(rows
+        .into_iter()
+        .map(|(id, user, database, command)| Session { id, user, database, command })
+        .collect())
+}
+
+/// Identifies the sessions that may write to the migrated tables. The process list shows user names, not accounts.
+#[derive(Default)]
+pub struct WriterSessions {
+    pub users: BTreeSet<String>,
+    /// If an anonymous account can write: all user names of the server. Any other name belongs to that account.
+    pub named_users: Option<BTreeSet<String>>,
+    /// The definer and the database of each stored program. While a program runs, the process
+    /// list shows these instead of the caller.
+    pub programs: BTreeSet<(String, String)>,
+    /// The procedure that a managed service provides instead of the privilege to kill.
+    pub kill_procedure: Option<String>,
+}
+
+impl WriterSessions {
+    /// Kills the writers' sessions and waits until they are gone. The caller must apply a timeout, because a large
+    /// transaction takes long to roll back.
+    pub async fn disconnect(&self, link: &Link) -> Result<(), Failure> {
+        // Without writers, the account may lack the privilege to kill. The check of the binlog detects a running event.
+        if self.users.is_empty() {
+            return Ok(());
+        }
+        let (started, mut killed) = (Instant::now(), BTreeSet::new());
+        let mut remaining = list_sessions(link).await?;
+        loop {
+            remaining.retain(|session| {
+                killed.contains(&session.id) || self.is_writer(session) || self.hides_its_user(session)
+            });
+            if remaining.is_empty() {
+                return Ok(());
+            }
+            let is_due = |session: &&Session| self.is_writer(session) || started.elapsed() > GRACE;
+            let kills: Vec<String> = remaining
+                .iter()
+                .filter(is_due)
+                .filter(|session| killed.insert(session.id))
+                .map(|session| self.kill_sql(session.id))
+                .collect();
+            link.execute_tolerating("close the writers' connections", &kills, &[NO_SUCH_THREAD]).await?;
+            sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
+            // A later login cannot be a writer's, but an earlier one may have returned from a hidden routine.
+            let watched: BTreeSet<u64> = remaining.iter().map(|session| session.id).collect();
+            remaining = list_sessions(link).await?;
+            remaining.retain(|session| watched.contains(&session.id) || self.is_writer(session));
+        }
+    }
+
+    fn is_writer(&self, session: &Session) -> bool {
+        self.users.contains(&session.user)
+            || self.named_users.as_ref().is_some_and(|named| !named.contains(&session.user))
+    }
+
+    /// Returns whether a session may be logging in, or running an event or a definer's program.
+    fn hides_its_user(&self, Session { user, database, command, .. }: &Session) -> bool {
+        user == "unauthenticated user"
+            || (command != "Sleep" && self.programs.contains(&(user.clone(), database.clone())))
+    }
+
+    fn kill_sql(&self, id: u64) -> String {
+        self.kill_procedure
+            .as_ref()
+            .map_or_else(|| format!("KILL {id}"), |procedure| format!("CALL {procedure}({id})"))
+    }
+}
+
+/// Runs statements that queue all later writes while they wait for earlier ones. Returns false if they gave up after a
+/// second.
+pub async fn try_blocking(link: &Link, action: &str, statements: Vec<String>) -> Result<bool, Failure> {
+    if statements.is_empty() {
+        return Ok(true);
+    }
+    let statements =
+        [vec!["SET SESSION lock_wait_timeout = 1".to_owned()], statements, vec![SESSION_SETTINGS.to_owned()]];
+    link.execute_tolerating(action, &statements.concat(), &LOCK_CONFLICTS).await
+}
+
+/// Waits for the transactions that have written to `tables`, and blocks new ones until [`unlock_tables`]. Returns
+/// false if a transaction stays open.
+pub async fn lock_tables(link: &Link, tables: &[TableName]) -> Result<bool, Failure> {
+    let locks: Vec<String> = tables.iter().map(|table| format!("{} READ", table.quoted())).collect();
+    let statement = (!locks.is_empty()).then(|| format!("LOCK TABLES {}", locks.join(", ")));
+    try_blocking(link, "wait for open transactions", Vec::from_iter(statement)).await
+}
+
+pub async fn unlock_tables(link: &Link) -> Result<(), Failure> {
+    link.execute("unlock the tables", &["UNLOCK TABLES".to_owned()]).await
+}
+
+/// Returns the ids of the XA transactions that stay prepared throughout a short wait.
+pub async fn undecided_xa(link: &Link) -> Result<Vec<String>, Failure> {
+    let list = || async {
+        let rows: Vec<Row> = link.rows("list the prepared XA transactions", "XA RECOVER").await?;
+        let id = |row: &Row| {
+            row.get_opt::<Vec<u8>, _>(3).and_then(Result::ok).unwrap_or_default().escape_ascii().to_string()
+        };
+        Ok::<Vec<String>, Failure>(rows.iter().map(id).collect())
+    };
+    let (started, mut undecided) = (Instant::now(), list().await?);
+    while !undecided.is_empty() && started.elapsed() < GRACE {
+        sleep(POLL_INTERVAL).await;
+        let prepared = list().await?;
+        undecided.retain(|id| prepared.contains(id));
+    }
+    Ok(undecided)
+}

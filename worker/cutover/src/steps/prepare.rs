@@ -1,0 +1,117 @@
+//! The work that is done while the application still writes.
+use std::sync::Arc;
+
+use dm_proto::{config::ObjectGroup, error::Code, worker::CutoverStep};
+use dm_worker_db::failure::Failure;
+use dm_worker_objects::prepare_switch;
+use futures::future::try_join_all;
+use tracing::info;
+
+use super::Steps;
+use crate::{
+    checklist::{Checklist, plan_opening},
+    counters::Counters,
+    protocol::StepResult,
+    topology::Side,
+    triggers::{SavedTriggers, qualified_name},
+};
+
+pub async fn prepare(steps: &mut Steps) -> StepResult {
+    let topology = Arc::clone(&steps.topology);
+    let Checklist { checks, plan, surveys } =
+        Box::pin(Checklist::run(&steps.process, &topology, &steps.plan, false)).await?;
+    if let Some(blocker) = checks.into_iter().find(|check| check.is_blocker()) {
+        return Err(Failure::new(Code::CutoverBlocked, blocker.message));
+    }
+    if !steps.confirmed_digest.is_empty() && plan.digest(&topology) != steps.confirmed_digest {
+        let side = topology.name_of(Side::Old);
+        let message =
+            format!("accounts, events or settings of the {side} have changed since the checklist was shown");
+        return Err(Failure::new(Code::CutoverBlocked, message).workaround("Start the switch again."));
+    }
+    (steps.plan, steps.surveys) = (plan, surveys);
+    copy_objects(steps).await?;
+    for server in topology.servers_of(Side::New) {
+        // The accounts and events to open may exist only now.
+        let mut plan = steps.plan.server(&server.key);
+        plan_opening(
+            &steps.gate(&server.key)?.main,
+            &topology,
+            &steps.plan,
+            steps.survey(&server.key)?,
+            &mut plan,
+        )
+        .await?;
+        let triggers = steps.triggers.get(&server.key).into_iter().flatten().map(qualified_name);
+        plan.triggers = triggers.map(|name| (name.schema, name.table)).collect();
+        steps.plan.servers.insert(server.key.clone(), plan);
+    }
+    read_counters(steps).await?;
+    let step = steps
+        .step("The checks have passed, and the objects are ready. The application still writes.".to_owned());
+    for server in step.servers.iter().filter(|server| server.old_side) {
+        info!(
+            server = server.address,
+            sql = server.open_sql.join("; "),
+            "these statements reopen the server by hand"
+        );
+    }
+    Ok(CutoverStep { changes: steps.audit(Side::New, |plan| plan.durably(plan.lock_sql())), ..step })
+}
+
+/// Brings the new side's objects up to date, and collects the triggers that sealing creates.
+async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
+    let topology = Arc::clone(&steps.topology);
+    for channel in topology.channels() {
+        // The objects are copied on other connections, which a successor does not kill.
+        steps.gate(&channel.to)?.verify().await?;
+        let mut triggers = Box::pin(prepare_switch(&channel.source, &channel.subtask)).await?;
+        if !channel.subtask.objects.contains(&ObjectGroup::Triggers)
+            && steps.plan.idle.contains_key(&channel.to)
+        {
+            triggers =
+                SavedTriggers::new(&steps.gate(&channel.to)?.main, &topology, steps.plan.idle_switch_id)
+                    .read()
+                    .await?;
+        }
+        let all = steps.triggers.entry(channel.to.clone()).or_default();
+        for trigger in triggers {
+            match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
+                None => all.push(trigger),
+                // The shards of a merged table have the same triggers.
+                Some(known) if serde_json::json!(known) == serde_json::json!(trigger) => {}
+                Some(_) => {
+                    let message =
+                        format!("the sources have different triggers named {}", qualified_name(&trigger));
+                    return Err(Failure::new(Code::CutoverBlocked, message)
+                        .workaround("Make these triggers identical, or rename one of them."));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {
+    let mut reads = Vec::new();
+    for channel in steps.topology.channels() {
+        let survey = steps.survey(&channel.from)?;
+        reads.push(Counters::read(steps.gate(&channel.from)?, channel, &survey.schemas, &survey.sequences));
+    }
+    let read = try_join_all(reads).await?;
+    for (channel, counters) in steps.topology.channels().iter().zip(read) {
+        steps.counters.entry(channel.to.clone()).or_default().merge(counters);
+    }
+    Ok(())
+}
+
+/// Raises the new side's counters to the values that were last read, and returns how many were behind.
+pub async fn raise_counters(steps: &mut Steps) -> Result<usize, Failure> {
+    let (mut all, mut runs) = (std::mem::take(&mut steps.counters), Vec::new());
+    for (key, counters) in &mut all {
+        runs.push(counters.raise(steps.gate(key)?));
+    }
+    let raised = try_join_all(runs).await?;
+    steps.counters = all;
+    Ok(raised.into_iter().sum())
+}

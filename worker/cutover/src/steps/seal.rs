@@ -1,0 +1,111 @@
+//! Completes the new side while no side accepts writes, and undoes that.
+use dm_proto::{error::Code, pb::CutoverStage, worker::CutoverStep};
+use dm_schema::TableName;
+use dm_target::SealSql;
+use dm_worker_core::guards::format_name_list;
+use dm_worker_db::failure::Failure;
+
+use super::{Steps, prepare::raise_counters};
+use crate::{
+    foreign_writes::WriteDetector,
+    gate::Gate,
+    plan::{Position, ServerPlan},
+    protocol::StepResult,
+    topology::Side,
+    triggers::{create_triggers, drop_triggers},
+};
+
+pub async fn seal(steps: &mut Steps) -> StepResult {
+    let raised = raise_counters(steps).await?;
+    let shared = &*steps;
+    let ends = shared.on_each(Side::New, |gate, plan| Box::pin(seal_server(shared, gate, plan))).await?;
+    let idle =
+        shared.on_each(Side::Old, |gate, plan| Box::pin(ensure_still_closed(shared, gate, plan))).await?;
+    for (key, end) in ends {
+        steps.plan.servers.entry(key).or_default().position = end;
+    }
+    let triggers: usize = steps.triggers.values().map(Vec::len).sum();
+    let side = steps.topology.name_of(Side::New);
+    let event = format!(
+        "Point of no return: the {side} is in charge. Triggers created: {triggers}. Counters raised: {raised}."
+    );
+    // The idle side changes only if this step is committed, so an undo must not find the change in memory.
+    let mut plan = steps.plan.clone();
+    (plan.idle_switch_id, plan.idle) = (plan.switch_id, idle);
+    Ok(CutoverStep { plan: Some(plan.to_json()), ..steps.step(event) })
+}
+
+/// Returns the statements about the seals of the subtasks that write to the gate's server.
+pub fn seals(steps: &Steps, gate: &Gate) -> Vec<SealSql> {
+    let subtasks = steps
+        .topology
+        .channels()
+        .iter()
+        .filter(|channel| channel.to == gate.key())
+        .map(|channel| &channel.subtask);
+    subtasks.map(|subtask| SealSql::new(&subtask.meta_schema, &subtask.task, &subtask.source_id)).collect()
+}
+
+/// Creates the triggers and writes the seals. Returns the position from which the application's writes will follow.
+async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Option<Position>, Failure> {
+    // A worker that received the source during the drain may be running the subtask again.
+    let fences: Vec<String> = seals(steps, gate).into_iter().flat_map(|seal| seal.begin).collect();
+    gate.main.execute("fence the task", &fences).await?;
+    create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
+    let completions = seals(steps, gate).into_iter().map(|seal| seal.complete).collect();
+    gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
+    if steps.survey(gate.key())?.shows_binlog_position() {
+        gate.binlog_end().await.map(Some)
+    } else {
+        Ok(None)
+    }
+}
+
+/// Fails if a migrated table has changed since the server was closed. Otherwise returns `plan`.
+async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<ServerPlan, Failure> {
+    // A session that was running a routine may have been mistaken for its definer's.
+    let survey = steps.survey(gate.key())?;
+    survey.writers.disconnect(&gate.main).await?;
+    if let Some(event) = survey.read_events(&gate.main).await?.iter().find(|event| event.enabled) {
+        let message = format!("event {} was enabled on {} during the switch", event.name, gate.main.server);
+        return Err(Failure::new(Code::CutoverFailed, message).workaround("Start the switch again."));
+    }
+    let (server, closed, end) =
+        (&gate.main.server, plan.position.clone().unwrap_or_default(), gate.binlog_end().await?);
+    if end.in_binlog() == closed.in_binlog() {
+        return Ok(plan);
+    }
+    let mut detector =
+        WriteDetector::open(&steps.process, &steps.topology, server, &gate.identity, closed).await?;
+    let Some(write) = detector.first_write_before(&end.in_binlog()).await? else { return Ok(plan) };
+    let (tables, position) = (format_name_list(&write.tables), write.position.to_wire());
+    Err(Failure::new(Code::CutoverFailed, format!("writes have not stopped: {server} changed {tables} at {position}")).workaround(
+        "Stop that client, then start the switch again. The task's own account and the accounts in `--admin` are never \
+         locked, so the application must not use them.",
+    ))
+}
+
+pub async fn unseal(steps: &Steps) -> StepResult {
+    // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
+    let began_sealing =
+        steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
+    let restored = steps.on_each(Side::New, |gate, plan| {
+        Box::pin(async move {
+            let names = plan
+                .triggers
+                .iter()
+                .filter(|_| began_sealing)
+                .map(|(schema, name)| TableName::new(schema, name))
+                .collect();
+            drop_triggers(&gate.main, names).await?;
+            let statements =
+                seals(steps, gate).into_iter().map(|seal| seal.delete).chain(plan.unlock_sql()).collect();
+            gate.main.execute("undo the switch", &plan.durably(statements)).await
+        })
+    });
+    restored.await?;
+    Ok(CutoverStep {
+        changes: steps.audit(Side::New, |plan| plan.durably(plan.unlock_sql())),
+        ..CutoverStep::default()
+    })
+}

@@ -1,0 +1,142 @@
+//! The servers of a cutover, and the subtasks that replicate between them.
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+use dm_proto::{
+    config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
+    error::{Code, Scope},
+    pb,
+    worker::{AssignedCutover, SubtaskFiles},
+};
+use dm_worker_core::rules::Rules;
+use dm_worker_db::failure::Failure;
+
+/// The key of the task's target. The key of a source is its id.
+pub const TARGET: &str = "";
+
+/// The role of a server in one switch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    /// The switch closes the server.
+    Old,
+    /// The switch opens the server.
+    New,
+}
+
+/// A source or the target of the task.
+#[derive(Clone)]
+pub struct Server {
+    pub key: String,
+    pub endpoint: Endpoint,
+    pub side: Side,
+}
+
+impl Server {
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.endpoint.host, self.endpoint.port)
+    }
+
+    pub fn scope(&self) -> Scope {
+        if self.key == TARGET { Scope::Downstream } else { Scope::Upstream }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.key.as_str() {
+            TARGET => write!(f, "the target ({})", self.address()),
+            id => write!(f, "source {id} ({})", self.address()),
+        }
+    }
+}
+
+/// The subtask that replicates between one source and the target, in one direction.
+pub struct Channel {
+    /// The id of that source.
+    pub key: String,
+    /// The key of the server that the subtask reads.
+    pub from: String,
+    /// The key of the server to which the subtask writes.
+    pub to: String,
+    pub source: Arc<SourceConfig>,
+    pub subtask: SubtaskConfig,
+    pub rules: Rules,
+}
+
+/// The parsed files of a cutover.
+#[derive(Default)]
+pub struct Topology {
+    pub cutover: pb::Cutover,
+    pub options: pb::CutoverOptions,
+    /// The sources in the order of their ids, then the target.
+    pub servers: Vec<Server>,
+    pub forward: Vec<Channel>,
+    /// The reverse tasks that exist.
+    pub reverse: Vec<Channel>,
+}
+
+impl Topology {
+    pub fn parse(assigned: &AssignedCutover) -> Result<Self, Failure> {
+        let cutover = assigned.record.as_ref().and_then(|record| record.cutover.clone()).unwrap_or_default();
+        let options = cutover.options.clone().unwrap_or_default();
+        let (forward, reverse) =
+            (parse_channels(&assigned.forward, false)?, parse_channels(&assigned.reverse, true)?);
+        let (sources_side, target_side) =
+            if options.back { (Side::New, Side::Old) } else { (Side::Old, Side::New) };
+        let server = |key: &str, endpoint: &Endpoint, side| Server {
+            key: key.to_owned(),
+            endpoint: endpoint.clone(),
+            side,
+        };
+        let sources = forward.iter().map(|channel| server(&channel.key, &channel.source.from, sources_side));
+        let target = forward.first().map(|channel| server(TARGET, &channel.subtask.target, target_side));
+        Ok(Self { servers: sources.chain(target).collect(), cutover, options, forward, reverse })
+    }
+
+    /// Returns the subtasks from the old side to the new side.
+    pub fn channels(&self) -> &[Channel] {
+        if self.options.back { &self.reverse } else { &self.forward }
+    }
+
+    /// Returns the subtasks of either direction that read the server `key`.
+    pub fn channels_from(&self, key: &str) -> Vec<&Channel> {
+        self.forward.iter().chain(&self.reverse).filter(|channel| channel.from == key).collect()
+    }
+
+    pub fn servers_of(&self, side: Side) -> Vec<&Server> {
+        self.servers.iter().filter(|server| server.side == side).collect()
+    }
+
+    /// Returns "source" or "target", for messages.
+    pub fn name_of(&self, side: Side) -> &'static str {
+        if (side == Side::Old) == self.options.back { "target" } else { "source" }
+    }
+
+    /// Returns the database of the meta tables, which is the same on both sides.
+    pub fn meta_schema(&self) -> &str {
+        self.forward.first().map_or("", |channel| &channel.subtask.meta_schema)
+    }
+}
+
+fn parse_channels(files: &BTreeMap<String, SubtaskFiles>, is_reverse: bool) -> Result<Vec<Channel>, Failure> {
+    let parse = |(key, files): (&String, &SubtaskFiles)| {
+        let source = SourceConfig::parse(&files.source_config)?;
+        let subtask = TaskConfig::parse(&files.task_config)?.subtask(&source.source_id).ok_or_else(|| {
+            Failure::new(
+                Code::SubtaskNotFound,
+                format!("source {} is not in the task's `mysql-instances`", source.source_id),
+            )
+        })?;
+        let subtask = subtask.with_source(&source);
+        let (from, to) =
+            if is_reverse { (TARGET.to_owned(), key.clone()) } else { (key.clone(), TARGET.to_owned()) };
+        Ok(Channel {
+            key: key.clone(),
+            from,
+            to,
+            source: Arc::new(source),
+            rules: Rules::new(&subtask)?,
+            subtask,
+        })
+    };
+    files.iter().map(parse).collect()
+}

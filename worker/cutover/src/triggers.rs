@@ -1,0 +1,179 @@
+//! Creates the new side's triggers, and keeps the idle side's triggers in `<task>_triggers` while rows are replicated
+//! to it.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::{TableName, quote_identifier, quote_string};
+use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
+use dm_worker_db::{
+    catalog,
+    connection::{BatchQuery, is_missing_object_code},
+    failure::Failure,
+};
+use dm_worker_objects::{Trigger, read_triggers};
+use futures::future::try_join_all;
+use mysql_async::Error;
+
+use super::{
+    gate::{Gate, Link},
+    topology::{Channel, Topology},
+};
+
+/// MySQL's `ER_BAD_FIELD_ERROR`.
+const UNKNOWN_COLUMN: u16 = 1054;
+
+/// Creates triggers concurrently. The triggers of one table share a connection, because their order matters.
+pub async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Failure> {
+    let mut by_table: BTreeMap<&TableName, Vec<Trigger>> = BTreeMap::new();
+    for trigger in triggers {
+        by_table.entry(&trigger.table).or_default().push(trigger.clone());
+    }
+    let mut shares = vec![Vec::new(); gate.pool.len()];
+    for (number, triggers) in by_table.into_values().enumerate() {
+        shares[number % gate.pool.len()].extend(triggers);
+    }
+    let runs: Vec<_> =
+        gate.pool.iter().zip(shares).map(|(link, share)| create_in_order(link, share)).collect();
+    try_join_all(runs).await.map(drop)
+}
+
+async fn create_in_order(link: &Link, triggers: Vec<Trigger>) -> Result<(), Failure> {
+    for trigger in triggers {
+        let action = format!("create trigger {}", qualified_name(&trigger));
+        link.call(&action, |conn| Box::pin(async move { trigger.create(conn).await })).await?;
+    }
+    Ok(())
+}
+
+/// Drops those of the named triggers that exist.
+pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Failure> {
+    for name in names {
+        let statement = format!("DROP TRIGGER IF EXISTS {}", name.quoted());
+        link.execute_tolerating(
+            &format!("drop trigger {name}"),
+            &[statement],
+            &[dm_worker_db::connection::UNKNOWN_DATABASE],
+        )
+        .await?;
+    }
+    Ok(())
+}
+
+pub fn qualified_name(trigger: &Trigger) -> TableName {
+    TableName::new(&trigger.table.schema, &trigger.name)
+}
+
+/// Reads the triggers of the tables that `channels` replicate from the server.
+async fn read_migrated_triggers(link: &Link, channels: &[&Channel]) -> Result<Vec<Trigger>, Failure> {
+    let action = "read the triggers";
+    let migrates = |name: &TableName| channels.iter().any(|channel| channel.rules.migrates(name));
+    let tables = link.call(action, |conn| Box::pin(catalog::list_user_tables(conn))).await?;
+    for channel in channels {
+        read_lookalikes(&channel.rules, &channel.subtask, &tables).await?;
+    }
+    let schemas: BTreeSet<String> = tables.into_iter().filter(migrates).map(|table| table.schema).collect();
+    let mut triggers =
+        link.call(action, |conn| Box::pin(async move { read_triggers(conn, &schemas).await })).await?;
+    triggers.retain(|trigger| migrates(&trigger.table));
+    Ok(triggers)
+}
+
+/// The triggers that one switch has removed from one server.
+pub struct SavedTriggers<'a> {
+    link: &'a Link,
+    topology: &'a Topology,
+    switch_id: u64,
+    pub table: TableName,
+}
+
+impl<'a> SavedTriggers<'a> {
+    pub fn new(link: &'a Link, topology: &'a Topology, switch_id: u64) -> Self {
+        let table = TableName::new(topology.meta_schema(), format!("{}_triggers", topology.cutover.task));
+        Self { link, topology, switch_id, table }
+    }
+
+    /// Returns the saved triggers in the order of their creation.
+    pub async fn read(&self) -> Result<Vec<Trigger>, Failure> {
+        let action = format!("read the saved triggers from {}", self.table);
+        let sql = format!(
+            "SELECT `definition` FROM {} WHERE `source_id` = {} AND `switch_id` = {} ORDER BY `ordinal`",
+            self.table.quoted(),
+            quote_string(&self.link.server.key),
+            self.switch_id
+        );
+        let rows: Vec<String> = self.link.call(&action, |conn| Box::pin(conn.query_rows(sql))).await?;
+        rows.iter()
+            .map(|json| serde_json::from_str(json).map_err(|error| self.link.failure(&action, error)))
+            .collect()
+    }
+
+    /// Saves and then drops the triggers of the migrated tables, and returns their number. `durably` wraps the commit.
+    pub async fn save_and_drop(
+        &self,
+        durably: impl FnOnce(Vec<String>) -> Vec<String>,
+    ) -> Result<usize, Failure> {
+        let existing =
+            read_migrated_triggers(self.link, &self.topology.channels_from(&self.link.server.key)).await?;
+        // An earlier attempt may have dropped some triggers already.
+        let mut triggers = self.read().await?;
+        let saved: BTreeSet<TableName> = triggers.iter().map(qualified_name).collect();
+        triggers.extend(existing.iter().filter(|trigger| !saved.contains(&qualified_name(trigger))).cloned());
+        if !existing.is_empty() {
+            let action = format!("save the triggers in {}", self.table);
+            for statement in self.save_sql(&triggers) {
+                self.link.execute(&action, &[statement]).await?;
+            }
+            self.link.execute(&action, &durably(vec!["COMMIT".to_owned()])).await?;
+            drop_triggers(self.link, existing.iter().map(qualified_name).collect()).await?;
+        }
+        Ok(triggers.len())
+    }
+
+    /// Returns the statements that replace the saved triggers, without the COMMIT.
+    fn save_sql(&self, triggers: &[Trigger]) -> Vec<String> {
+        let (table, source) = (self.table.quoted(), quote_string(&self.link.server.key));
+        let mut statements = vec![
+            // DDL would commit the incomplete transaction of a failed attempt.
+            "ROLLBACK".to_owned(),
+            format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&self.table.schema)),
+            format!(
+                "CREATE TABLE IF NOT EXISTS {table} (`source_id` VARCHAR(64) NOT NULL, `switch_id` BIGINT UNSIGNED NOT NULL, \
+                 `ordinal` INT UNSIGNED NOT NULL, `definition` LONGTEXT NOT NULL, \
+                 PRIMARY KEY (`source_id`, `switch_id`, `ordinal`)) ENGINE=InnoDB CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
+            ),
+            "BEGIN".to_owned(),
+        ];
+        statements.extend(triggers.iter().enumerate().map(|(ordinal, trigger)| {
+            let json = quote_string(&serde_json::json!(trigger).to_string());
+            format!("REPLACE INTO {table} VALUES ({source}, {}, {ordinal}, {json})", self.switch_id)
+        }));
+        statements
+    }
+
+    /// Creates the saved triggers again. Returns their number, and the names of those that replicated DDL has left
+    /// without their table or column.
+    pub async fn restore(&self) -> Result<(usize, Vec<String>), Failure> {
+        let (triggers, mut obsolete) = (self.read().await?, Vec::new());
+        let count = triggers.len();
+        drop_triggers(self.link, triggers.iter().map(qualified_name).collect()).await?;
+        for trigger in triggers {
+            let (name, action) =
+                (qualified_name(&trigger), format!("restore trigger {}", qualified_name(&trigger)));
+            let created = self.link.call(&action, |conn| {
+                Box::pin(async move {
+                    match trigger.create(conn).await {
+                        Err(Error::Server(e))
+                            if is_missing_object_code(e.code) || e.code == UNKNOWN_COLUMN =>
+                        {
+                            Ok(false)
+                        }
+                        result => result.map(|()| true),
+                    }
+                })
+            });
+            if !created.await? {
+                obsolete.push(name.to_string());
+            }
+        }
+        Ok((count - obsolete.len(), obsolete))
+    }
+}

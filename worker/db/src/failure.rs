@@ -1,0 +1,346 @@
+//! The worker's error type: an error in DM's form, together with a retry policy.
+use std::fmt;
+
+use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_proto::{
+    error::{Code, Error, Scope, Verdict},
+    pb::MissingGrant,
+    worker::StopPoint,
+};
+use dm_schema::TableModel;
+
+/// The workaround for a table whose definition on the target cannot be parsed.
+pub const UNPARSEABLE_TARGET_TABLE_WORKAROUND: &str = "Remove the unsupported clause from the table on the \
+    target and run `resume-task`, or exclude the table with `block-allow-list`. Report a bug with the output \
+    of `SHOW CREATE TABLE`. Skipping a transaction does not fix this error, and loses its changes.";
+
+/// The workaround for a GTID set that the source reported, and that the user therefore cannot correct.
+pub const UNPARSEABLE_GTIDS_WORKAROUND: &str = "Check that the source is a supported version of MySQL or \
+    MariaDB. If it is, report a bug, and include the server version and this error.";
+
+/// How the worker reacts to a failure. The code that creates the failure chooses the policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RetryPolicy {
+    /// Retry after a delay, and give up after several consecutive identical failures.
+    Retry,
+    /// A server is unavailable. Retry without limit and with backoff. After a while the task is shown as
+    /// paused.
+    Unreachable,
+    /// The operator must fix the cause and resume the task.
+    Manual,
+    /// The target has recorded this higher epoch. Only a new assignment of the source can resume the subtask.
+    Fenced(u64),
+    /// The source closed the binlog stream because another client connected with the same server id. Resume
+    /// only after a leader has confirmed the assignment. Otherwise two workers would disconnect each other
+    /// forever.
+    Displaced,
+}
+
+/// An error together with its retry policy.
+///
+/// The message says what failed on which object, the cause is the server's own error, and the workaround says
+/// what to do.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Failure {
+    pub error: Error,
+    pub retry_policy: RetryPolicy,
+    /// The binlog position of the transaction that caused the failure, if there is one.
+    pub stop_point: Option<Box<StopPoint>>,
+    /// The id of the other cluster, if that cluster owns the task on the target.
+    pub owner_cluster: Option<String>,
+    /// Whether the workaround tells the operator to empty the target tables and copy them again.
+    pub advises_reload: bool,
+    /// The GRANT statements that the workaround advises.
+    pub grants: Vec<MissingGrant>,
+    /// Whether skipping the transaction would only lose its changes, because the next one would fail in the same way.
+    pub forbids_skip: bool,
+    /// The cause that a statement can repair, and the part of the workaround that this statement replaces.
+    pub repair: Option<Box<(Repair, String)>>,
+}
+
+/// A cause of a failure for which [`dm_worker::advice`] can build the statement that removes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Repair {
+    /// The account on the server in the error's scope lacks a privilege.
+    Privileges,
+    /// The target table with this quoted name does not accept the source's rows.
+    Table {
+        target: String,
+        defect: TableDefect,
+        /// The source's definition at the failed position, if it is known.
+        tracked: Option<Box<TableModel>>,
+    },
+}
+
+/// Why a target table does not accept rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TableDefect {
+    /// The table or one of its columns does not exist.
+    Missing,
+    /// A column cannot hold a value. The server's errors have no field for the column's name.
+    Narrow(Option<String>),
+    /// A column that only the target has requires a value.
+    RequiredColumn,
+}
+
+// The generated `StopPoint` lacks `Eq`, although it has no floating-point field.
+impl Eq for Failure {}
+
+/// The codes whose default workaround is to copy the tables again.
+const RELOAD_CODES: [Code; 6] = [
+    Code::CheckpointBroken,
+    Code::MetaMissingAtTarget,
+    Code::LoadNotRestartable,
+    Code::SourceIdentityChanged,
+    Code::SourceLacksTransactions,
+    Code::WorkerTooOld,
+];
+
+impl Failure {
+    /// Creates a failure with the default scope, workaround and retry policy of `code`.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Error::new(code, message).into()
+    }
+
+    /// Sets the underlying error, which is usually the server's own text.
+    #[must_use]
+    pub fn cause(mut self, cause: impl fmt::Display) -> Self {
+        self.error = self.error.with_cause(cause);
+        self
+    }
+
+    /// Sets where the failure occurred: on the source, on the target or internally.
+    #[must_use]
+    pub fn scope(mut self, scope: Scope) -> Self {
+        self.error = self.error.with_scope(scope);
+        self
+    }
+
+    /// Replaces the workaround with one that does not involve copying all tables again.
+    #[must_use]
+    pub fn workaround(mut self, text: impl Into<String>) -> Self {
+        (self.advises_reload, self.repair) = (false, None);
+        self.edit_workaround(|_| text.into())
+    }
+
+    /// Replaces the workaround with one that tells the operator to copy the tables again.
+    #[must_use]
+    pub fn reload_workaround(mut self, text: impl Into<String>) -> Self {
+        self.advises_reload = true;
+        self.edit_workaround(|_| text.into())
+    }
+
+    /// Builds a new workaround from the current text, and keeps [`Self::advises_reload`] unchanged.
+    #[must_use]
+    pub fn edit_workaround(mut self, edit: impl FnOnce(&str) -> String) -> Self {
+        let text = edit(&self.error.workaround);
+        self.error = self.error.with_workaround(text);
+        self
+    }
+
+    /// Marks the failure as one that `binlog skip` does not resolve.
+    #[must_use]
+    pub fn without_skip(self) -> Self {
+        Self { forbids_skip: true, ..self }
+    }
+
+    /// Marks the failure as caused by a missing privilege.
+    #[must_use]
+    pub fn missing_privilege(self) -> Self {
+        self.workaround("Grant the missing privilege to the account, then run `resume-task`.")
+            .without_skip()
+            .with_repair(Repair::Privileges)
+    }
+
+    /// Marks the failure as caused by the definition of the target table with the quoted name `target`.
+    #[must_use]
+    pub fn table_defect(mut self, target: String, defect: TableDefect) -> Self {
+        // The other defects affect only some rows, which the user may prefer to lose.
+        self.forbids_skip |= defect == TableDefect::Missing;
+        self.with_repair(Repair::Table { target, defect, tracked: None })
+    }
+
+    /// Adds the source's definition to a [`Self::table_defect`]. The source may have altered the table since.
+    #[must_use]
+    pub fn with_source_definition(mut self, model: &TableModel) -> Self {
+        if let Some((Repair::Table { tracked, .. }, _)) = self.repair.as_deref_mut() {
+            *tracked = Some(Box::new(model.clone()));
+        }
+        self
+    }
+
+    /// Lets the exact statement for `repair` replace the current workaround, if the servers confirm that cause.
+    #[must_use]
+    pub fn with_repair(self, repair: Repair) -> Self {
+        Self { repair: Some(Box::new((repair, self.error.workaround.to_string()))), ..self }
+    }
+
+    /// Sets the binlog position of the transaction that caused the failure.
+    #[must_use]
+    pub fn at(mut self, at: StopPoint) -> Self {
+        self.stop_point = Some(Box::new(at));
+        self
+    }
+
+    /// Records the GRANT statements that fix the failure on `server`, and advises them.
+    #[must_use]
+    pub fn advise_grants(mut self, server: Scope, statements: Vec<String>) -> Self {
+        let advice = format!("Run \"{};\" on the {}.", statements.join("; "), server_role(server));
+        let on_target = server == Scope::Downstream;
+        self.grants = statements.into_iter().map(|statement| MissingGrant { on_target, statement }).collect();
+        self.scope(server).workaround(advice)
+    }
+
+    /// Creates a failure for a violated invariant, which is a bug in this program.
+    pub fn internal(message: impl Into<String>) -> Self {
+        Self::new(Code::Internal, message)
+    }
+
+    /// Overrides the default retry policy of the error code.
+    #[must_use]
+    pub fn retry_policy(mut self, policy: RetryPolicy) -> Self {
+        self.retry_policy = policy;
+        self.error = self.error.with_verdict(match policy {
+            RetryPolicy::Manual => Verdict::NeedsPerson,
+            RetryPolicy::Retry
+            | RetryPolicy::Unreachable
+            | RetryPolicy::Fenced(_)
+            | RetryPolicy::Displaced => Verdict::Retryable,
+        });
+        self
+    }
+
+    /// Appends to the workaround that the task retries automatically and need not be resumed.
+    #[must_use]
+    pub fn with_auto_retry_note(mut self) -> Self {
+        let advice = self.error.workaround.trim_end();
+        let separator = if advice.is_empty() { "" } else { " " };
+        let text = format!(
+            "{advice}{separator}The task retries every few seconds, and resumes automatically when the \
+             problem is resolved."
+        );
+        self.error = self.error.with_workaround(text);
+        self
+    }
+
+    /// Prefixes the message with `context` and a colon.
+    #[must_use]
+    pub fn context(mut self, context: impl fmt::Display) -> Self {
+        self.error = self.error.annotate(context);
+        self
+    }
+
+    /// Returns the message followed by the cause, without the error code and the workaround.
+    pub fn message_with_cause(&self) -> String {
+        match self.error.raw_cause.as_str() {
+            "" => self.error.message.clone(),
+            cause => format!("{}: {cause}", self.error.message),
+        }
+    }
+
+    /// Returns whether two failures have the same code, message and cause. Retries stop after several such
+    /// failures in a row.
+    pub fn is_same_error(&self, other: &Self) -> bool {
+        self.error.code == other.error.code
+            && self.error.message == other.error.message
+            && self.error.raw_cause == other.error.raw_cause
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        let connection = [Code::DatabaseOpen, Code::DatabaseBadConnection, Code::DatabaseInvalidConnection];
+        let retry_policy = match error.verdict {
+            Verdict::Retryable if connection.iter().any(|c| error.is(*c)) => RetryPolicy::Unreachable,
+            Verdict::Retryable => RetryPolicy::Retry,
+            Verdict::NeedsPerson | Verdict::Fatal => RetryPolicy::Manual,
+        };
+        let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
+        let forbids_skip = error.is(Code::ReplayNotPossible);
+        Self {
+            error,
+            retry_policy,
+            stop_point: None,
+            owner_cluster: None,
+            advises_reload,
+            grants: Vec::new(),
+            forbids_skip,
+            repair: None,
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.error.fmt(f)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// Formats a database error as DM does: `Error 1049 (42000): Unknown database 'x'`.
+pub fn format_mysql_error(error: &mysql_async::Error) -> String {
+    match error {
+        mysql_async::Error::Server(e) => format!("Error {} ({}): {}", e.code, e.state, e.message),
+        other => other.to_string(),
+    }
+}
+
+/// Returns the workaround if the MySQL error number means a rejected login. The server reports a missing
+/// client certificate with the same error as a wrong password.
+pub fn login_workaround(code: u16) -> Option<&'static str> {
+    match code {
+        1045 => Some(
+            "Check the user name and the password. If the server requires TLS or the account has REQUIRE \
+             SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
+             `ssl-cert` and `ssl-key` in that block.",
+        ),
+        SECURE_TRANSPORT_REQUIRED => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
+        _ => None,
+    }
+}
+
+/// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
+pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
+
+/// MySQL's errors for a missing privilege on a database, a table, a column or the server.
+pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
+
+/// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
+/// what failed, and `scope` on which server.
+pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
+    let (code, next) = match error {
+        mysql_async::Error::Server(e) => match e.code {
+            1044 | 1045 | SECURE_TRANSPORT_REQUIRED => (Code::DatabaseOpen, RetryPolicy::Manual),
+            // A retry cannot fix a missing database or table, a syntax error, a missing privilege or an
+            // invalid variable.
+            1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, RetryPolicy::Manual),
+            code if classify_server_error(code, &error.to_string()) != ServerErrorClass::Permanent => {
+                (Code::DatabaseQuery, RetryPolicy::Unreachable)
+            }
+            _ => (Code::DatabaseQuery, RetryPolicy::Retry),
+        },
+        mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => {
+            (Code::DatabaseOpen, RetryPolicy::Unreachable)
+        }
+        _ => (Code::DatabaseOpen, RetryPolicy::Manual),
+    };
+    let failure =
+        Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(next);
+    match error {
+        mysql_async::Error::Server(e) => match login_workaround(e.code) {
+            Some(text) => failure.workaround(text),
+            // Checks and diffs report these errors too, so the workaround does not mention the task.
+            None if PRIVILEGE_ERRORS.contains(&e.code) => {
+                failure.without_skip().with_repair(Repair::Privileges)
+            }
+            None => failure,
+        },
+        _ => failure,
+    }
+}
+
+/// Returns "source" for [`Scope::Upstream`] and "target" otherwise, for use in messages.
+pub fn server_role(scope: Scope) -> &'static str {
+    if scope == Scope::Upstream { "source" } else { "target" }
+}

@@ -1,0 +1,349 @@
+//! Reads suspect rows in pairs of snapshots until each is equal, confirmed as different, or cannot be decided.
+use std::{
+    collections::{BTreeMap, HashSet},
+    time::{Duration, Instant},
+};
+
+use dm_proto::error::{Code, shell_word};
+use dm_worker_core::verification;
+use dm_worker_db::failure::Failure;
+
+use super::{
+    Action, Collisions, Comparison, Difference, DifferenceKind, Findings,
+    read::read_chunk,
+    samples::report_difference,
+    spool::SuspectSpool,
+    suspects::{Buckets, Selection, SuspectRow, Suspects},
+    verdict::{Doubt, Evidence, confirm, find_differences},
+};
+use crate::{
+    context::acquire,
+    error::{Interruption, TableResult},
+    plan::Chunk,
+    repair::{self, RepairOutcome},
+    snapshots::{Pair, Unsettled, read_applied},
+};
+
+/// Rows that are in the window of every pair are given up after this time and this number of pairs.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_SETTLE_ATTEMPTS: u32 = 5;
+/// The delay before another pair grows by this step with each pair that decided nothing, so that the task can catch up.
+const RETRY_DELAY_STEP: Duration = Duration::from_millis(5);
+/// The disk space for the suspect rows of one read.
+const MAX_SPOOL_BYTES: u64 = 512 << 20;
+/// With this many undecided identities, the rest of a read is discarded until they are settled.
+const MAX_UNDECIDED: usize = 100_000;
+/// A checkpoint also makes the fence reject a repair, so a repair is tried this often before its rows are read again.
+const MAX_FENCE_ATTEMPTS: u32 = 3;
+/// The sync unit is held during a read only if the previous read took at most this long.
+const MAX_HELD_READ_TIME: Duration = Duration::from_secs(1);
+
+/// Inspects the rows of a chunk's suspect buckets.
+pub async fn inspect(
+    comparison: Comparison<'_>,
+    chunk: &Chunk,
+    buckets: Buckets,
+    findings: &mut Findings,
+) -> TableResult<()> {
+    let _permit = acquire(&comparison.diff.inspections).await?;
+    let chunk = chunk.with_all_shards();
+    let mut inspection = Inspection::new(comparison, &chunk, findings);
+    let mut next = Some(0);
+    while let Some(from) = next {
+        let undecided;
+        (undecided, next) =
+            inspection.read_and_decide(Selection::Buckets { buckets: &buckets, from }).await?;
+        inspection.settle(undecided).await?;
+    }
+    Ok(())
+}
+
+/// Repairs rows that block each other in a unique key, as after a swap of two values. They are deleted and inserted
+/// again in one transaction.
+pub async fn repair_together(
+    comparison: Comparison<'_>,
+    collisions: Collisions,
+    findings: &mut Findings,
+) -> TableResult<()> {
+    let _permit = acquire(&comparison.diff.inspections).await?;
+    let (chunk, identities) = collisions.into_chunk(comparison.plan);
+    Inspection { reinserts: true, ..Inspection::new(comparison, &chunk, findings) }.settle(identities).await
+}
+
+struct Inspection<'a> {
+    comparison: Comparison<'a>,
+    chunk: &'a Chunk,
+    findings: &'a mut Findings,
+    /// Whether a repair replaces the UPDATE of a unique key with a DELETE and an INSERT.
+    reinserts: bool,
+    /// The duration of the last read.
+    read_time: Duration,
+    /// Why the changes in the last window were unknown, if they were.
+    unknown_reason: Option<String>,
+    /// Why the target may rightly have rows that no readable shard has, if it may.
+    other_origin: Option<String>,
+}
+
+/// The outcome of one pair, by the identity of the rows.
+#[derive(Default)]
+struct Verdicts<'a> {
+    confirmed: Vec<(u128, Vec<Difference<'a>>)>,
+    /// The undecided identities, each with its number of differing rows.
+    doubtful: Vec<(u128, Doubt, u64)>,
+}
+
+impl<'a> Inspection<'a> {
+    fn new(comparison: Comparison<'a>, chunk: &'a Chunk, findings: &'a mut Findings) -> Self {
+        let other_origin = comparison.plan.group.unreadable_source.clone();
+        Self {
+            comparison,
+            chunk,
+            findings,
+            reinserts: false,
+            read_time: Duration::MAX,
+            unknown_reason: None,
+            other_origin,
+        }
+    }
+
+    /// Reads the `undecided` rows again until they are decided, or until no pair decides any of them.
+    async fn settle(&mut self, mut undecided: HashSet<u128>) -> TableResult<()> {
+        let (mut last_progress, mut attempts) = (Instant::now(), 0);
+        while !undecided.is_empty() {
+            if attempts >= MIN_SETTLE_ATTEMPTS && last_progress.elapsed() > SETTLE_TIMEOUT {
+                self.give_up(Doubt::InTransit, undecided.len() as u64);
+                break;
+            }
+            tokio::time::sleep(RETRY_DELAY_STEP * attempts).await;
+            let before = (undecided.len(), self.findings.report.repaired);
+            let (again, cutoff) = self.read_and_decide(Selection::Identities(&undecided)).await?;
+            undecided.retain(|identity| {
+                again.contains(identity) || cutoff.is_some_and(|cutoff| *identity >= cutoff)
+            });
+            attempts += 1;
+            if before != (undecided.len(), self.findings.report.repaired) {
+                (last_progress, attempts) = (Instant::now(), 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the selected rows in a new pair, and reports or repairs their differences. Returns the identities that
+    /// need another pair, and the lowest identity that is left to another read.
+    async fn read_and_decide(
+        &mut self,
+        selection: Selection<'_>,
+    ) -> TableResult<(HashSet<u128>, Option<u128>)> {
+        let Comparison { diff, plan, action } = self.comparison;
+        diff.servers.throttle.wait().await;
+        let mut sessions = diff.servers.sessions(&plan.sources(self.chunk)).await?;
+        let mut pair = Box::pin(Pair::open(&diff.servers, &diff.pairs, &mut sessions)).await?;
+        // A row that changes all the time can be repaired only if nothing is applied between the read and the write.
+        let stays_held = action == Action::Repair
+            && matches!(selection, Selection::Identities(_))
+            && self.read_time < MAX_HELD_READ_TIME;
+        if !stays_held {
+            pair.release();
+        }
+        let settings = &diff.servers.context.process.settings;
+        let mut spool = SuspectSpool::new(selection, &settings.data_dir, MAX_SPOOL_BYTES);
+        let started = Instant::now();
+        read_chunk(self.comparison, &mut sessions, self.chunk, &mut spool).await?;
+        sessions.close().await?;
+        self.read_time = started.elapsed();
+        let (mut again, mut next) = (HashSet::new(), Some(0));
+        while let Some(from) = next.filter(|from| spool.covers(*from) && again.len() < MAX_UNDECIDED) {
+            let Suspects { mut rows, cutoff, .. } = spool.load(from).map_err(|error| {
+                Failure::new(
+                    Code::DiffFailed,
+                    format!("cannot buffer differing rows in {}", settings.data_dir.display()),
+                )
+                .cause(error)
+            })?;
+            next = cutoff;
+            if plan.comparison.is_unique() {
+                rows.retain(|_, rows| !find_differences(self.comparison, self.chunk, rows).is_empty());
+            }
+            for _ in 0..MAX_FENCE_ATTEMPTS {
+                let overtaken = Box::pin(self.decide(&mut pair, stays_held, &rows, &mut again)).await?;
+                rows.retain(|identity, _| overtaken.contains(identity));
+                if !stays_held {
+                    pair.release();
+                }
+            }
+            again.extend(rows.into_keys());
+        }
+        Ok((again, next))
+    }
+
+    /// Reads the windows of `pair`, acts on the confirmed differences, and adds the identities that need another pair
+    /// to `again`. Returns the identities whose repair the fence has rejected.
+    async fn decide(
+        &mut self,
+        pair: &mut Pair<'_>,
+        stays_held: bool,
+        rows: &BTreeMap<u128, Vec<SuspectRow>>,
+        again: &mut HashSet<u128>,
+    ) -> TableResult<HashSet<u128>> {
+        let Comparison { diff, plan, action } = self.comparison;
+        if rows.is_empty() {
+            return Ok(HashSet::new());
+        }
+        let is_open_ended = !plan.is_transactional || (action == Action::Repair && !stays_held);
+        // The plan is checked first. DDL after this check is in the windows.
+        self.verify_plan(rows).await?;
+        let mut verdicts = self.judge(&pair.unsettled(Some(plan), is_open_ended).await?, rows, false)?;
+        let outcomes = match action {
+            Action::Repair if !verdicts.confirmed.is_empty() => {
+                pair.hold_again().await;
+                let applied = read_applied(&diff.servers).await?;
+                let has_advanced = applied.row_requests() != pair.row_requests();
+                if has_advanced && !is_open_ended {
+                    again.extend(rows.keys());
+                    return Ok(HashSet::new());
+                }
+                // The windows now cover everything in `applied`, and the fence rejects the repair if more is applied.
+                verdicts =
+                    self.judge(&pair.unsettled(Some(plan), is_open_ended).await?, rows, has_advanced)?;
+                let repaired = &mut self.findings.report.repaired;
+                repair::apply(self.comparison, &applied, &verdicts.confirmed, self.reinserts, repaired)
+                    .await?
+            }
+            Action::WriteScript => {
+                repair::append_to_script(self.comparison, pair.row_requests(), &verdicts.confirmed).await?
+            }
+            _ => vec![RepairOutcome::NotAttempted; verdicts.confirmed.len()],
+        };
+        Ok(self.report(verdicts, outcomes, again))
+    }
+
+    /// Fails if a definition has changed, or if extra rows may come from a shard that the plan lacks. Also finds out
+    /// whether the task has kept such rows on purpose.
+    async fn verify_plan(&mut self, rows: &BTreeMap<u128, Vec<SuspectRow>>) -> TableResult<()> {
+        let Comparison { diff, plan, .. } = self.comparison;
+        plan.definitions.verify(&diff.servers, &plan.group).await?;
+        let has_extra_rows = rows
+            .values()
+            .flat_map(|rows| find_differences(self.comparison, self.chunk, rows))
+            .any(|found| matches!(found.kind, DifferenceKind::Extra { .. }));
+        if has_extra_rows && plan.group.refreshed(&diff.servers).await?.shards != plan.group.shards {
+            return Err(Interruption::Ddl);
+        }
+        if has_extra_rows && self.other_origin.is_none() {
+            self.other_origin =
+                verification::kept_rows_reason(&diff.servers.context, &plan.group.target).await?;
+        }
+        Ok(())
+    }
+
+    /// Sorts the rows into confirmed and doubtful ones. `has_advanced` means that the task has applied rows since the pair.
+    fn judge<'r>(
+        &mut self,
+        unsettled: &Unsettled,
+        rows: &'r BTreeMap<u128, Vec<SuspectRow>>,
+        has_advanced: bool,
+    ) -> TableResult<Verdicts<'r>> {
+        unsettled.check_ddl(&self.comparison.plan.group.target)?;
+        self.unknown_reason = unsettled.unknown_reason().map(str::to_owned);
+        let evidence = Evidence {
+            unsettled,
+            is_partly_applied: has_advanced || unsettled.is_partly_applied(),
+            may_have_other_rows: self.other_origin.is_some(),
+        };
+        let mut verdicts = Verdicts::default();
+        for (identity, rows) in rows {
+            let mut differences = find_differences(self.comparison, self.chunk, rows);
+            match confirm(self.comparison, &evidence, rows, &mut differences) {
+                Ok(()) if differences.is_empty() => {}
+                Ok(()) => verdicts.confirmed.push((*identity, differences)),
+                Err(doubt) => verdicts.doubtful.push((
+                    *identity,
+                    doubt,
+                    differences.iter().map(|found| found.count).sum(),
+                )),
+            }
+        }
+        Ok(verdicts)
+    }
+
+    /// Adds the decided rows to the findings, and the undecided ones to `again`. Returns the identities whose repair
+    /// was overtaken. `outcomes` has an entry for each confirmed identity.
+    fn report(
+        &mut self,
+        verdicts: Verdicts<'_>,
+        outcomes: Vec<RepairOutcome>,
+        again: &mut HashSet<u128>,
+    ) -> HashSet<u128> {
+        let mut overtaken = HashSet::new();
+        for (identity, doubt, rows) in verdicts.doubtful {
+            match doubt {
+                Doubt::InTransit => _ = again.insert(identity),
+                doubt => self.give_up(doubt, rows),
+            }
+        }
+        for ((identity, differences), outcome) in verdicts.confirmed.into_iter().zip(outcomes) {
+            match outcome {
+                RepairOutcome::Repaired => continue,
+                RepairOutcome::Postponed => {
+                    again.insert(identity);
+                    continue;
+                }
+                RepairOutcome::Overtaken => {
+                    overtaken.insert(identity);
+                    continue;
+                }
+                RepairOutcome::NotAttempted => {}
+                RepairOutcome::Rejected { reason, is_collision } => {
+                    self.findings.report.reason = format!("some rows cannot be repaired: {reason}");
+                    if let Some(
+                        DifferenceKind::Missing { source, .. } | DifferenceKind::Changed { source, .. },
+                    ) = differences.first().map(|first| &first.kind)
+                        && is_collision
+                    {
+                        self.findings.collisions.add(
+                            self.comparison.plan,
+                            identity,
+                            source.side,
+                            &source.values,
+                        );
+                    }
+                }
+            }
+            for difference in &differences {
+                report_difference(&mut self.findings.report, &self.comparison.plan.comparison, difference);
+            }
+        }
+        overtaken
+    }
+
+    /// Counts rows as not compared, and records the first reason.
+    fn give_up(&mut self, doubt: Doubt, rows: u64) {
+        let (report, context) = (&mut self.findings.report, &self.comparison.diff.servers.context);
+        // Without a key, even an equal number of rows can be in doubt.
+        report.not_compared += rows.max(1);
+        if !report.reason.is_empty() {
+            return;
+        }
+        report.reason = match (doubt, &self.unknown_reason) {
+            (Doubt::Filtered, _) => {
+                "some rows differ in a way that the task's filters may explain".to_owned()
+            }
+            (Doubt::OtherOrigin, _) => format!(
+                "the target may rightly have rows that the source tables lack: {}",
+                self.other_origin.as_deref().unwrap_or_default()
+            ),
+            (_, Some(reason)) => {
+                format!("some rows differ, and it is unknown whether the source has changed them: {reason}")
+            }
+            (Doubt::InTransit, None) => "some rows changed during every attempt to compare them".to_owned(),
+            (Doubt::NotApplied, None) if !context.subtask.task_mode.syncs() => {
+                "the source has changed some rows since the load, and the task does not replicate changes"
+                    .to_owned()
+            }
+            (Doubt::NotApplied, None) => format!(
+                "the source has changed some rows while the task is paused or blocked; see `dmctl query-status {}`",
+                shell_word(&context.task)
+            ),
+        };
+    }
+}

@@ -1,0 +1,187 @@
+//! Reads the rows of a chunk from all its servers, and gives way to DDL.
+use std::{collections::HashSet, time::Duration};
+
+use dm_schema::diff::{RowHash, RowValues, Side};
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+
+use super::{Action, Comparison};
+use crate::{
+    error::{Interruption, TableResult},
+    plan::Chunk,
+    servers::Sessions,
+    session::Values,
+};
+
+/// How often a long read checks whether it blocks DDL.
+const DDL_PROBE_INTERVAL: Duration = Duration::from_millis(750);
+
+/// Receives the rows of a chunk.
+pub trait RowSink: Send {
+    /// Whether the sink inspects rows. It then gets the rows that the load excludes too, and each row ends with the
+    /// values that a repair needs and with its filter flags.
+    const INSPECTS: bool;
+
+    /// Returns whether rows with this identity are of interest.
+    fn wants(&self, identity: u128) -> bool;
+
+    /// Consumes a wanted row.
+    fn add(&mut self, side: Side, hash: RowHash, values: &Values);
+}
+
+/// Passes the rows of a chunk to `sink`, and returns the size of the source rows.
+pub async fn read_chunk<S: RowSink>(
+    comparison: Comparison<'_>,
+    sessions: &mut Sessions<'_>,
+    chunk: &Chunk,
+    sink: &mut S,
+) -> TableResult<u64> {
+    let reader = ChunkReader { comparison, chunk, inspects: S::INSPECTS };
+    let reading = async {
+        if let Chunk::Lookup { side, range, .. } = chunk {
+            return reader.read_by_lookup(sessions, *side, range.condition(), sink).await;
+        }
+
+        let tables =
+            comparison.plan.sides(chunk).into_iter().map(|side| (side, chunk.condition(side))).collect();
+        reader
+            .read(sessions, tables, |side, hash, values| {
+                if sink.wants(hash.identity) {
+                    sink.add(side, hash, values);
+                }
+            })
+            .await
+    };
+    unless_blocking_ddl(comparison, chunk, reading).await
+}
+
+/// Runs `reading`, and abandons it as soon as DDL waits for one of the chunk's tables. The application's queries would
+/// queue behind that statement. Also abandons a long read whose snapshot keeps the source from purging its history.
+pub async fn unless_blocking_ddl<T>(
+    comparison: Comparison<'_>,
+    chunk: &Chunk,
+    reading: impl Future<Output = TableResult<T>>,
+) -> TableResult<T> {
+    let Comparison { diff, plan, .. } = comparison;
+    let probing = async {
+        let sides = plan.sides(chunk);
+        loop {
+            tokio::time::sleep(DDL_PROBE_INTERVAL).await;
+            if !chunk.is_bounded() && diff.servers.throttle.is_history_too_long() {
+                let reason = "the source exceeded max-history-length while the table, which has no suitable \
+                              key, was read";
+                return Err(Interruption::Rejected(reason.to_owned()));
+            }
+            let servers: Vec<_> = plan.sources(chunk).into_iter().map(Some).chain([None]).collect();
+            for server in servers {
+                let tables: Vec<_> = sides
+                    .iter()
+                    .filter(|side| plan.source_of(**side) == server)
+                    .map(|side| plan.table(*side))
+                    .collect();
+                if diff.servers.server(server).has_waiting_ddl(&tables).await? {
+                    return Err(Interruption::Ddl);
+                }
+            }
+        }
+    };
+    tokio::select! {
+        read = Box::pin(reading) => read,
+        interrupted = Box::pin(probing) => interrupted,
+    }
+}
+
+struct ChunkReader<'a> {
+    comparison: Comparison<'a>,
+    chunk: &'a Chunk,
+    inspects: bool,
+}
+
+impl ChunkReader<'_> {
+    /// Reads a key range on `first`, and then the rows with the same keys on the opposite side.
+    async fn read_by_lookup(
+        &self,
+        sessions: &mut Sessions<'_>,
+        first: Side,
+        range: Option<String>,
+        sink: &mut impl RowSink,
+    ) -> TableResult<u64> {
+        let plan = self.comparison.plan;
+        let (mut keys, mut identities) = (Vec::new(), HashSet::new());
+        let bytes = self
+            .read(sessions, vec![(first, range)], |side, hash, values| {
+                if sink.wants(hash.identity) {
+                    keys.push(plan.key_of(values));
+                    identities.insert(hash.identity);
+                    sink.add(side, hash, values);
+                }
+            })
+            .await?;
+        let mut lookups = Vec::new();
+        for side in plan.sides(self.chunk).into_iter().filter(|side| *side != first) {
+            let may_exist = |key: &&RowValues| !matches!(side, Side::Shard(shard) if !plan.comparison.may_belong_to(shard, key));
+            let keys: Vec<&RowValues> = keys.iter().map(Vec::as_slice).filter(may_exist).collect();
+            if !keys.is_empty() {
+                lookups.push((side, Some(plan.comparison.lookup_condition(first, side, &keys))));
+            }
+        }
+        // A collation can match further rows, which belong to other chunks.
+        let more = self
+            .read(sessions, lookups, |side, hash, values| {
+                if identities.contains(&hash.identity) && sink.wants(hash.identity) {
+                    sink.add(side, hash, values);
+                }
+            })
+            .await?;
+        Ok(bytes + more)
+    }
+
+    /// Reads the rows of `tables` that meet their conditions, from all servers concurrently. Returns the size of the
+    /// source rows.
+    async fn read(
+        &self,
+        sessions: &mut Sessions<'_>,
+        tables: Vec<(Side, Option<String>)>,
+        on_row: impl FnMut(Side, RowHash, &Values) + Send,
+    ) -> TableResult<u64> {
+        let Comparison { diff, plan, .. } = self.comparison;
+        let (on_row, throttle, mut reading) = (&Mutex::new(on_row), &diff.servers.throttle, Vec::new());
+        // A chunk of any size must be throttled during the read, unless the read blocks its writers.
+        let paces = !self.chunk.is_bounded() && plan.is_transactional;
+        for (server, session) in sessions.all() {
+            let on_server = tables.iter().filter(|(side, _)| plan.source_of(*side) == server);
+            let (sides, queries): (Vec<Side>, Vec<String>) =
+                on_server.map(|(side, condition)| (*side, self.query(*side, condition))).unzip();
+            reading.push(async move {
+                let (mut scratch, mut rows) = (Vec::new(), 0);
+                let bytes = session
+                    .stream(&queries, (paces && server.is_some()).then_some(throttle), |query, values| {
+                        rows += 1;
+                        let hash = plan.comparison.hash_row(sides[query], values, diff.seed, &mut scratch);
+                        on_row.lock()(sides[query], hash, values);
+                    })
+                    .await?;
+                if server.is_some() && !paces {
+                    throttle.count(rows, bytes);
+                }
+                Ok::<_, Interruption>(server.map_or(0, |_| bytes))
+            });
+        }
+        Ok(try_join_all(reading).await?.into_iter().sum())
+    }
+
+    fn query(&self, side: Side, condition: &Option<String>) -> String {
+        let Comparison { plan, action, .. } = self.comparison;
+        let (columns, condition) = (plan.comparison.select_list(side), condition.as_slice());
+        if !self.inspects {
+            return plan.select(side, columns, &[condition, plan.filters.required_rows(side)].concat());
+        }
+        let for_repair = match (side, &plan.repair) {
+            (Side::Shard(shard), Some(Ok(repair))) if action != Action::None => {
+                repair.extra_select_items(shard)
+            }
+            _ => "",
+        };
+        plan.select(side, &format!("{columns}{for_repair},{}", plan.filters.flags(side)), condition)
+    }
+}

@@ -1,0 +1,73 @@
+//! The state that all tables and chunks of a running diff share.
+use std::sync::Arc;
+
+use dm_proto::worker::DesiredDiff;
+use dm_target::DiffWriter;
+use dm_worker_db::failure::Failure;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+
+use super::{
+    compare::MethodChooser, progress::Progress, repair::ScriptGuard, servers::Servers, snapshots::PairHistory,
+};
+
+/// Each inspection keeps rows in memory.
+const MAX_CONCURRENT_INSPECTIONS: usize = 2;
+
+/// One attempt to run a diff. After a failure, a new attempt resumes from the stored progress.
+pub struct DiffContext {
+    pub desired: DesiredDiff,
+    pub servers: Servers,
+    pub pairs: PairHistory,
+    pub progress: Progress,
+    pub writer: Mutex<DiffWriter>,
+    pub script_guard: Mutex<Option<ScriptGuard>>,
+    pub method: MethodChooser,
+    /// The seed of all hashes. It is random, so that no difference cancels out in every diff.
+    pub seed: u64,
+    pub inspections: Arc<Semaphore>,
+    /// Has one permit for each connection that may read rows on a server.
+    pub readers: Arc<Semaphore>,
+}
+
+impl DiffContext {
+    pub fn new(desired: DesiredDiff, servers: Servers, progress: Progress, writer: DiffWriter) -> Self {
+        let settings = &servers.context.subtask.diff;
+        Self {
+            pairs: PairHistory::new(&servers),
+            writer: Mutex::new(writer),
+            script_guard: Mutex::default(),
+            method: MethodChooser::new(settings.method),
+            seed: rand::random(),
+            inspections: Arc::new(Semaphore::new(MAX_CONCURRENT_INSPECTIONS)),
+            readers: Arc::new(Semaphore::new(settings.connections as usize)),
+            desired,
+            servers,
+            progress,
+        }
+    }
+
+    /// Returns the number of connections that may read rows on each server.
+    pub fn connections(&self) -> usize {
+        self.servers.context.subtask.diff.connections as usize
+    }
+}
+
+/// Waits for a permit of one of the context's semaphores.
+pub async fn acquire(semaphore: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Failure> {
+    Arc::clone(semaphore)
+        .acquire_owned()
+        .await
+        .map_err(|_| Failure::internal("a semaphore of the diff was closed"))
+}
+
+/// Runs `work` as a separate async task, so that it can use another core. Dropping the future aborts the task.
+pub fn spawn<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> impl Future<Output = Result<T, Failure>> + Send + 'static {
+    use tracing::Instrument;
+    let task = tokio_util::task::AbortOnDropHandle::new(tokio::spawn(Box::pin(work).in_current_span()));
+    async {
+        task.await
+            .map_err(|error| Failure::internal(format!("a part of the diff ended unexpectedly: {error}")))
+    }
+}

@@ -1,0 +1,92 @@
+//! Determines which differences the task's filters may have caused.
+//!
+//! A filter on changes makes the target depend on the history of a row, which a diff does not know. The servers
+//! therefore compute flags for each inspected row, and a difference that its flags may explain counts as not compared.
+use std::collections::BTreeSet;
+
+use dm_schema::{
+    FilterDecision,
+    diff::{ShardDefinition, Side},
+};
+use dm_worker_core::rules::expressions::RowImageKind;
+use dm_worker_db::failure::Failure;
+
+use super::TableGroup;
+use crate::servers::Servers;
+
+/// The load excludes this source row. It is on the target only if it was changed or inserted later.
+pub const EXCLUDED: u8 = 1;
+/// The INSERT of this source row may have been skipped.
+pub const INSERT_SKIPPED: u8 = 2;
+/// An UPDATE of this row may have been skipped.
+pub const UPDATE_SKIPPED: u8 = 4;
+/// The DELETE of this target row may have been skipped.
+pub const DELETE_SKIPPED: u8 = 8;
+
+/// The filters of one table, as SQL.
+pub struct RowFilters {
+    /// For each shard, the conditions that the load's rows meet.
+    load_conditions: Vec<Vec<String>>,
+    shard_flags: Vec<String>,
+    target_flags: String,
+}
+
+impl RowFilters {
+    pub fn new(servers: &Servers, group: &TableGroup, shards: &[ShardDefinition]) -> Result<Self, Failure> {
+        let (mut load_conditions, mut shard_flags, mut on_target) = (Vec::new(), Vec::new(), BTreeSet::new());
+        for (shard, ShardDefinition { model, .. }) in group.shards.iter().zip(shards) {
+            let (rules, subtask) =
+                (&servers.sources[shard.source].rules, &servers.sources[shard.source].subtask);
+            let loaded = rules.load_conditions(model)?;
+            let mut on_source: BTreeSet<_> =
+                loaded.iter().map(|kept| (EXCLUDED, format!("{kept} IS NOT TRUE"))).collect();
+            if subtask.task_mode.syncs() {
+                let [inserts, updates, deletes] = rules
+                    .dml_verdicts(&shard.name)
+                    .map(|verdict| verdict != FilterDecision::Keep || !rules.migrates(&shard.name));
+                let is_loaded = rules.selects_for_load(&shard.name);
+                let always = [
+                    (INSERT_SKIPPED, inserts || !is_loaded),
+                    (UPDATE_SKIPPED, updates),
+                    (DELETE_SKIPPED, deletes),
+                ];
+                for (flag, _) in always.into_iter().filter(|(_, is_skipped)| *is_skipped) {
+                    on_source.insert((flag, "TRUE".to_owned()));
+                    on_target.insert((flag, "TRUE".to_owned()));
+                }
+                let matching = |flag, image| {
+                    let conditions = rules.expressions.conditions(model, image, subtask.timezone.as_deref());
+                    conditions
+                        .map(|conditions| conditions.into_iter().map(move |condition| (flag, condition)))
+                };
+                // After a skipped change, the target has its before image and the source its after image.
+                on_source.extend(matching(UPDATE_SKIPPED, RowImageKind::UpdateNew)?);
+                on_target.extend(matching(UPDATE_SKIPPED, RowImageKind::UpdateOld)?);
+                on_target.extend(matching(DELETE_SKIPPED, RowImageKind::Delete)?);
+            }
+            load_conditions.push(loaded);
+            shard_flags.push(flags_sql(&on_source));
+        }
+        Ok(Self { load_conditions, shard_flags, target_flags: flags_sql(&on_target) })
+    }
+
+    /// Returns the conditions that select the rows which must be on the target.
+    pub fn required_rows(&self, side: Side) -> &[String] {
+        match side {
+            Side::Shard(shard) => &self.load_conditions[shard],
+            Side::Target => &[],
+        }
+    }
+
+    /// Returns the SQL expression for the flags of a row.
+    pub fn flags(&self, side: Side) -> &str {
+        match side {
+            Side::Shard(shard) => &self.shard_flags[shard],
+            Side::Target => &self.target_flags,
+        }
+    }
+}
+
+fn flags_sql(flags: &BTreeSet<(u8, String)>) -> String {
+    flags.iter().fold("0".to_owned(), |sql, (flag, condition)| format!("{sql}|IF({condition},{flag},0)"))
+}

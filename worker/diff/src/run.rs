@@ -1,0 +1,228 @@
+//! One attempt to run a diff: restores its progress, and compares the tables that remain.
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use dm_proto::{pb::DiffMode, worker::DesiredDiff};
+use dm_schema::TableName;
+use dm_target::DiffWriter;
+use dm_worker_core::{
+    context::{SubtaskContext, target_spec},
+    target_server::errors::classify_target_error,
+    verification::{self, Outcome},
+};
+use dm_worker_db::failure::Failure;
+use futures::{FutureExt, StreamExt, TryStreamExt, future::try_join_all, stream};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    compare::survey_small_tables,
+    context::{DiffContext, acquire, spawn},
+    error::{Interruption, TableResult},
+    objects::compare_objects,
+    plan::{
+        Definitions, TableGroup, TablePlan,
+        listing::{hidden_tables, list_groups},
+    },
+    progress::{Progress, TableRecord},
+    repair::finish_script,
+    servers::Servers,
+    table::TableRun,
+};
+
+/// How often the progress is stored on the target.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of tables whose definitions are read in one round trip.
+const TABLES_PER_BATCH: usize = 50;
+/// The tables are listed again after each round, to find those that were created or put at risk meanwhile.
+const MAX_ROUNDS: u32 = 3;
+
+/// Runs or resumes a diff, and returns when it finished. For a stopped diff, only restores the results, and returns
+/// `None` unless it had finished.
+pub async fn run_diff(
+    context: &SubtaskContext,
+    desired: &DesiredDiff,
+    source_files: &BTreeMap<String, String>,
+) -> Result<Option<u64>, Failure> {
+    let servers = Servers::new(context, source_files)?;
+    // The time distinguishes the diffs of two clusters that have run the same task.
+    let run = desired.id.rotate_left(32) ^ desired.started_at_ms;
+    let claiming = async {
+        DiffWriter::claim(target_spec(context), run).await.map_err(|error| classify_target_error(&error))
+    };
+    let preparing = async { if desired.stopped { Ok(Vec::new()) } else { prepare(&servers).await } };
+    let ((mut writer, stored), groups) = tokio::try_join!(Box::pin(claiming), Box::pin(preparing))?;
+    let (progress, finished_at_ms) = Progress::restore(Arc::clone(&context.status), stored)?;
+    if finished_at_ms.is_some() || desired.stopped {
+        return Ok(finished_at_ms);
+    }
+    if desired.mode() != DiffMode::DiffCompare {
+        writer.delete_script().await.map_err(|error| classify_target_error(&error))?;
+    }
+    if desired.mode() == DiffMode::DiffFixSql {
+        // The script starts from scratch, so only the tables without statements keep their results.
+        let is_equal = |group: &&TableGroup| {
+            matches!(progress.get(&group.target).and_then(|record| record.outcome()), Some(Outcome::Equal))
+        };
+        let equal: HashSet<&TableName> = groups.iter().filter(is_equal).map(|group| &group.target).collect();
+        progress.retain(|name| equal.contains(name));
+    }
+    context.status.diff.update(|summary| summary.error = None);
+    let diff = Arc::new(DiffContext::new(desired.clone(), servers, progress, writer));
+    compare_and_save(&diff, groups).await.map(Some)
+}
+
+/// Lists the tables, and meanwhile opens the connections to the target, which takes several round trips.
+async fn prepare(servers: &Servers) -> Result<Vec<TableGroup>, Failure> {
+    let connecting: Vec<_> =
+        (0..servers.context.subtask.diff.connections).map(|_| servers.target.session()).collect();
+    Ok(tokio::try_join!(
+        list_groups(servers, true),
+        try_join_all(connecting),
+        verification::current_serial(&servers.context)
+    )?
+    .0)
+}
+
+/// Compares the tables while storing the progress, and returns when the diff finished.
+async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<u64, Failure> {
+    let (context, finished) = (&diff.servers.context, CancellationToken::new());
+    let comparing = async {
+        let _finished = finished.clone().drop_guard();
+        tokio::select! {
+            compared = Box::pin(compare_tables(diff, groups)) => compared,
+            failure = Box::pin(diff.servers.throttle.pause_while_overloaded(|reason| {
+                context.status.diff.update(|summary| summary.waiting = reason.to_owned());
+            })) => Err(failure),
+        }
+    };
+    let saving = async {
+        while tokio::time::timeout(SAVE_INTERVAL, finished.cancelled()).await.is_err() {
+            Box::pin(diff.progress.save(context, &diff.writer, None)).await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(comparing, saving)?;
+    if diff.desired.mode() == DiffMode::DiffFixSql {
+        Box::pin(finish_script(diff)).await?;
+    }
+    let now = super::unix_time_ms();
+    Box::pin(diff.progress.save(context, &diff.writer, Some(now))).await.map(|()| now)
+}
+
+/// Compares the selected tables, then those that were created or put at risk meanwhile, and then the other objects.
+async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) -> Result<(), Failure> {
+    for round in 0..=MAX_ROUNDS {
+        groups.retain(|group| group.is_selected(&diff.desired.tables));
+        let pending = pending_tables(diff, groups, round == MAX_ROUNDS).await?;
+        if pending.is_empty() {
+            break;
+        }
+        let batch_size = pending.len().div_ceil(diff.connections()).min(TABLES_PER_BATCH);
+        let start = |batch: &[TableGroup]| {
+            let (diff, batch) = (Arc::clone(diff), batch.to_vec());
+            async move { spawn(compare_batch(diff, batch)).await? }.boxed()
+        };
+        let batches: Vec<_> = pending.chunks(batch_size).map(start).collect();
+        stream::iter(batches).buffer_unordered(diff.connections()).try_collect::<()>().await?;
+        groups = list_groups(&diff.servers, false).await?;
+    }
+    let context = &diff.servers.context;
+    if diff.desired.tables.is_empty() && !context.subtask.objects.is_empty() {
+        diff.progress.show_objects(compare_objects(context).await?);
+    }
+    report_hidden_tables(diff).await
+}
+
+/// Returns the tables that have no valid result, and removes the results of tables that no longer exist. With
+/// `gives_up`, concludes the tables as not compared instead.
+async fn pending_tables(
+    diff: &DiffContext,
+    groups: Vec<TableGroup>,
+    gives_up: bool,
+) -> Result<Vec<TableGroup>, Failure> {
+    let names: HashSet<TableName> = groups.iter().map(|group| group.target.clone()).collect();
+    diff.progress.retain(|name| names.contains(name));
+    let mut pending = Vec::new();
+    for group in groups {
+        let mut record =
+            diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
+        let reason = match record.outcome() {
+            None => "the table was created during the diff".to_owned(),
+            Some(Outcome::Different | Outcome::NotCompared) => continue,
+            Some(Outcome::Equal) => {
+                let Some(risk) =
+                    verification::risk_since(&diff.servers.context, &group.target, record.serial).await?
+                else {
+                    continue;
+                };
+                record.restart(0);
+                record.walks_hash = 0;
+                format!("the result became outdated during the diff: {risk}")
+            }
+        };
+        if gives_up {
+            record.conclude(Some(reason));
+            diff.progress.update(&record);
+        } else {
+            diff.progress.show(record);
+            pending.push(group);
+        }
+    }
+    Ok(pending)
+}
+
+/// Compares a batch of tables: the small and equal ones together, and the others one by one.
+async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<(), Failure> {
+    let serial = verification::current_serial(&diff.servers.context).await?;
+    let mut surveyed = match Box::pin(plan_and_survey(&diff, &groups)).await {
+        Ok(surveyed) => surveyed,
+        Err(Interruption::Failed(failure)) => return Err(failure),
+        // Each table is tried alone, which attributes the error to the right one.
+        Err(_) => BTreeMap::new(),
+    };
+    let mut runs = Vec::new();
+    for group in groups {
+        let (found, table) = (surveyed.remove(&group.target), TableRun::new(Arc::clone(&diff), group));
+        match found {
+            Some((plan, Some(rows))) if plan.definition_report.differences.is_empty() => {
+                table.finish_as_equal(&plan, serial, rows)
+            }
+            // A plan that waits for its turn could miss columns that are added meanwhile.
+            found => runs.push(
+                table.run(found.map(|(plan, _)| plan).filter(|_| runs.len() < diff.connections())).boxed(),
+            ),
+        }
+    }
+    stream::iter(runs).buffer_unordered(diff.connections()).try_collect().await
+}
+
+/// Returns the plan of each table, with its number of rows if it is small and equal.
+async fn plan_and_survey(
+    diff: &DiffContext,
+    groups: &[TableGroup],
+) -> TableResult<BTreeMap<TableName, (TablePlan, Option<u64>)>> {
+    let _permit = acquire(&diff.readers).await?;
+    let mut plans = Vec::new();
+    for (group, definitions) in groups.iter().zip(Definitions::read(&diff.servers, groups).await?) {
+        plans.push(TablePlan::new(&diff.servers, &diff.desired, group.clone(), definitions).await?);
+    }
+    let equal = survey_small_tables(diff, &Vec::from_iter(&plans)).await?;
+    Ok(plans.into_iter().zip(equal).map(|(plan, rows)| (plan.group.target.clone(), (plan, rows))).collect())
+}
+
+/// Adds an entry that is not compared if the source's account cannot see all tables that the diff should cover.
+async fn report_hidden_tables(diff: &DiffContext) -> Result<(), Failure> {
+    let (servers, selection) = (&diff.servers, &diff.desired.tables);
+    if !selection.is_empty() && !selection.iter().any(|entry| entry.ends_with(".*")) {
+        return Ok(());
+    }
+    if let Some(hidden) = hidden_tables(&servers.sources[servers.own]).await? {
+        let mut record = TableRecord::pending(servers, &TableGroup::empty(TableName::new("*", "*")));
+        record.conclude(Some(format!("{}. {}", hidden.error.message, hidden.error.workaround)));
+        diff.progress.update(&record);
+    }
+    Ok(())
+}

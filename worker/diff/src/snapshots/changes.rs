@@ -1,0 +1,128 @@
+//! Records which rows and tables a set of transactions has changed, in bounded memory.
+//!
+//! The record may name too many rows, which only postpones their comparison. It must never name too few.
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use dm_binlog::{DecodeError, RowsEvent, RowsKind};
+use dm_schema::{TableModel, TableName, ddl::DdlKind, diff::ChangeKeys};
+use dm_worker_core::{rules::Rules, transaction::statement::Statement};
+use dm_worker_db::failure::Failure;
+
+use crate::plan::listing::target_of;
+
+/// Beyond this number of recorded rows, a table with further changes counts as changed in every row.
+const MAX_RECORDED_ROWS: usize = 500_000;
+
+/// A source table's definition, and what identifies its rows in the binlog.
+pub type TableKeys = Arc<(TableModel, ChangeKeys)>;
+
+/// The changes of one source table.
+#[derive(Clone, Default)]
+pub struct TableChanges {
+    /// The mask of the changed columns, by the fingerprint of the row.
+    rows: HashMap<u64, u64>,
+    /// Whether rows have changed that are not in `rows`.
+    pub has_unknown_rows: bool,
+    /// Whether a change may have triggered a referential action, whose rows the binlog can lack.
+    pub may_cascade: bool,
+}
+
+impl TableChanges {
+    /// Returns the mask of the changed columns of the row with this fingerprint. `None` means any row.
+    pub fn changed_columns(&self, fingerprint: Option<u64>) -> u64 {
+        match fingerprint.filter(|_| !self.has_unknown_rows) {
+            Some(fingerprint) => self.rows.get(&fingerprint).copied().unwrap_or(0),
+            None => !0,
+        }
+    }
+}
+
+/// The changes of a set of transactions.
+#[derive(Clone, Default)]
+pub struct Changes {
+    pub tables: HashMap<TableName, TableChanges>,
+    /// The target tables, in lower case, of the source tables that DDL has named.
+    altered_targets: HashSet<String>,
+    /// Why any row may have changed, if that is the case.
+    pub unknown: Option<String>,
+    recorded_rows: usize,
+}
+
+impl Changes {
+    /// Returns whether DDL has named a source table that is routed to `target`.
+    pub fn alters(&self, target: &TableName) -> bool {
+        self.altered_targets.contains(&target.quoted().to_lowercase())
+    }
+
+    /// Returns whether nothing has been recorded.
+    pub fn is_empty(&self) -> bool {
+        self.tables.is_empty() && self.altered_targets.is_empty() && self.unknown.is_none()
+    }
+
+    /// Records the tables that a DDL statement names.
+    pub fn record_ddl(&mut self, ddl: &Statement, rules: &Rules) -> Result<(), Failure> {
+        for statement in &ddl.statements {
+            match statement.kind {
+                DdlKind::Skip(_) | DdlKind::CreateDatabase | DdlKind::AlterDatabase => {}
+                DdlKind::DropDatabase
+                    if !statement.tables.iter().any(|database| rules.migrates(database)) => {}
+                kind if kind.is_ddl() && kind != DdlKind::DropDatabase => {
+                    for table in &statement.tables {
+                        target_of(rules, table)?.iter().for_each(|target| self.record_altered(target));
+                    }
+                }
+                _ => self.unknown = Some("a statement in the binlog may have changed any table".to_owned()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that DDL affects a target table.
+    pub fn record_altered(&mut self, target: &TableName) {
+        self.altered_targets.insert(target.quoted().to_lowercase());
+    }
+
+    /// Records a row event whose rows cannot be identified.
+    pub fn record_unknown_rows(&mut self, table: TableName, kind: RowsKind) {
+        let changes = self.tables.entry(table).or_default();
+        self.recorded_rows -= std::mem::take(&mut changes.rows).len();
+        changes.has_unknown_rows = true;
+        changes.may_cascade |= kind != RowsKind::Write;
+    }
+
+    /// Records the rows of an event. `keys` is `None` if the table's definition is unknown. `resets_omitted` means that
+    /// the columns which the event omits may have changed too.
+    pub fn record_rows(
+        &mut self,
+        table: TableName,
+        event: &RowsEvent<'_>,
+        keys: Option<&TableKeys>,
+        resets_omitted: bool,
+    ) -> Result<(), DecodeError> {
+        let changes = self.tables.entry(table.clone()).or_default();
+        let is_usable =
+            |keys: &&TableKeys| !changes.has_unknown_rows && keys.0.verify_against(&event.table).is_ok();
+        let Some((_, keys)) = keys.filter(is_usable).map(Arc::as_ref) else {
+            self.record_unknown_rows(table, event.kind);
+            return Ok(());
+        };
+        let (mut cursor, mut touched, mut is_complete) = (event.cursor(keys.hints()), Vec::new(), true);
+        while let Some(row) = cursor.advance()? {
+            is_complete &= keys.touched_rows(row.before.as_deref(), row.after.as_deref(), &mut touched);
+        }
+        let known_rows = changes.rows.len();
+        for mut row in touched {
+            row.columns |= if resets_omitted { !0 } else { 0 };
+            *changes.rows.entry(row.fingerprint).or_default() |= row.columns;
+            changes.may_cascade |= event.kind != RowsKind::Write && row.columns & keys.indexed_columns() != 0;
+        }
+        self.recorded_rows += changes.rows.len() - known_rows;
+        if !is_complete || self.recorded_rows > MAX_RECORDED_ROWS {
+            self.record_unknown_rows(table, event.kind);
+        }
+        Ok(())
+    }
+}

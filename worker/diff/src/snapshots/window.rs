@@ -1,0 +1,259 @@
+//! Reads the *window* of a pair of snapshots: the transactions of one source that only one of the two may contain.
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use dm_binlog::{BinlogPosition, GtidSet, TableMap};
+use dm_replication::StartAt;
+use dm_schema::{TableName, diff::ChangeKeys};
+use dm_target::{AppliedState, ExecutedSet, ResumePoint};
+use dm_worker_core::{
+    context::Process,
+    transaction::{
+        Transaction,
+        spool::SpooledEvent,
+        xid::{XaStep, Xid},
+    },
+};
+use dm_worker_db::{
+    failure::Failure,
+    source::{BinlogEndReader, corrupt_event_failure},
+};
+
+use super::{
+    binlog_range::{BinlogRange, binlog_end},
+    changes::{Changes, TableKeys},
+    source_snapshot::SourceSnapshot,
+};
+use crate::{
+    error::{Interruption, TableResult},
+    plan::definitions,
+    servers::Source,
+};
+
+/// The transactions of one source that each snapshot of a pair contains.
+pub struct PairBounds {
+    pub source: SourceSnapshot,
+    pub target: AppliedState,
+}
+
+impl PairBounds {
+    /// Returns a position before which both snapshots contain every transaction, if that needs no binlog. `applied`
+    /// is a position before which the target has every transaction.
+    pub fn known_start(&self, applied: Option<&BinlogPosition>) -> Option<BinlogPosition> {
+        let bounds = &self.source.bounds;
+        match (applied, &bounds.lower, self.target.executed.resume_point()) {
+            (Some(applied), Some(lower), _) => Some(applied.min(lower).clone()),
+            (Some(applied), None, ResumePoint::Gtid(executed)) => {
+                executed.is_subset_of(bounds.gtids.as_ref()?).then(|| applied.clone())
+            }
+            (None, Some(lower), ResumePoint::Gtid(executed)) => {
+                self.source.logged_gtids.as_ref()?.is_subset_of(&executed).then(|| lower.clone())
+            }
+            (None, Some(lower), ResumePoint::Position(applied)) => Some(applied?.min(lower.clone())),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the source still has everything that the target has applied. After a failover to a replica that
+    /// lags, the target is the newer server, and a repair would destroy its changes. The source may lack the `tolerated`
+    /// GTIDs.
+    pub async fn is_source_complete(
+        &self,
+        source: &Source,
+        tolerated: Option<GtidSet>,
+    ) -> Result<bool, Failure> {
+        let mut applied = self.target.executed.resume_point();
+        if let (ResumePoint::Gtid(applied), Some(tolerated)) = (&mut applied, tolerated) {
+            applied.subtract(&tolerated);
+        }
+        if matches!((&applied, &self.source.logged_gtids), (ResumePoint::Gtid(applied), Some(logged)) if applied.is_subset_of(logged))
+        {
+            return Ok(true);
+        }
+        let mut reader = BinlogEndReader::new(Arc::clone(&source.config));
+        let end = source
+            .server
+            .timeout()
+            .run("cannot read the end of the source's binlog", Box::pin(reader.read()))
+            .await?;
+        Ok(match applied {
+            ResumePoint::Gtid(applied) => applied.is_subset_of(&end.gtids),
+            ResumePoint::Position(applied) => {
+                end.server == self.target.source_identity
+                    && applied.is_none_or(|applied| applied <= end.position)
+            }
+        })
+    }
+
+    /// Has the source find the first transaction that one of the snapshots may lack, for which it scans a binlog
+    /// file. Returns `None` for a task without GTIDs.
+    pub async fn search_start(
+        &self,
+        process: &Process,
+        source: &Source,
+    ) -> Result<Option<BinlogPosition>, Failure> {
+        let bounds = &self.source.bounds;
+        let ResumePoint::Gtid(mut in_both) = self.target.executed.resume_point() else { return Ok(None) };
+        let end = match (&self.target.executed, &bounds.gtids, &bounds.lower) {
+            (ExecutedSet::MySql(executed), Some(visible), _) => {
+                let mut only_on_target = executed.clone();
+                only_on_target.subtract(visible);
+                in_both.subtract(&only_on_target);
+                &bounds.upper
+            }
+            (_, _, Some(lower)) => lower,
+            _ => return Ok(None),
+        };
+        let first = BinlogRange::open(process, source, StartAt::Gtid(in_both), end.clone())
+            .await?
+            .next_transaction()
+            .await?;
+        Ok(Some(first.as_ref().map_or(end, |first| end.min(&first.start)).clone()))
+    }
+}
+
+/// The changes in a window, as far as the binlog has been read.
+#[derive(Clone, Default)]
+pub struct Window {
+    pub changes: Changes,
+    /// Whether the target's snapshot contains any of the changes.
+    pub is_partly_applied: bool,
+    /// The start of the first transaction in the window, if there is one.
+    first_change: Option<BinlogPosition>,
+    read_to: BinlogPosition,
+    /// Whether the row changes after both snapshots are recorded too. DDL always is, because it affects open snapshots.
+    is_open_ended: bool,
+    /// The tables whose rows are recorded, or `None` for all tables.
+    tables: Option<HashSet<TableName>>,
+    keys: HashMap<TableName, Option<TableKeys>>,
+    /// The prepared XA transactions whose rows are recorded.
+    prepared: HashSet<Xid>,
+}
+
+impl Window {
+    /// Creates a window that is read from `start` on.
+    pub fn new(start: BinlogPosition, is_open_ended: bool, tables: Option<HashSet<TableName>>) -> Self {
+        Self { read_to: start, is_open_ended, tables, ..Self::default() }
+    }
+
+    /// Creates a window in which any row may have changed, for `reason`.
+    pub fn unknown(reason: impl Into<String>) -> Self {
+        let mut window = Self::default();
+        window.changes.unknown = Some(reason.into());
+        window
+    }
+
+    /// Returns a position at which the window of any later pair can start.
+    pub fn next_start(&self) -> Option<&BinlogPosition> {
+        Some(self.first_change.as_ref().unwrap_or(&self.read_to)).filter(|start| !start.file.is_empty())
+    }
+
+    /// Reads the binlog up to its current end.
+    pub async fn extend(&mut self, process: &Process, source: &Source, pair: &PairBounds) -> TableResult<()> {
+        while self.changes.unknown.is_none() {
+            let (end, known_tables) = (binlog_end(source).await?, self.keys.len());
+            if self.read_to >= end {
+                break;
+            }
+            let mut range =
+                BinlogRange::open(process, source, StartAt::at_or_before(self.read_to.clone()), end.clone())
+                    .await?;
+            while let Some(transaction) = range.next_transaction().await? {
+                if transaction.end > self.read_to {
+                    self.record(source, pair, &transaction).await?;
+                    self.read_to = transaction.end;
+                }
+            }
+            self.read_to = end.max(std::mem::take(&mut self.read_to));
+            // A definition that was read meanwhile may be the result of DDL after `end`.
+            if self.keys.len() == known_tables {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records a transaction's changes if it belongs to the window.
+    async fn record(
+        &mut self,
+        source: &Source,
+        pair: &PairBounds,
+        transaction: &Transaction,
+    ) -> TableResult<()> {
+        let (txn, bounds) = (transaction.txn_id(&pair.target.executed)?, &pair.source.bounds);
+        let is_in_both = pair.target.executed.contains(&txn)
+            && bounds.contains(transaction.gtid.as_ref(), &transaction.end);
+        let is_applied = pair.target.has_started(&txn);
+        let has_relevant_rows = self.is_open_ended || is_applied || transaction.end <= bounds.upper;
+        match &transaction.xa {
+            // The rows become visible with a later transaction.
+            Some(XaStep::Prepare(xid)) => _ = self.prepared.insert(xid.clone()),
+            Some(XaStep::Rollback(xid)) => _ = self.prepared.remove(xid),
+            Some(XaStep::Commit(xid)) => {
+                let is_recorded = self.prepared.remove(xid);
+                if !is_recorded && !is_in_both && has_relevant_rows {
+                    self.changes.unknown = Some("the rows of an XA transaction are unknown".to_owned());
+                }
+            }
+            None if is_in_both => return Ok(()),
+            None => {}
+        }
+        if !is_in_both {
+            self.first_change.get_or_insert_with(|| transaction.start.clone());
+        }
+        if let Some(failure) = &transaction.deferred_failure {
+            self.changes.unknown = Some(format!(
+                "the binlog has an event that cannot be interpreted (error {})",
+                failure.error.code
+            ));
+        }
+        if let Some(ddl) = &transaction.ddl {
+            self.changes.record_ddl(ddl, &source.rules)?;
+        }
+        self.is_partly_applied |= is_applied;
+        if has_relevant_rows { self.record_rows(source, transaction).await } else { Ok(()) }
+    }
+
+    async fn record_rows(&mut self, source: &Source, transaction: &Transaction) -> TableResult<()> {
+        let name = |map: &TableMap| TableName::new(map.schema_lossy(), map.table_lossy());
+        let corrupt = |error| corrupt_event_failure(transaction.end.text(), error);
+        let mut events = transaction.events.read()?;
+        while let Some(event) = events.next_event()? {
+            match event {
+                SpooledEvent::Excluded(rows) => {
+                    self.changes.record_unknown_rows(name(&rows.table), rows.kind)
+                }
+                SpooledEvent::Rows(rows) => {
+                    let table = name(&rows.table);
+                    if self.tables.as_ref().is_some_and(|tables| !tables.contains(&table)) {
+                        continue;
+                    }
+                    if !self.keys.contains_key(&table) {
+                        self.keys.insert(table.clone(), read_keys(source, &table).await?);
+                    }
+                    let keys = self.keys.get(&table).and_then(Option::as_ref);
+                    self.changes
+                        .record_rows(table, &rows.decode().map_err(corrupt)?, keys, rows.resets_omitted)
+                        .map_err(corrupt)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a table's current definition. Returns `None` if it does not exist, or cannot be read or parsed.
+pub async fn read_keys(source: &Source, table: &TableName) -> Result<Option<TableKeys>, Failure> {
+    let create = match definitions::show_create(&source.server, vec![table]).await {
+        Ok(mut definitions) => definitions.remove(table),
+        Err(Interruption::Failed(failure)) => return Err(failure),
+        Err(_) => None,
+    };
+    let model = create.and_then(|create| definitions::parse(&create, table).ok());
+    Ok(model.map(|model| {
+        let keys = ChangeKeys::new(&model);
+        Arc::new((model, keys))
+    }))
+}

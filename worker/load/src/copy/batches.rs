@@ -1,0 +1,313 @@
+//! Converts the rows of one chunk into statements and batches for the target.
+use bytes::Bytes;
+use dm_proto::error::{Code, Scope};
+use dm_schema::{CheckedRow, LoadDataWriter, LoadWriter, StrictModeNeeds, WriteError};
+use dm_target::{Batch, ChunkMark};
+use dm_worker_core::scan::{CHUNK_BYTES, text_values};
+use dm_worker_db::failure::{Failure, RetryPolicy};
+use mysql_async::Row;
+
+use crate::{
+    errors::table_write_error,
+    plan::{Chunk, LoadTable},
+};
+
+/// Larger statements run more slowly on the server, and smaller statements cost more parsing.
+const MAX_STATEMENT_ROWS: u64 = 500;
+/// The check of stored generated columns compares each row with the keys of all rows of its statement.
+const MAX_CHECKED_ROWS: usize = 100;
+const MAX_STATEMENT_BYTES: usize = 256 << 10;
+/// The SQL size of one batch. It is below half of the smallest `max_allowed_packet` in common use, and each
+/// lane holds copies of several batches.
+const INSERT_BATCH_BYTES: usize = 256 << 10;
+/// The size of one `LOAD DATA` batch, which is held in memory only once.
+const LOAD_DATA_BATCH_BYTES: usize = 1 << 20;
+/// The space that the fence and the chunk record need in a request.
+const REQUEST_OVERHEAD_BYTES: usize = 128 << 10;
+/// The space that the guard of each statement needs.
+const GUARD_BYTES: usize = 80;
+
+/// A part of a chunk that the target commits atomically.
+pub struct ChunkBatch {
+    pub batch: Batch,
+    pub rows: u64,
+    /// The size of the values as the source sent them.
+    pub bytes: u64,
+}
+
+/// The ways in which the rows of one table can be written.
+pub struct RowWriters {
+    pub inserting: LoadWriter,
+    pub replacing: LoadWriter,
+    /// Whether the rows must replace target rows that have the same key.
+    pub replaces: bool,
+    /// The writer for `LOAD DATA`, if the table uses it.
+    pub load_data: Option<LoadDataWriter>,
+}
+
+/// Collects one chunk's rows into statements and batches.
+pub struct BatchBuilder<'a> {
+    chunk: &'a Chunk,
+    table: &'a LoadTable,
+    table_index: usize,
+    writer: &'a LoadWriter,
+    /// Whether the rows may replace existing rows.
+    replace: bool,
+    /// If set, the rows are written as `LOAD DATA` lines instead of with `writer`.
+    load_data: Option<&'a LoadDataWriter>,
+    insert_batch_bytes: usize,
+    load_data_batch_bytes: usize,
+    /// Whether the next batch keeps the base size.
+    small: bool,
+    max_packet: usize,
+    batch_number: u32,
+    batch: Batch,
+    statement: Vec<u8>,
+    statement_rows: u64,
+    /// The offset from UTC, in minutes, in which the statement's rows are written.
+    offset: i16,
+    /// The rows of the statement whose stored generated columns are verified, and the bytes that this takes.
+    checked: Vec<CheckedRow>,
+    checked_bytes: usize,
+    /// The session settings and warnings that the rows of the current statement require.
+    needs: StrictModeNeeds,
+    rows: u64,
+    bytes: u64,
+}
+
+impl<'a> BatchBuilder<'a> {
+    /// Creates a builder for one chunk. The batches are tagged with `table_index`, and enlarged by the factor
+    /// `growth` for a target with high latency.
+    pub fn new(
+        chunk: &'a Chunk,
+        table: &'a LoadTable,
+        table_index: usize,
+        writers: &'a RowWriters,
+        max_packet: usize,
+        growth: usize,
+    ) -> Self {
+        let replace = (chunk.replace || writers.replaces) && !table.keeps_rows;
+        Self {
+            chunk,
+            table,
+            table_index,
+            writer: if replace { &writers.replacing } else { &writers.inserting },
+            replace,
+            // The check of generated columns for an entire LOAD DATA would not fit into a request.
+            load_data: writers
+                .load_data
+                .as_ref()
+                .filter(|_| !replace && !writers.inserting.checks_generated_columns()),
+            insert_batch_bytes: (INSERT_BATCH_BYTES * growth).min(max_packet / 4),
+            load_data_batch_bytes: LOAD_DATA_BATCH_BYTES * growth,
+            small: false,
+            max_packet,
+            batch_number: chunk.committed_batches,
+            batch: Batch::new(),
+            statement: Vec::new(),
+            statement_rows: 0,
+            offset: 0,
+            checked: Vec::new(),
+            checked_bytes: 0,
+            needs: StrictModeNeeds::default(),
+            rows: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
+    pub fn start_with_small_batch(&mut self) {
+        self.small = true;
+    }
+
+    /// Lets one `LOAD DATA` batch hold an entire chunk of the usual size.
+    pub fn use_chunk_sized_batches(&mut self) {
+        self.load_data_batch_bytes = CHUNK_BYTES as usize;
+    }
+
+    /// Adds a row, and returns a batch if one is full.
+    pub fn push(&mut self, row: &Row) -> Result<Option<ChunkBatch>, Failure> {
+        let mut values = text_values(row, &self.table.source)?;
+        let offset = self.writer.take_offset(&mut values).map_err(|e| self.row_error(&values, &e))?;
+        let checked =
+            self.writer.take_checked_row(&mut values, offset).map_err(|e| self.row_error(&values, &e))?;
+        let check_bytes = checked.as_ref().map_or(0, CheckedRow::bytes);
+        let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
+        let mut full = None;
+        if self.load_data.is_some_and(|lines| offset != 0 || !lines.supports_row(&values)) {
+            // The rest of the chunk is written with INSERT.
+            full = (self.rows > 0).then(|| self.finish_batch(false));
+            self.load_data = None;
+        }
+        self.bytes += row_bytes;
+        if let Some(lines) = self.load_data {
+            return self.push_line(lines, &values);
+        }
+        if offset != self.offset {
+            self.finish_statement();
+            self.offset = offset;
+        }
+        let before = self.statement.len();
+        self.append_row(&values)?;
+        if !self.fits_in_request(check_bytes) && (self.statement_rows > 0 || self.batch.statement_count() > 0)
+        {
+            // The row may fit into a batch of its own, so finish the current batch without it.
+            self.statement.truncate(before);
+            let bytes = std::mem::take(&mut self.bytes);
+            self.bytes = bytes - row_bytes;
+            full = Some(self.finish_batch(false));
+            self.bytes = row_bytes;
+            self.append_row(&values)?;
+        }
+        if !self.fits_in_request(check_bytes) {
+            return Err(self.row_too_large_error(self.statement.len()));
+        }
+        if self.replace {
+            // The statement that writes the row follows in the same batch.
+            for deletion in self.writer.deletions(&values) {
+                self.batch.push_statement(&deletion, None, false);
+            }
+        }
+        self.checked.extend(checked);
+        self.checked_bytes += check_bytes;
+        self.statement_rows += 1;
+        self.needs += self.writer.strict_mode_needs(&values);
+        self.rows += 1;
+        if full.is_some() {
+            return Ok(full);
+        }
+        if self.statement_rows >= MAX_STATEMENT_ROWS
+            || self.checked.len() >= MAX_CHECKED_ROWS
+            || self.statement.len() + self.checked_bytes >= MAX_STATEMENT_BYTES.min(self.insert_batch_bytes)
+        {
+            self.finish_statement();
+        }
+        let max_bytes = if self.small {
+            self.insert_batch_bytes.min(INSERT_BATCH_BYTES)
+        } else {
+            self.insert_batch_bytes
+        };
+        Ok((self.batch.sql_bytes() >= max_bytes).then(|| self.finish_batch(false)))
+    }
+
+    /// Adds a row as a `LOAD DATA` line, and returns a batch if one is full.
+    fn push_line(
+        &mut self,
+        lines: &LoadDataWriter,
+        values: &[Option<&[u8]>],
+    ) -> Result<Option<ChunkBatch>, Failure> {
+        // Reserve the full buffer only when the table has turned out not to be small.
+        if self.statement.len() >= self.load_data_batch_bytes >> 6 {
+            let capacity = self.load_data_batch_bytes + (self.load_data_batch_bytes >> 4);
+            self.statement.reserve_exact(capacity.saturating_sub(self.statement.len()));
+        }
+        let before = self.statement.len();
+        lines.push_row(&mut self.statement, values).map_err(|e| self.row_error(values, &e))?;
+        // LOAD DATA would accept an oversized row, but a later change of that row could not be replicated.
+        let line = self.statement.len() - before;
+        if line.saturating_add(REQUEST_OVERHEAD_BYTES) > self.max_packet {
+            return Err(self.row_too_large_error(line));
+        }
+        self.needs += self.writer.strict_mode_needs(values);
+        self.rows += 1;
+        let max_bytes = if self.small { LOAD_DATA_BATCH_BYTES } else { self.load_data_batch_bytes };
+        Ok((self.statement.len() >= max_bytes).then(|| self.finish_batch(false)))
+    }
+
+    /// Appends a row to the current `INSERT` or `REPLACE` statement.
+    fn append_row(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {
+        let first = self.statement_rows == 0;
+        if first {
+            self.writer.push_insert_header(&mut self.statement);
+        }
+        let written = self.writer.push_row_with_offset(&mut self.statement, first, values, self.offset);
+        written.map_err(|e| self.row_error(values, &e))
+    }
+
+    /// Returns the failure for a row that cannot be written, with the row's key if it has one.
+    fn row_error(&self, values: &[Option<&[u8]>], error: &WriteError) -> Failure {
+        let failure = table_write_error(self.table, error);
+        let model = self.table.model();
+        let key = model.identity_key().map(|(_, columns)| columns).unwrap_or_default();
+        let names: Vec<&str> = key.iter().map(|&i| model.columns[i].name.as_str()).collect();
+        match self.writer.describe_row(&names, values) {
+            key if key.is_empty() => failure,
+            key => failure.context(format!("the row with {key}")),
+        }
+    }
+
+    /// Returns whether the batch, the current statement, `check_bytes` and the protocol's overhead fit into
+    /// `max_allowed_packet`.
+    fn fits_in_request(&self, check_bytes: usize) -> bool {
+        let rest =
+            self.batch.sql_bytes() + self.batch.statement_count() * GUARD_BYTES + REQUEST_OVERHEAD_BYTES;
+        self.statement.len().saturating_add(rest + self.checked_bytes + check_bytes) <= self.max_packet
+    }
+
+    /// Returns the failure for a row that exceeds `max_allowed_packet`. Sending the row would close the
+    /// connection and cause endless retries.
+    fn row_too_large_error(&self, row_bytes: usize) -> Failure {
+        let (table, max_packet) = (&self.table.source, self.max_packet);
+        Failure::new(
+            Code::LoadFailed,
+            format!(
+                "a row of {table} is {row_bytes} bytes as SQL text, which does not fit into the target's \
+                 max_allowed_packet of {max_packet}"
+            ),
+        )
+        .scope(Scope::Downstream)
+        .retry_policy(RetryPolicy::Manual)
+        .workaround("Set `max_allowed_packet` to 1G on the target, then run `resume-task`.")
+    }
+
+    /// Returns the batch that completes the chunk. Even a chunk without rows has such a batch.
+    pub fn finish(&mut self) -> ChunkBatch {
+        self.finish_batch(true)
+    }
+
+    /// Moves the current statement into the batch, with its expected row count, warnings and checks.
+    fn finish_statement(&mut self) {
+        if self.statement_rows > 0 {
+            // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
+            let expected = (!self.replace).then_some(self.statement_rows);
+            if self.offset != 0 {
+                self.batch.set_time_zone(self.offset);
+            }
+            self.writer.push_insert_suffix(&mut self.statement);
+            self.batch.push_statement(&self.statement, expected, true);
+            let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
+            self.batch.expect_warnings(terms.warnings, terms.non_strict);
+            if let Some(check) = self.writer.generated_check(&self.checked) {
+                self.batch.push_check(&check.sql, check.finding, check.remedy);
+            }
+            self.checked.clear();
+            self.checked_bytes = 0;
+            if self.offset != 0 {
+                self.batch.set_time_zone(0);
+            }
+            self.statement.clear();
+            self.statement_rows = 0;
+        }
+    }
+
+    /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as
+    /// complete.
+    fn finish_batch(&mut self, last: bool) -> ChunkBatch {
+        self.finish_statement();
+        let mut batch = std::mem::take(&mut self.batch);
+        if let Some(lines) = self.load_data.filter(|_| self.rows > 0) {
+            // LOAD DATA LOCAL turns strict-mode errors into warnings, and produces no other warnings.
+            let terms = self.writer.execution_mode(std::mem::take(&mut self.needs));
+            let warnings = if terms.non_strict { terms.warnings } else { Some(0) };
+            let text = Bytes::from(std::mem::take(&mut self.statement));
+            batch.push_load_data(lines.statement(), text, self.rows, warnings);
+        }
+        batch.rows = self.rows;
+        batch.tables.push(self.table_index as u64);
+        batch.chunk =
+            Some(ChunkMark { chunk: self.chunk.id, batch_index: self.batch_number, last, rows: self.rows });
+        self.batch_number += 1;
+        self.small = false;
+        ChunkBatch { batch, rows: std::mem::take(&mut self.rows), bytes: std::mem::take(&mut self.bytes) }
+    }
+}

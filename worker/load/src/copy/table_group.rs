@@ -1,0 +1,46 @@
+//! Collects tiny tables for one request, because the fence and the commit cost more than their rows.
+use dm_target::Batch;
+use dm_worker_core::guards::loops::{Origin, OriginMarker};
+
+use crate::plan::GROUP_TABLES;
+
+/// A full group is below 256 KiB, like any other batch of INSERT statements.
+const MAX_TABLE_BYTES: usize = 10 << 10;
+
+/// Tables that one reader has read completely, and has not submitted yet.
+#[derive(Default)]
+pub struct TableGroup {
+    batch: Option<Batch>,
+    marker: OriginMarker,
+}
+
+impl TableGroup {
+    /// Returns whether `batch` can join a group, on a target whose `max_allowed_packet` is `max_packet`.
+    pub fn accepts(batch: &Batch, max_packet: usize) -> bool {
+        batch.is_appendable_chunk() && batch.weight() <= MAX_TABLE_BYTES.min(max_packet / 4 / GROUP_TABLES)
+    }
+
+    /// Adds a batch that [`Self::accepts`].
+    pub fn add(&mut self, batch: Batch, origin: Origin) {
+        self.marker.origins.insert(origin);
+        match &mut self.batch {
+            Some(first) => first.append_chunk(batch),
+            None => self.batch = Some(batch),
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.batch.is_none()
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| batch.tables.len() >= GROUP_TABLES)
+    }
+
+    /// Empties the group, and returns its tables as one batch.
+    pub fn take(&mut self) -> Option<Batch> {
+        let mut batch = self.batch.take()?;
+        batch.origins = std::mem::take(&mut self.marker).encode();
+        Some(batch)
+    }
+}

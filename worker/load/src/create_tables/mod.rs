@@ -1,0 +1,231 @@
+//! Creates the load's databases and tables on the target.
+mod sequences;
+
+use std::collections::HashSet;
+
+use dm_binlog::Flavor;
+use dm_proto::error::{Code, Scope};
+use dm_schema::TableName;
+use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
+use dm_worker_core::{
+    context::SubtaskContext,
+    rules::Rules,
+    translation::{self, DEFINITION_SESSION, target_definition},
+};
+use dm_worker_db::{catalog, failure::Failure};
+
+use self::sequences::{has_sequence_default, sequences_unsupported_error};
+use super::{
+    deferred_indexes::without_deferred_indexes,
+    errors::{ddl_error, target_error},
+    overwrite::TARGET_SCAN_TIMEOUT,
+    plan::LoadPlan,
+};
+
+/// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
+const MAX_BATCH_STATEMENTS: usize = 100;
+const MAX_BATCH_BYTES: usize = 128 << 10;
+/// For fewer tables, extra connections cost more than they save.
+const MIN_POOLED_TABLES: usize = 100;
+/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
+const ACCESS_DENIED: [u16; 2] = [1044, 1142];
+
+/// Creates the databases, sequences and tables that the target lacks, without their deferred indexes.
+/// Existing tables are not changed.
+///
+/// `on_created` receives the number of tables, from the start of the plan, that exist so far.
+pub async fn create_tables(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    plan: &LoadPlan,
+    rules: &Rules,
+    on_created: impl Fn(usize) + Sync,
+) -> Result<(), Failure> {
+    let dialect = translation::definition_dialect(context.identity.flavor, &context.profile);
+    // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
+    // created in its place gets no statement.
+    let mut done = existing_target_tables(context, plan).await?;
+    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
+    if !context.profile.mariadb {
+        let databases = attachment
+            .databases()
+            .await
+            .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
+        done.extend(databases.into_iter().map(TableName::schema_only));
+    }
+    let missing: HashSet<&TableName> =
+        plan.targets().into_iter().filter(|name| !done.contains(*name)).collect();
+    let mut needs_pool = missing.len() >= MIN_POOLED_TABLES;
+    let mut batcher = DdlBatcher {
+        context,
+        attachment,
+        ordinal: 0,
+        pool: DdlPool::default(),
+        queued: Vec::new(),
+        handled_tables: 0,
+        on_created: &on_created,
+    };
+    let databases = plan.databases.iter().map(|database| {
+        (
+            &database.create,
+            TableName::schema_only(&database.source),
+            TableName::schema_only(&database.target),
+            None,
+        )
+    });
+    let tables = plan.tables.iter().enumerate().filter(|(_, t)| t.extracted.is_empty());
+    let tables = tables.map(|(plan_index, t)| {
+        (&t.definition.create, t.source.clone(), t.target.clone(), Some((plan_index, t)))
+    });
+    let mut sequences = match context.identity.flavor == Flavor::MariaDb && dialect.is_same_family() {
+        true => sequences::build_steps(context, rules).await?,
+        false => Vec::new(),
+    };
+    for (create, source, to, table) in databases.chain(tables) {
+        let (plan_index, table) = table.unzip();
+        if let Some(plan_index) = plan_index {
+            batcher.handled_tables = plan_index;
+            // Create the sequences before the first table, because a column default may use them.
+            batcher.execute_steps(std::mem::take(&mut sequences)).await?;
+            if std::mem::take(&mut needs_pool) {
+                batcher.open_pool().await?;
+            }
+        }
+        if !done.insert(to.clone()) {
+            continue;
+        }
+        if table.is_some() && !dialect.is_same_family() && has_sequence_default(create, &source) {
+            return Err(sequences_unsupported_error(&source, &to));
+        }
+        let mut sql = target_definition(create, &source, &to, rules, &dialect)?;
+        if let Some(reason) = dialect.rejection_reason(&sql) {
+            let failure =
+                Failure::new(Code::DefinitionRejected, format!("cannot create {to} on the target: {reason}"));
+            return Err(failure.scope(Scope::Downstream).workaround(create_manually_workaround(&to)));
+        }
+        if let Some(table) = table.filter(|t| t.defers_indexes) {
+            sql = without_deferred_indexes(&sql, table.model());
+        }
+        let head = if table.is_some() { "CREATE TABLE " } else { "CREATE DATABASE " };
+        let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
+        batcher.add(to, sql).await?;
+    }
+    batcher.execute_steps(sequences).await?;
+    batcher.flush().await?;
+    on_created(plan.tables.len());
+    batcher.pool.close().await;
+    Ok(())
+}
+
+/// Returns the plan's target tables that already exist.
+async fn existing_target_tables(
+    context: &SubtaskContext,
+    plan: &LoadPlan,
+) -> Result<HashSet<TableName>, Failure> {
+    let message = "cannot list the tables on the target";
+    let (mut conn, targets) = (context.target_connection.clone(), plan.targets());
+    TARGET_SCAN_TIMEOUT
+        .query(message, catalog::existing_tables(&mut conn, &targets, context.profile.folds_names))
+        .await
+}
+
+/// Returns the workaround for a table definition that the target rejects.
+fn create_manually_workaround(table: &TableName) -> String {
+    format!(
+        "Create {table} on the target with a definition that the target supports, then run `resume-task`. \
+         The load keeps an existing table."
+    )
+}
+
+/// Executes `CREATE` statements, several per DDL record.
+struct DdlBatcher<'a> {
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
+    ordinal: u32,
+    pool: DdlPool,
+    /// The queued idempotent statements, each with the object that it creates.
+    queued: Vec<(TableName, String)>,
+    /// The number of tables, from the start of the plan, that exist or are queued.
+    handled_tables: usize,
+    on_created: &'a (dyn Fn(usize) + Sync),
+}
+
+impl DdlBatcher<'_> {
+    /// Executes the queued statements, which create the databases, then opens the extra connections for tables.
+    async fn open_pool(&mut self) -> Result<(), Failure> {
+        self.flush().await?;
+        let opened = self.attachment.open_ddl_pool(&DEFINITION_SESSION.map(str::to_owned)).await;
+        self.pool = opened.map_err(|e| target_error(self.context, &e))?;
+        Ok(())
+    }
+
+    /// Queues the statement that creates `name`. If the batch is full, executes the batch first.
+    async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
+        // A TiDB DDL job can be found again only if its statement has its own record.
+        let max_statements =
+            if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_STATEMENTS };
+        let bytes: usize = self.queued.iter().map(|(_, sql)| sql.len()).sum();
+        if self.queued.len() >= max_statements || bytes + sql.len() > MAX_BATCH_BYTES {
+            self.flush().await?;
+        }
+        self.queued.push((name, sql));
+        Ok(())
+    }
+
+    /// Executes the queued statements, then passes the number of handled tables to the progress callback.
+    async fn flush(&mut self) -> Result<(), Failure> {
+        let (names, statements): (Vec<TableName>, Vec<String>) = self.queued.drain(..).unzip();
+        let Some((first, more)) = statements.split_first() else { return Ok(()) };
+        let step = DdlStep {
+            txn: None,
+            ordinal: 0,
+            last: true,
+            sql: first.clone().into_bytes(),
+            class: DdlClass::Repeatable,
+            objects: Vec::new(),
+            session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+            concurrent: false,
+        };
+        self.execute(step, more, &names).await?;
+        (self.on_created)(self.handled_tables);
+        Ok(())
+    }
+
+    /// Executes each step separately, after the queued statements.
+    async fn execute_steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
+        for step in steps {
+            self.flush().await?;
+            let name = |o: &DdlObject| TableName::new(&o.schema, o.table.clone().unwrap_or_default());
+            let names: Vec<TableName> = step.objects.iter().map(name).collect();
+            self.execute(step, &[], &names).await?;
+        }
+        Ok(())
+    }
+
+    /// Executes `step` and the statements in `more` under one DDL record. `names` lists the object of each
+    /// statement, for the error message.
+    async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
+        let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
+        self.ordinal += 1;
+        // A server validates a foreign key against the related table only if that table exists already.
+        let has_foreign_key = |sql: &str| sql.to_ascii_uppercase().contains("REFERENCES ");
+        let in_order = has_foreign_key(&String::from_utf8_lossy(&step.sql))
+            || more.iter().any(|sql| has_foreign_key(sql));
+        let step = DdlStep { ordinal, ..step };
+        Box::pin(attachment.execute_pooled_ddl(step, more, &mut self.pool, in_order)).await.map_err(|e| {
+            let name = names.get(attachment.rejected_statement()).or(names.first());
+            let object = name.map(TableName::quoted).unwrap_or_default();
+            let failure = ddl_error(context, &e, format!("cannot create {object} on the target"));
+            match (name, &e) {
+                (Some(table), TargetError::Sql { code, .. })
+                    if !table.is_schema()
+                        && e.recovery() == Recovery::Manual
+                        && !ACCESS_DENIED.contains(code) =>
+                {
+                    failure.workaround(create_manually_workaround(table))
+                }
+                _ => failure,
+            }
+        })
+    }
+}

@@ -1,0 +1,162 @@
+//! The dump unit: writes the source's tables to files from one consistent snapshot.
+//!
+//! The files have the names and the format that mydumper, myloader and DM use. Nothing is written to the
+//! target. The directory gets its final name last, so a directory with that name is always complete.
+mod directory;
+mod table;
+
+use std::time::Duration;
+
+use dm_proto::{
+    error::{Code, Scope},
+    worker::Stage,
+};
+use dm_schema::TableName;
+use dm_worker_core::{
+    context::SubtaskContext,
+    rules::Rules,
+    scan::{DatabaseList, Progress, Snapshot, TableDefinition, list_tables, read_lock_for_dump},
+    unit::UnitEnd,
+};
+use dm_worker_db::{
+    catalog::TableSize,
+    failure::{Failure, RetryPolicy},
+};
+use tracing::info;
+
+use self::{directory::DumpWriter, table::TableFileWriter};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The databases and tables to dump.
+#[derive(Default)]
+struct DumpPlan {
+    databases: DatabaseList,
+    tables: Vec<DumpTable>,
+}
+
+struct DumpTable {
+    source: TableName,
+    definition: TableDefinition,
+    rows_estimate: u64,
+}
+
+/// Dumps the source's tables and reports the progress. An interrupted dump starts from scratch, because its
+/// snapshot is gone.
+pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
+    context.status.set_stage(Stage::Running);
+    context.status.set_failure(None);
+    let progress = Progress::new();
+    let reporter = async {
+        loop {
+            context.status.set_load(progress.report(u64::MAX));
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        }
+    };
+    let end = tokio::select! {
+        biased;
+        () = context.drain.cancelled() => Ok(UnitEnd::Drained),
+        end = write_dump(context, &progress) => end.map(|()| UnitEnd::Finished),
+        () = reporter => Ok(UnitEnd::Drained),
+    };
+    context.status.set_load(progress.report(u64::MAX));
+    end
+}
+
+/// Opens a snapshot, and writes all definitions and rows to the dump directory.
+async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
+    let output = DumpWriter::prepare(context).await?;
+    let rules = Rules::new(&context.subtask)?;
+    let flavor = context.identity.flavor;
+    let wanted = |name: &TableName| Ok(rules.selects_for_load(name));
+    let lock = read_lock_for_dump(context, wanted).await?;
+    let mut snapshot = Snapshot::open(context, 1, wanted, &lock).await?;
+    if snapshot.upper_bound.is_some() {
+        let message = "cannot get an exact binlog position for the dump: the source cannot be locked, and is being \
+         written to continuously";
+        return Err(Failure::new(Code::DumpLockRefused, message)
+            .scope(Scope::Upstream)
+            .retry_policy(RetryPolicy::Manual)
+            .workaround("Grant RELOAD (or FLUSH_TABLES) to the source account, then run `resume-task`."));
+    }
+    let started = directory::metadata_timestamp();
+    let at = snapshot.location.clone();
+    info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
+    progress.set_snapshot(snapshot.describe());
+    let mut plan = plan_dump(&mut snapshot, &rules).await?;
+    plan.tables.sort_by_key(|table| !lock.covers(&table.source));
+    for database in plan.databases.iter() {
+        output.write_definition(&database.source, None, &database.create).await?;
+    }
+    for table in &plan.tables {
+        table.definition.check_creatable(&table.source, &table.source).map_err(|failure| {
+            failure.workaround(
+                "Store each member in one row on the source, or exclude the table. Then run `resume-task`.",
+            )
+        })?;
+    }
+    let progress_indexes: Vec<usize> = plan
+        .tables
+        .iter()
+        .map(|t| progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate))
+        .collect();
+    let writing = async {
+        for (table, index) in plan.tables.iter().zip(progress_indexes) {
+            output
+                .write_definition(&table.source.schema, Some(&table.source.table), &table.definition.create)
+                .await?;
+            progress.start_table(index);
+            TableFileWriter::new(
+                context,
+                &output,
+                &table.source,
+                &table.definition.model,
+                rules.where_condition(),
+            )?
+            .write(&mut snapshot.conn, flavor, progress, index)
+            .await?;
+            progress.mark_fully_read(index);
+            lock.mark_read(&table.source);
+        }
+        lock.mark_all_read();
+        Ok(())
+    };
+    tokio::try_join!(writing, lock.hold())?;
+    Snapshot::close(snapshot.into_conns()).await?;
+    let output = output.finish(&started, &at).await?;
+    info!(tables = plan.tables.len(), folder = %output.display(), "dump finished");
+    Ok(())
+}
+
+/// Reads the definitions of all databases and tables to dump. They keep their source names, because routes
+/// apply when the dump is loaded. Tables of online schema change tools are dumped like any other.
+async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
+    let mut plan = DumpPlan::default();
+    let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.fingerprints);
+    let all = list_tables(conn).await?;
+    fingerprints.verify_none_dropped(&all)?;
+    for TableSize { name, rows, .. } in all {
+        if rules.selects_for_load(&name) {
+            let definition = TableDefinition::read(conn, fingerprints, &name).await?;
+            // Reject ambiguous routes, as a load does.
+            rules.extracted_columns(&name)?;
+            plan.databases.read_if_missing(conn, &name.schema, &name.schema).await?;
+            plan.tables.push(DumpTable { source: name, definition, rows_estimate: rows });
+        }
+    }
+    if plan.tables.is_empty() {
+        let message =
+            "there is nothing to dump: no source table matches the block-allow-list and `extra-args`";
+        return Err(Failure::new(Code::DumpFailed, message)
+            .scope(Scope::Upstream)
+            .retry_policy(RetryPolicy::Manual)
+            .workaround(
+                "Check the patterns in the task's block-allow-list, and in `extra-args` of its `mydumpers`.",
+            ));
+    }
+    let migrated =
+        |schema: &str| rules.target_databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
+    let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());
+    plan.databases.read_remaining(conn, own_name).await?;
+    Ok(plan)
+}

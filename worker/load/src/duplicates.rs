@@ -1,0 +1,57 @@
+//! Implements `on-duplicate-logical: ignore`, and the advice for a duplicate key.
+use dm_proto::config::OnDuplicate;
+use dm_target::TargetError;
+use dm_worker_core::{
+    context::SubtaskContext,
+    verification::{self, TableEvent},
+};
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+use super::plan::LoadPlan;
+
+/// MySQL's `ER_DUP_ENTRY`.
+const DUPLICATE_KEY: u16 = 1062;
+const KEPT_ROWS_REASON: &str =
+    "`on-duplicate-logical: ignore` kept any target row that had the key of a source row";
+
+/// Returns whether a target row takes precedence over a loaded row with the same key.
+pub fn keeps_target_rows(context: &SubtaskContext) -> bool {
+    context.subtask.loader.on_duplicate == OnDuplicate::Ignore
+}
+
+/// Records that the tables which keep their rows need a diff. The record precedes the first row, so that it survives
+/// a crash.
+pub async fn report_keeping_tables(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
+    let mut risks = Vec::new();
+    for table in plan.tables.iter().filter(|table| table.keeps_rows && !table.chunks.is_empty()) {
+        warn!(table = %table.target, "keeping the target's rows that have the key of a source row");
+        risks.push(TableEvent::Risk(table.target.clone(), KEPT_ROWS_REASON.to_owned()));
+    }
+    if !risks.is_empty() {
+        verification::begin_events(context, &risks).await?;
+    }
+    Ok(())
+}
+
+/// Names `on-duplicate-logical` in the workaround if the load has stopped at a duplicate key.
+pub fn with_duplicate_advice(
+    context: &SubtaskContext,
+    failure: Failure,
+    error: Option<&TargetError>,
+) -> Failure {
+    if !matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
+        return failure;
+    }
+    failure.workaround(match context.subtask.loader.on_duplicate {
+        OnDuplicate::Error => {
+            "Delete the conflicting rows on the target, then run `resume-task`. To keep or overwrite them instead, set \
+             `on-duplicate-logical` to `ignore` or `replace` in the task file's `loaders` block, then run `stop-task` \
+             and `start-task`."
+        }
+        OnDuplicate::Ignore | OnDuplicate::Replace => {
+            "`on-duplicate-logical` does not apply, because the key on the target may treat distinct source rows as \
+             equal. Give the target table the source's keys and collations, then run `resume-task`."
+        }
+    })
+}

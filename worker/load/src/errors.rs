@@ -1,0 +1,84 @@
+//! Errors that several phases of the load report.
+use std::fmt;
+
+use dm_proto::error::{Code, Scope};
+use dm_schema::{TableName, WriteError};
+use dm_target::TargetError;
+use dm_worker_core::{
+    checkpoint::reload_advice::reload_instructions, context::SubtaskContext,
+    target_server::errors::target_failure,
+};
+use dm_worker_db::failure::{Failure, TableDefect};
+
+use super::plan::LoadTable;
+
+/// Converts an error of the target attachment into a failure of this subtask.
+pub fn target_error(context: &SubtaskContext, error: &TargetError) -> Failure {
+    target_failure(&context.process, &context.task, &context.source_id, error)
+}
+
+/// Converts the error of a DDL statement into a failure with `message`, which names the object. For errors other than
+/// a rejected statement, the original message is appended.
+pub fn ddl_error(context: &SubtaskContext, error: &TargetError, message: String) -> Failure {
+    let mut failure = target_error(context, error);
+    if !matches!(error, TargetError::Sql { .. }) {
+        return failure.context(message);
+    }
+    // Scripts written for DM search for this prefix.
+    let prefix = if failure.error.is(Code::DatabaseExecute) { "execute statement failed: " } else { "" };
+    failure.error.message = format!("{prefix}{message}");
+    failure
+}
+
+/// Returns the failure for an interrupted load whose task has been given different rules.
+pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
+    let (task, source) = (&context.task, &context.source_id);
+    let message = format!(
+        "cannot resume the load of task {task} from source {source}: its block-allow-list, routes, \
+         online-ddl rules or case-sensitive setting changed, so newly included tables would never be \
+         copied"
+    );
+    let workaround =
+        format!("Start the task with its previous rules, or start over. {}", reload_instructions());
+    Failure::new(Code::LoadNotRestartable, message).reload_workaround(workaround)
+}
+
+/// Returns the failure for a load manifest that is damaged or has an unknown format.
+pub fn invalid_manifest_error(error: impl fmt::Display) -> Failure {
+    Failure::new(
+        Code::CheckpointBroken,
+        "cannot parse the manifest of the interrupted load in the target's meta schema",
+    )
+    .cause(error)
+    .reload_workaround(reload_instructions())
+}
+
+/// Returns the failure for a non-empty target table without a key. A load would duplicate its rows silently.
+pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
+    Failure::new(
+        Code::LoadFailed,
+        format!(
+            "cannot load into {target}: the target table has rows and no key, so duplicate rows could not be \
+         detected"
+        ),
+    )
+    .scope(Scope::Downstream)
+    .workaround(format!(
+        "If {target} contains an earlier copy, empty it on the target. Then run `resume-task`."
+    ))
+}
+
+/// Returns the failure for a table or value that cannot be written to the target table.
+pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
+    if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
+        return dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error.clone());
+    }
+    let failure = Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source))
+        .cause(error);
+    match error {
+        WriteError::NoTargetColumn { .. } => failure
+            .table_defect(table.target.quoted(), TableDefect::Missing)
+            .with_source_definition(table.model()),
+        _ => failure,
+    }
+}

@@ -1,0 +1,223 @@
+//! The load manifest, which is stored on the target with the chunk records so that an interrupted load can
+//! resume.
+use std::ops::Range;
+
+use dm_binlog::BinlogLocation;
+use dm_schema::TableName;
+use dm_target::{ChunkState, LoadState};
+use dm_worker_core::{
+    checkpoint::{
+        applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable},
+        compression::{compress_if_large, decompress_if_needed},
+        rule_history::BaseStream,
+    },
+    context::SubtaskContext,
+};
+use dm_worker_db::{failure::Failure, source::ServerLocation};
+use serde::{Deserialize, Serialize};
+
+use super::errors::invalid_manifest_error;
+
+/// The snapshots and tables of a load. The serialised field names are part of the stored format.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct LoadManifest {
+    /// The snapshots in chronological order. Each contains all transactions of the previous one.
+    pub snapshots: Vec<SnapshotPoint>,
+    pub tables: Vec<ManifestTable>,
+    /// The rules that selected and routed the tables, see [`dm_worker_core::rules::stored::load_rules_text`]. Earlier
+    /// releases did not store them.
+    #[serde(default)]
+    pub rules: Option<String>,
+    /// The source fingerprint, which verifies that the source still has its binlog since the first snapshot.
+    #[serde(default, rename = "proof")]
+    pub source_fingerprint: String,
+    /// The sources that had been removed from the task when the load started, see
+    /// [`super::overwrite::list_removed_sources`].
+    #[serde(default, rename = "strangers")]
+    pub removed_sources: Vec<String>,
+    /// Set if the tables are being added to an existing task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added: Option<BaseStream>,
+}
+
+/// The position of a snapshot from which chunks were read.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct SnapshotPoint {
+    pub point: ServerLocation,
+    /// Whether the source logged full row images at the time. Only then can later changes be replayed over
+    /// rows that already contain them.
+    #[serde(rename = "whole_rows")]
+    pub full_row_images: bool,
+    /// The GTIDs of a snapshot that the task identifies by position. They are only reported.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub unused_gtids: String,
+}
+
+impl SnapshotPoint {
+    /// Records a position on the subtask's current source server. The GTIDs are used only in GTID mode.
+    pub fn new(context: &SubtaskContext, at: &BinlogLocation) -> Self {
+        let mut at = at.clone();
+        let unused_gtids = if context.gtid_mode() { String::new() } else { std::mem::take(&mut at.gtids) };
+        let point = ServerLocation { server: context.identity.unique_id(), at };
+        Self { point, full_row_images: logs_full_row_images(context), unused_gtids }
+    }
+}
+
+/// One source table of the load.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct ManifestTable {
+    pub schema: String,
+    pub table: String,
+    pub target_schema: String,
+    pub target_table: String,
+    /// The table's definition as of `first_snapshot`.
+    pub create: String,
+    /// The table's chunks have the IDs `first_chunk..end_chunk`.
+    #[serde(rename = "first")]
+    pub first_chunk: u64,
+    #[serde(rename = "end")]
+    pub end_chunk: u64,
+    /// The table's rows on the target come from the snapshots `first_snapshot..=last_snapshot`.
+    #[serde(rename = "from")]
+    pub first_snapshot: usize,
+    #[serde(rename = "to")]
+    pub last_snapshot: usize,
+    /// Whether the source dropped the table before it was completely copied.
+    #[serde(default, rename = "gone")]
+    pub dropped: bool,
+    /// Whether the load may delete and overwrite the target table's rows. The table was missing or empty, and
+    /// only this source table can have written to it.
+    pub may_empty: bool,
+    /// Whether the load may replace the target table's rows, repeatedly if necessary. They are from a
+    /// previous run or the operator has allowed it, and only this source table can have written to the table
+    /// since.
+    #[serde(default)]
+    pub replaces: bool,
+    /// Whether the load keeps the target table's rows, and only this source table writes to the table. A chunk can
+    /// then be written again. Earlier releases ignore the field, and so refuse to resume the table.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_rows: bool,
+    #[serde(rename = "made")]
+    pub created_by_load: bool,
+    /// Whether the target table must be emptied before more rows are written.
+    #[serde(default, rename = "empty")]
+    pub must_empty: bool,
+    /// Whether the secondary indexes are added after the rows.
+    #[serde(default, rename = "keys_later")]
+    pub defers_indexes: bool,
+    /// Whether the table is non-transactional and unlocked. Its rows may then be from any time between
+    /// `first_snapshot` and the end of the copy.
+    #[serde(default, rename = "moves")]
+    pub changes_during_read: bool,
+}
+
+impl ManifestTable {
+    pub fn source(&self) -> TableName {
+        TableName::new(&self.schema, &self.table)
+    }
+
+    pub fn target(&self) -> TableName {
+        TableName::new(&self.target_schema, &self.target_table)
+    }
+
+    pub fn chunk_ids(&self) -> Range<u64> {
+        self.first_chunk..self.end_chunk
+    }
+
+    /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
+    /// rows that the load may replace, or because duplicates are skipped.
+    pub fn may_overwrite(&self) -> bool {
+        self.may_empty || self.replaces || self.keeps_rows
+    }
+
+    /// Returns whether all rows of the table are on the target.
+    pub fn is_complete(&self, state: &LoadState) -> bool {
+        let own = |chunk: &&ChunkState| self.chunk_ids().contains(&chunk.chunk.id);
+        !self.must_empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
+    }
+}
+
+impl LoadManifest {
+    /// Decodes a stored manifest, which may be compressed.
+    pub fn parse(bytes: &[u8]) -> Result<Self, Failure> {
+        let text = decompress_if_needed(bytes).map_err(invalid_manifest_error)?;
+        serde_json::from_slice(&text).map_err(invalid_manifest_error)
+    }
+
+    /// Serialises the manifest, and compresses it if the target's `max_packet` requires that.
+    pub fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
+        let text = serde_json::to_vec(self).map_err(|e| Failure::internal(e.to_string()))?;
+        Ok(compress_if_large(text, max_packet))
+    }
+
+    /// Records the binlog position at the end of the copy. Tables that changed while they were read may
+    /// contain changes up to that position.
+    pub fn record_copy_end(&mut self, point: SnapshotPoint) {
+        let end = self.snapshots.len();
+        self.snapshots.push(point);
+        self.tables
+            .iter_mut()
+            .filter(|t| t.changes_during_read && !t.dropped)
+            .for_each(|t| t.last_snapshot = end);
+    }
+
+    /// Repeats [`Self::record_copy_end`] for a finished load. Only the checkpoint's `windows` store that position.
+    pub fn restore_copy_end(&mut self, windows: &str) -> Result<(), Failure> {
+        if let Some(AppliedBefore::Loaded(loaded)) = AppliedBefore::parse(windows)?.pop()
+            && let Some(point) = loaded.points.into_iter().nth(self.snapshots.len())
+        {
+            self.record_copy_end(SnapshotPoint { point, ..SnapshotPoint::default() });
+        }
+        Ok(())
+    }
+
+    /// Returns the checkpoint text that tells replication which changes each table already contains. The text
+    /// is empty if replication starts at the only snapshot.
+    pub fn applied_before_text(&self) -> String {
+        let rules = self.added.clone().zip(self.rules.clone());
+        let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
+        let later = self.tables.iter().filter(|t| t.last_snapshot > 0 || t.dropped || added.is_some());
+        let tables: Vec<LoadedTable> = later
+            .map(|t| LoadedTable {
+                schema: t.schema.clone(),
+                table: t.table.clone(),
+                has: t.first_snapshot,
+                may: t.last_snapshot,
+                gone: t.dropped,
+            })
+            .collect();
+        if tables.is_empty() && added.is_none() {
+            return String::new();
+        }
+        let points = self.snapshots.iter().map(|s| s.point.clone()).collect();
+        AppliedBefore::Loaded(LoadOverlap { points, tables, added }).to_text()
+    }
+}
+
+/// Returns whether the source logs full row images. MariaDB's `FULL_NODUP` does not count, because it omits
+/// columns.
+pub fn logs_full_row_images(context: &SubtaskContext) -> bool {
+    let identity = &context.identity;
+    identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
+        && identity.variable("binlog_row_value_options").is_empty()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    /// Manifests of earlier releases must stay readable.
+    #[test]
+    fn stored_manifests_are_readable() {
+        let golden = br#"{"snapshots":[{"point":{"server":"mysql:u","file":"b.1","pos":4,"gtids":"u:1"},"whole_rows":true}],
+            "tables":[{"schema":"a","table":"t","target_schema":"b","target_table":"u","create":"CREATE TABLE",
+            "first":0,"end":3,"from":0,"to":1,"may_empty":true,"made":true}]}"#;
+        let manifest = LoadManifest::parse(golden).unwrap();
+        assert_eq!((manifest.tables[0].chunk_ids(), manifest.tables[0].must_empty), (0..3, false));
+        assert_eq!((&manifest.rules, manifest.removed_sources.len()), (&None, 0));
+        assert_eq!(LoadManifest::parse(&manifest.encode(1 << 20).unwrap()).unwrap(), manifest);
+        assert!(manifest.applied_before_text().contains(r#""may":1"#), "{}", manifest.applied_before_text());
+        assert!(LoadManifest::parse(br#"{"snapshot":"an older form"}"#).is_err());
+    }
+}

@@ -1,0 +1,94 @@
+//! Copies users and roles to the target, and finds the accounts that can write.
+//!
+//! `catalog` reads a server's grant tables. `selection` and `routing` derive what the target should have, and `plan`
+//! compares that with what it has. `apply` runs the resulting steps, and `report` describes those that remain.
+//! `ledger` records which accounts the task has created.
+mod account;
+mod apply;
+mod catalog;
+mod credential;
+mod entry_points;
+mod grant_row;
+mod ledger;
+mod plan;
+mod report;
+mod requirements;
+mod right;
+mod routing;
+mod selection;
+mod settings;
+mod snapshot;
+mod writers;
+
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    pb,
+};
+use dm_worker_db::failure::Failure;
+
+pub use self::{
+    account::Account,
+    ledger::held_accounts,
+    writers::{Login, read_logins},
+};
+use self::{report::Progress, snapshot::Connections};
+
+/// Creates the accounts that have rights on the migrated databases or are among `definers`, and updates those that
+/// the task has created and that are still locked. Returns the checklist lines for whatever still differs.
+///
+/// Users are created locked. Concurrent calls for one task wait for each other, also across workers.
+pub async fn copy_accounts(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+    definers: &BTreeSet<Account>,
+) -> Result<Vec<pb::CutoverCheck>, Failure> {
+    Box::pin(async {
+        let mut servers = Connections::open(source, subtask).await?;
+        // Lock before reading the source, so that an older state never overwrites a newer state.
+        ledger::lock(&mut servers.target, subtask).await?;
+        let mut snapshot = match servers.read(subtask, definers).await? {
+            Ok(snapshot) => snapshot,
+            Err(blockers) => return Ok(blockers),
+        };
+        let refusals = apply::converge(&mut servers.target, &mut snapshot).await?;
+        servers.checklist(&snapshot, Progress::Applied(&refusals)).await
+    })
+    .await
+}
+
+/// Returns the checklist lines that [`copy_accounts`] is expected to leave, and changes nothing.
+pub async fn review_accounts(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+    definers: &BTreeSet<Account>,
+) -> Result<Vec<pb::CutoverCheck>, Failure> {
+    Box::pin(async {
+        let mut servers = Connections::open(source, subtask).await?;
+        match servers.read(subtask, definers).await? {
+            Ok(snapshot) => servers.checklist(&snapshot, Progress::Planned).await,
+            Err(blockers) => Ok(blockers),
+        }
+    })
+    .await
+}
+
+/// Returns the number of compared accounts, and those that are not known to be equal. Locks are not compared.
+pub async fn diff_accounts(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+    definers: &BTreeSet<Account>,
+) -> Result<(u64, Vec<pb::DiffObject>), Failure> {
+    Box::pin(async {
+        let mut servers = Connections::open(source, subtask).await?;
+        Ok(match servers.read(subtask, definers).await? {
+            Ok(snapshot) => {
+                let plans = plan::plan_accounts(&snapshot);
+                (plans.len() as u64, plans.iter().filter_map(report::difference).collect())
+            }
+            Err(blockers) => (0, blockers.iter().map(report::not_compared).collect()),
+        })
+    })
+    .await
+}

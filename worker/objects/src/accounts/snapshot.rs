@@ -1,0 +1,148 @@
+//! Reads everything that a comparison of accounts needs from the source and the target.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_dial::Query;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    pb::CutoverCheck,
+};
+use dm_schema::quote_identifier;
+use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
+use dm_worker_db::{
+    catalog::{list_all_tables, list_user_databases},
+    connection::QueryTimeout,
+    failure::Failure,
+};
+use mysql_async::{Conn, Error};
+
+use super::{
+    Account,
+    catalog::AccountCatalog,
+    ledger::AccountLedger,
+    plan::plan_accounts,
+    report::{Progress, Reporter},
+    routing::GrantRouter,
+    selection::{AccountSelector, WantedAccount},
+    writers::find_writers,
+};
+
+const SOURCE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
+pub const TARGET_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60));
+/// The errors for a missing privilege on a database, a table and a column.
+const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
+
+/// The accounts of both servers at one time.
+pub struct AccountSnapshot {
+    pub source_id: String,
+    pub source: AccountCatalog,
+    pub target: AccountCatalog,
+    pub ledger: AccountLedger,
+    pub router: GrantRouter,
+    pub wanted: BTreeMap<Account, WantedAccount>,
+}
+
+/// The connections of one comparison.
+pub struct Connections {
+    source: Conn,
+    pub target: Conn,
+}
+
+impl Connections {
+    pub async fn open(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Self, Failure> {
+        Ok(Self {
+            source: dm_worker_db::source::connect(source).await?,
+            target: dm_worker_core::target_server::connect(subtask).await?,
+        })
+    }
+
+    /// Returns the snapshot, or a blocker for each server whose accounts the task may not read.
+    pub async fn read(
+        &mut self,
+        subtask: &SubtaskConfig,
+        definers: &BTreeSet<Account>,
+    ) -> Result<Result<AccountSnapshot, Vec<CutoverCheck>>, Failure> {
+        let source_id = subtask.source_id.clone();
+        let source = read_catalog(&mut self.source, SOURCE_TIMEOUT, &format!("source {source_id}")).await?;
+        let (source, target) =
+            match (source, read_catalog(&mut self.target, TARGET_TIMEOUT, "the target").await?) {
+                (Ok(source), Ok(target)) => (source, target),
+                (source, target) => return Ok(Err(source.err().into_iter().chain(target.err()).collect())),
+            };
+        let message = "cannot read which accounts the task has created";
+        let ledger = none_if_denied(Box::pin(AccountLedger::read(&mut self.target, subtask)));
+        let Some(ledger) = TARGET_TIMEOUT.query(message, ledger).await? else {
+            let privileges = "SELECT, INSERT, DELETE, CREATE";
+            return Ok(Err(vec![privilege_blocker(
+                &target.own,
+                "the target",
+                privileges,
+                &subtask.meta_schema,
+            )]));
+        };
+        let message = "cannot list the tables of the source";
+        let databases = SOURCE_TIMEOUT.query(message, list_user_databases(&mut self.source)).await?;
+        let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
+        let rules = Rules::new(subtask)?;
+        read_lookalikes(&rules, subtask, &tables).await?;
+        let router = GrantRouter::new(rules, target.names, databases, tables)?;
+        let wanted = AccountSelector::new(&source, &target, &router)?
+            .select(definers, &ledger.copied_from(&source_id));
+        Ok(Ok(AccountSnapshot { source_id, source, target, ledger, router, wanted }))
+    }
+
+    /// Describes the differences in a snapshot.
+    pub async fn checklist(
+        &mut self,
+        snapshot: &AccountSnapshot,
+        progress: Progress<'_>,
+    ) -> Result<Vec<CutoverCheck>, Failure> {
+        let plans = plan_accounts(snapshot);
+        let mut writers = BTreeSet::new();
+        // Listing the source's stored programs is the slowest part, and only decides how severe a difference is.
+        if plans
+            .iter()
+            .any(|plan| !plan.steps.is_empty() || plan.shadows.is_some() || plan.password.needs_operator())
+        {
+            let tables = snapshot.router.source_objects();
+            let search = find_writers(&mut self.source, &snapshot.source, &tables);
+            writers =
+                SOURCE_TIMEOUT.query("cannot find the accounts that can write on the source", search).await?;
+        }
+        Ok(Reporter { snapshot, progress, writers }.checklist(&plans))
+    }
+}
+
+/// Returns `None` if the account lacks a privilege for a query.
+async fn none_if_denied<T>(
+    query: impl Future<Output = mysql_async::Result<T>>,
+) -> mysql_async::Result<Option<T>> {
+    match query.await {
+        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn privilege_blocker(own: &Account, server: &str, privileges: &str, database: &str) -> CutoverCheck {
+    let database = quote_identifier(database);
+    let message = format!("account {own} cannot read the accounts in database {database} of {server}");
+    CutoverCheck::blocker("privileges", message, format!("Run this statement on {server}."))
+        .with_statements([format!("GRANT {privileges} ON {database}.* TO {}", own.quoted())])
+}
+
+async fn read_catalog(
+    conn: &mut Conn,
+    timeout: QueryTimeout,
+    server: &str,
+) -> Result<Result<AccountCatalog, CutoverCheck>, Failure> {
+    let message = format!("cannot read the accounts of {server}");
+    if let Some(catalog) =
+        timeout.query(&message, none_if_denied(Box::pin(AccountCatalog::read(conn)))).await?
+    {
+        return Ok(Ok(catalog));
+    }
+    let own: Option<String> = timeout.query(&message, conn.query_first("SELECT CURRENT_USER()")).await?;
+    Ok(Err(privilege_blocker(&Account::parse(&own.unwrap_or_default()), server, "SELECT", "mysql")))
+}

@@ -1,0 +1,266 @@
+//! Creates, replaces and drops objects on the target.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_dial::Query as _;
+use dm_proto::{
+    config::{ObjectGroup, SourceConfig, SubtaskConfig},
+    error::Scope,
+    pb::CutoverCheck,
+};
+use dm_schema::TableName;
+use dm_worker_db::{connection::BatchQuery, failure::Failure, source};
+use mysql_async::{Conn, Error};
+use tracing::info;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    compare::{Comparison, Need, PendingWrite, SourceObjects, TARGET_ERROR},
+    definition::{ObjectKey, ObjectKind},
+    privileges::{check_definers, unreadable},
+    problem::{OBJECTS, Rejection, from_failure, untranslatable},
+    read::{list_objects, show_definitions},
+    records::{Record, create_table, delete_record, store_records},
+    routes::{dotted_names, folded},
+    server::{TARGET_TIMEOUT, connect_target},
+};
+use crate::accounts::copy_accounts;
+
+pub const WRITE_ERROR: &str = "cannot update the views and stored programs of the target";
+/// A waiting DDL statement blocks the object's other users. The server ends the session of a frozen worker, and
+/// so releases its lock.
+const SESSION_SQL: &str = "SET SESSION lock_wait_timeout = 2, wait_timeout = 120";
+const LOCK_TIMEOUT_SECONDS: u32 = 150;
+
+/// The only session that may change the objects of a task on its target.
+pub struct ObjectWriter<'a> {
+    config: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+    source: Conn,
+    pub target: Conn,
+}
+
+impl<'a> ObjectWriter<'a> {
+    /// Connects, and waits for the writers of the task's other sources and of its cutover. The source is read
+    /// only under this lock, so an earlier definition never overwrites a later one.
+    pub async fn open(config: &'a SourceConfig, subtask: &'a SubtaskConfig) -> Result<Self, Failure> {
+        let mut target = connect_target(subtask).await?;
+        let id = xxh3_64(format!("{}\0{}", subtask.meta_schema, subtask.task).as_bytes());
+        let locking = async {
+            target.query_drop(SESSION_SQL).await?;
+            let sql = format!("SELECT GET_LOCK('raft-dm objects {id:016x}', {LOCK_TIMEOUT_SECONDS})");
+            match target.query_first::<Option<u8>, _>(sql).await?.flatten() {
+                Some(1) => Ok(()),
+                _ => Err(Error::Other("another worker of the task is still updating them".into())),
+            }
+        };
+        TARGET_TIMEOUT.query(WRITE_ERROR, locking).await?;
+        Ok(Self { config, subtask, source: source::connect(config).await?, target })
+    }
+
+    /// Makes the accounts and the objects of `groups` current, except for triggers. Returns what the objects
+    /// need afterwards, and the problems that remain.
+    pub async fn reconcile(
+        &mut self,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<(Comparison, Vec<CutoverCheck>), Failure> {
+        let mut account_problems = Box::pin(self.copy_accounts()).await?;
+        let mut comparison =
+            Box::pin(Comparison::read(&mut self.source, &mut self.target, self.subtask, groups)).await?;
+        let mut problems =
+            TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.drop_obsolete(&comparison))).await?;
+        let mut results = Box::pin(self.write_all(&comparison, groups)).await?;
+        if results.values().any(|need| matches!(need, Need::Nothing(_))) {
+            // A grant on a view or a routine needs its object.
+            account_problems = Box::pin(self.copy_accounts()).await?;
+        }
+        for object in &mut comparison.objects {
+            if let Some(need) = results.remove(&object.key) {
+                object.need = need;
+                // The write has replaced the stored record.
+                comparison.records.remove(&object.key);
+            }
+        }
+        TARGET_TIMEOUT.query(WRITE_ERROR, self.record_current(&comparison)).await?;
+        let checking = check_definers(&mut self.target, &comparison.target, comparison.definers.clone());
+        problems.extend(TARGET_TIMEOUT.query(TARGET_ERROR, checking).await?);
+        problems.extend(account_problems);
+        problems.extend(comparison.problems(self.subtask));
+        Ok((comparison, problems))
+    }
+
+    /// Copies the accounts if the task selects them. Their failure does not hold up the other objects.
+    async fn copy_accounts(&mut self) -> Result<Vec<CutoverCheck>, Failure> {
+        if !self.subtask.objects.contains(&ObjectGroup::Accounts) {
+            return Ok(Vec::new());
+        }
+        let definers = SourceObjects::definers(&mut self.source, self.subtask).await?;
+        let copied = Box::pin(copy_accounts(self.config, self.subtask, &definers)).await;
+        Ok(copied.unwrap_or_else(|failure| vec![from_failure(&failure)]))
+    }
+
+    async fn drop_obsolete(&mut self, comparison: &Comparison) -> mysql_async::Result<Vec<CutoverCheck>> {
+        let mut kept = BTreeMap::new();
+        for key in comparison.obsolete.iter().rev() {
+            if let Some(rejection) = Rejection::of(drop_object(&mut self.target, key).await)? {
+                let message =
+                    format!("cannot drop {key}, which the source no longer has: {}", rejection.message);
+                let problem = CutoverCheck::blocker(OBJECTS, message, "Drop it on the target.");
+                kept.insert(key, problem.with_statements([key.drop_sql()]));
+            }
+        }
+        for key in &comparison.obsolete_records {
+            if !kept.contains_key(key) {
+                delete_record(&mut self.target, self.subtask, key).await?;
+            }
+        }
+        Ok(kept.into_values().collect())
+    }
+
+    /// Creates or replaces the objects that need it, and returns what each of them needs afterwards.
+    async fn write_all(
+        &mut self,
+        comparison: &Comparison,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<BTreeMap<ObjectKey, Need>, Failure> {
+        let writes = in_dependency_order(comparison.writes());
+        let (mut results, mut written) = (BTreeMap::new(), BTreeMap::new());
+        if writes.is_empty() {
+            return Ok(results);
+        }
+        if comparison.records.is_empty() {
+            TARGET_TIMEOUT.query(WRITE_ERROR, create_table(&mut self.target, self.subtask)).await?;
+        }
+        for write in writes {
+            let record = TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(write))).await?;
+            if record.rejection.is_some() {
+                results.insert(
+                    record.key.clone(),
+                    Need::Write(Box::new(PendingWrite { record, ..write.clone() })),
+                );
+            } else {
+                written.insert(record.key.clone(), record);
+            }
+        }
+        let reading = Box::pin(self.read_back(comparison, groups, written));
+        results.extend(TARGET_TIMEOUT.query(TARGET_ERROR, reading).await?);
+        Ok(results)
+    }
+
+    /// Creates or replaces one object, and returns its record.
+    async fn write(&mut self, write: &PendingWrite) -> mysql_async::Result<Record> {
+        let PendingWrite { wanted, record, .. } = write;
+        let claim = [Record { target_hash: String::new(), rejection: None, ..record.clone() }];
+        // After a crash the object must be known as ours. A rejection stays visible during its retry, though.
+        if record.rejection.is_none() {
+            store_records(&mut self.target, self.subtask, &claim).await?;
+        }
+        let rejection = Rejection::of(wanted.create(&mut self.target, !record.target_hash.is_empty()).await)?;
+        let [claim] = claim;
+        let result = if rejection.is_some() {
+            Record { rejection, ..record.clone() }
+        } else {
+            info!(object = %wanted.key, "created an object on the target");
+            claim
+        };
+        if result.rejection != record.rejection {
+            store_records(&mut self.target, self.subtask, std::slice::from_ref(&result)).await?;
+        }
+        Ok(result)
+    }
+
+    /// Completes the records of new objects with the definitions that the target prints.
+    async fn read_back(
+        &mut self,
+        comparison: &Comparison,
+        groups: &BTreeSet<ObjectGroup>,
+        mut written: BTreeMap<ObjectKey, Record>,
+    ) -> mysql_async::Result<Vec<(ObjectKey, Need)>> {
+        // A session cannot return to having no default database.
+        self.target.query_drop("USE information_schema").await?;
+        let schemas = written.keys().map(|key| key.name.schema.clone()).collect();
+        let mut listed = list_objects(&mut self.target, groups, &schemas).await?;
+        listed.retain(|object| written.contains_key(&object.key));
+        let mut results = Vec::new();
+        for (object, shown) in show_definitions(&mut self.target, listed).await? {
+            let Some(record) = written.remove(&object.key) else { continue };
+            let need = match shown {
+                Ok(actual) => Need::Nothing(Record { target_hash: actual.fingerprint(), ..record }),
+                Err(reason) => {
+                    Need::Access(unreadable(&comparison.target, Scope::Downstream, &object.key, &reason))
+                }
+            };
+            results.push((object.key, need));
+        }
+        for key in written.into_keys() {
+            let problem =
+                untranslatable(&key, "the target dropped it at once, as it does with an expired event");
+            results.push((key, Need::Attention(problem)));
+        }
+        Ok(results)
+    }
+
+    /// Records the objects that are current. This adopts an equal object that the target already had.
+    async fn record_current(&mut self, comparison: &Comparison) -> mysql_async::Result<()> {
+        let mut records = Vec::new();
+        for object in &comparison.objects {
+            if let Need::Nothing(record) = &object.need
+                && object.key.kind != ObjectKind::Trigger
+                && comparison.records.get(&object.key) != Some(record)
+            {
+                records.push(record.clone());
+            }
+        }
+        if comparison.records.is_empty() && !records.is_empty() {
+            create_table(&mut self.target, self.subtask).await?;
+        }
+        store_records(&mut self.target, self.subtask, &records).await
+    }
+}
+
+/// Drops an object unless it or its database is already gone.
+pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Result<()> {
+    /// A table has taken the name of the view.
+    const WRONG_OBJECT: u16 = 1347;
+    let is_package = matches!(key.kind, ObjectKind::Package | ObjectKind::PackageBody);
+    if is_package {
+        target.query_drop("SET sql_mode = 'ORACLE'").await?;
+    }
+    let dropped = target.query_batch(&[key.drop_sql()]).await;
+    if is_package {
+        target.query_drop("SET sql_mode = ''").await?;
+    }
+    match dropped {
+        Err(Error::Server(e)) if e.code == WRONG_OBJECT => Ok(()),
+        dropped => dropped.map(|_| info!(object = %key, "dropped an object on the target")),
+    }
+}
+
+/// Removes the triggers, and puts each view after the views that it selects from. Routines are already first,
+/// and a server resolves their names only when they run.
+fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
+    let (mut ordered, mut views) = (Vec::new(), Vec::new());
+    for write in writes {
+        match write.wanted.key.kind {
+            ObjectKind::Trigger => {}
+            ObjectKind::View => views.push((write, selected_names(write))),
+            _ => ordered.push(write),
+        }
+    }
+    while !views.is_empty() {
+        let waiting: BTreeSet<TableName> = views
+            .iter()
+            .map(|(view, _)| folded(&view.wanted.key.name.schema, &view.wanted.key.name.table))
+            .collect();
+        // An alias can look like a cycle.
+        let has_cycle = views.iter().all(|(_, names)| !names.is_disjoint(&waiting));
+        ordered.extend(
+            views.extract_if(.., |(_, names)| has_cycle || names.is_disjoint(&waiting)).map(|(view, _)| view),
+        );
+    }
+    ordered
+}
+
+fn selected_names(view: &PendingWrite) -> BTreeSet<TableName> {
+    let names = dotted_names(&view.wanted.tokens()).into_iter().filter(|name| name.parts.len() == 2);
+    names.map(|name| folded(&name.parts[0], &name.parts[1])).collect()
+}

@@ -1,0 +1,373 @@
+//! Compares the objects of the source and the target, without changing either.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_proto::{
+    config::{ObjectGroup, SubtaskConfig},
+    error::Scope,
+    pb::CutoverCheck,
+};
+use dm_schema::TableName;
+use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
+use dm_worker_db::{catalog, failure::Failure};
+use mysql_async::Conn;
+
+use super::{
+    definition::{Definition, ObjectKey, ObjectKind},
+    privileges::{check_creation, hidden_on_source, unreadable},
+    problem::{OBJECTS, occupied, untranslatable},
+    read::{ListedObject, ShownDefinition, list_objects, show_definitions},
+    records::{Record, read_opposite_records, read_records},
+    routes::Routes,
+    server::{SOURCE_TIMEOUT, ServerFacts, TARGET_TIMEOUT},
+    translate::Translator,
+    verdict::{History, Verdict},
+};
+use crate::accounts::Account;
+
+const SOURCE_ERROR: &str = "cannot read the views and stored programs of the source";
+pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the target";
+
+/// The objects of the source that the task's filters select.
+pub struct SourceObjects {
+    pub facts: ServerFacts,
+    pub routes: Routes,
+    pub listed: Vec<ListedObject>,
+    /// The routed name of each object, and of a trigger's table.
+    names: BTreeMap<ObjectKey, (TableName, Option<String>)>,
+}
+
+impl SourceObjects {
+    pub async fn list(
+        source: &mut Conn,
+        subtask: &SubtaskConfig,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<Self, Failure> {
+        let facts = SOURCE_TIMEOUT.query(SOURCE_ERROR, ServerFacts::read(source)).await?;
+        let schemas = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_databases(source)).await?;
+        let mut tables = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_all_tables(source)).await?;
+        tables.retain(|table| table.schema != subtask.meta_schema);
+        let rules = Rules::new(subtask)?;
+        read_lookalikes(&rules, subtask, &tables).await?;
+        let routes = Routes::new(rules, schemas, tables)?;
+        let schemas = routes.source_schemas();
+        let mut listed = SOURCE_TIMEOUT.query(SOURCE_ERROR, list_objects(source, groups, &schemas)).await?;
+        let mut names = BTreeMap::new();
+        for object in &listed {
+            names.extend(routes.target_of(object)?.map(|name| (object.key.clone(), name)));
+        }
+        listed.retain(|object| names.contains_key(&object.key));
+        Ok(Self { facts, routes, listed, names })
+    }
+
+    /// Returns the definers of the selected objects of all groups.
+    pub async fn definers(source: &mut Conn, subtask: &SubtaskConfig) -> Result<BTreeSet<Account>, Failure> {
+        let objects = Box::pin(Self::list(source, subtask, &ObjectGroup::ALL.into())).await?;
+        let definers = objects.listed.into_iter().map(|object| object.definer);
+        Ok(definers.filter(|definer| !definer.user.is_empty()).collect())
+    }
+
+    /// Returns the name under which the target stores a listed object.
+    pub fn target_key(&self, key: &ObjectKey, target: &ServerFacts) -> ObjectKey {
+        let TableName { schema, table } = &self.names[key].0;
+        let table = if key.kind == ObjectKind::View { target.stored_name(table) } else { table.clone() };
+        ObjectKey { kind: key.kind, name: TableName::new(target.stored_name(schema), table) }
+    }
+
+    pub fn target_schemas(&self, target: &ServerFacts) -> BTreeSet<String> {
+        let schemas = self.routes.target_schemas().into_iter();
+        schemas
+            .chain(self.names.values().map(|(name, _)| &name.schema))
+            .map(|s| target.stored_name(s))
+            .collect()
+    }
+}
+
+/// What an object of the source needs on the target.
+pub enum Need {
+    /// The object is current. The record says so.
+    Nothing(Record),
+    Write(Box<PendingWrite>),
+    /// The task cannot make the object equal.
+    Attention(CutoverCheck),
+    /// One of the servers did not return its definition.
+    Access(CutoverCheck),
+}
+
+/// An object to create or replace.
+#[derive(Clone)]
+pub struct PendingWrite {
+    pub wanted: Definition,
+    /// Has the fingerprint of the copy to replace, and the last rejection of the same definition.
+    pub record: Record,
+    /// The properties in which the target's object differs.
+    pub differences: Vec<&'static str>,
+}
+
+/// An object of the source, under its name on the target.
+pub struct ComparedObject {
+    pub key: ObjectKey,
+    pub exists: bool,
+    pub need: Need,
+}
+
+/// The result of a comparison.
+pub struct Comparison {
+    pub target: ServerFacts,
+    /// The objects by kind, with triggers in their firing order.
+    pub objects: Vec<ComparedObject>,
+    /// The objects that the task has migrated and the source no longer has.
+    pub obsolete: Vec<ObjectKey>,
+    /// The records to delete once those objects are dropped.
+    pub obsolete_records: Vec<ObjectKey>,
+    /// The groups of which the source may have more objects than it lists.
+    pub hidden: BTreeMap<ObjectGroup, CutoverCheck>,
+    pub caveats: Vec<CutoverCheck>,
+    /// The accounts whose privileges the objects use.
+    pub definers: BTreeSet<Account>,
+    /// The subtask's stored records.
+    pub records: BTreeMap<ObjectKey, Record>,
+}
+
+impl Comparison {
+    /// Compares the objects of `groups`.
+    pub async fn read(
+        source: &mut Conn,
+        target: &mut Conn,
+        subtask: &SubtaskConfig,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<Self, Failure> {
+        let objects = Box::pin(SourceObjects::list(source, subtask, groups)).await?;
+        let shown =
+            SOURCE_TIMEOUT.query(SOURCE_ERROR, show_definitions(source, objects.listed.clone())).await?;
+        let opposite = SOURCE_TIMEOUT.query(SOURCE_ERROR, read_opposite_records(source, subtask)).await?;
+        let comparing = async {
+            let facts = ServerFacts::read(target).await?;
+            let state =
+                TargetState::read(target, subtask, groups, objects.target_schemas(&facts), opposite).await?;
+            let servers = (&objects.facts, &facts);
+            let translator = Translator::probe(target, &objects.routes, servers, used_modes(&shown)).await?;
+            let comparer = Comparer { source: &objects, facts: &facts, state: &state, translator };
+            let (compared, caveats) = comparer.compare_all(&shown);
+            let hidden = |group: &ObjectGroup| {
+                Some((*group, hidden_on_source(&objects.facts, &objects.routes, *group)?))
+            };
+            let definitions = shown.iter().flat_map(|(_, shown)| shown);
+            let mut comparison = Self {
+                target: facts,
+                objects: compared,
+                obsolete: Vec::new(),
+                obsolete_records: Vec::new(),
+                hidden: groups.iter().filter_map(hidden).collect(),
+                caveats,
+                definers: definitions.filter(|d| d.runs_as_definer()).map(|d| d.definer.clone()).collect(),
+                records: state.own.clone(),
+            };
+            comparison.find_obsolete(&state, groups, &objects.routes.rules);
+            Ok(comparison)
+        };
+        TARGET_TIMEOUT.query(TARGET_ERROR, Box::pin(comparing)).await
+    }
+
+    /// Finds the objects and records that the source no longer has. An object that the task now excludes, or
+    /// that the source may be hiding, is kept.
+    fn find_obsolete(&mut self, state: &TargetState, groups: &BTreeSet<ObjectGroup>, rules: &Rules) {
+        let wanted: BTreeSet<&ObjectKey> = self.objects.iter().map(|object| &object.key).collect();
+        let is_gone = |key: &&ObjectKey| {
+            groups.contains(&key.kind.group())
+                && !self.hidden.contains_key(&key.kind.group())
+                && state.schemas.contains(&key.name.schema)
+                && (key.kind != ObjectKind::View || rules.may_write_to(&key.name))
+                && !wanted.contains(key)
+        };
+        let is_only_ours = |key: &&ObjectKey| {
+            let actual = state.fingerprint(key);
+            let history = state.history(key, &actual);
+            history.owns(&actual) && history.others.is_empty()
+        };
+        self.obsolete = state.objects.keys().filter(is_gone).filter(is_only_ours).cloned().collect();
+        self.obsolete_records = state.own.keys().filter(is_gone).cloned().collect();
+    }
+
+    /// Returns the objects to create or replace.
+    pub fn writes(&self) -> Vec<&PendingWrite> {
+        let writes = self.objects.iter().filter_map(|object| match &object.need {
+            Need::Write(write) => Some(&**write),
+            _ => None,
+        });
+        writes.collect()
+    }
+
+    /// Returns the missing privileges, and then the objects that cannot be migrated.
+    pub fn problems(&self, subtask: &SubtaskConfig) -> Vec<CutoverCheck> {
+        let mut problems: Vec<CutoverCheck> = self.hidden.values().cloned().collect();
+        let pending: Vec<&Definition> = self.writes().into_iter().map(|write| &write.wanted).collect();
+        problems.extend(check_creation(&self.target, subtask, &pending));
+        for object in &self.objects {
+            match &object.need {
+                Need::Nothing(_) => {}
+                Need::Write(write) => {
+                    problems.extend(write.record.rejection.iter().map(|r| r.problem(&object.key)))
+                }
+                // One grant usually reveals many objects.
+                Need::Access(problem)
+                    if problems
+                        .iter()
+                        .any(|p| (&p.statements, &p.advice) == (&problem.statements, &problem.advice)) => {}
+                Need::Access(problem) | Need::Attention(problem) => problems.push(problem.clone()),
+            }
+        }
+        problems
+    }
+}
+
+fn used_modes(shown: &[(ListedObject, ShownDefinition)]) -> BTreeSet<String> {
+    shown.iter().flat_map(|(_, shown)| shown).flat_map(|d| d.settings.modes()).map(str::to_owned).collect()
+}
+
+/// The target's objects, and the records about them.
+struct TargetState {
+    source_id: String,
+    schemas: BTreeSet<String>,
+    objects: BTreeMap<ObjectKey, ShownDefinition>,
+    own: BTreeMap<ObjectKey, Record>,
+    others: BTreeMap<ObjectKey, Vec<Record>>,
+    /// The records of opposite tasks, by the fingerprint of the original.
+    opposite: BTreeMap<String, Record>,
+}
+
+impl TargetState {
+    async fn read(
+        target: &mut Conn,
+        subtask: &SubtaskConfig,
+        groups: &BTreeSet<ObjectGroup>,
+        schemas: BTreeSet<String>,
+        opposite: Vec<Record>,
+    ) -> mysql_async::Result<Self> {
+        let listed = list_objects(target, groups, &schemas).await?;
+        let shown = show_definitions(target, listed).await?;
+        let (mut own, mut others) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+        for record in read_records(target, subtask).await? {
+            if record.source_id == subtask.source_id {
+                own.insert(record.key.clone(), record);
+            } else {
+                others.entry(record.key.clone()).or_default().push(record);
+            }
+        }
+        let objects = shown.into_iter().map(|(object, shown)| (object.key, shown)).collect();
+        let opposite = opposite.into_iter().map(|record| (record.source_hash.clone(), record)).collect();
+        Ok(Self { source_id: subtask.source_id.clone(), schemas, objects, own, others, opposite })
+    }
+
+    /// Returns the fingerprint of an object, which is empty if the object does not exist.
+    fn fingerprint(&self, key: &ObjectKey) -> String {
+        match self.objects.get(key) {
+            None => String::new(),
+            Some(Ok(definition)) => definition.fingerprint(),
+            Some(Err(_)) => "unreadable".to_owned(),
+        }
+    }
+
+    fn history(&self, key: &ObjectKey, actual: &str) -> History<'_> {
+        let others = self.others.get(key).into_iter().flatten().collect();
+        History { own: self.own.get(key), others, opposite: self.opposite.get(actual) }
+    }
+}
+
+struct Comparer<'a> {
+    source: &'a SourceObjects,
+    facts: &'a ServerFacts,
+    state: &'a TargetState,
+    translator: Translator<'a>,
+}
+
+impl Comparer<'_> {
+    /// Returns what each object needs, and the warnings about objects.
+    fn compare_all(
+        &self,
+        shown: &[(ListedObject, ShownDefinition)],
+    ) -> (Vec<ComparedObject>, Vec<CutoverCheck>) {
+        let (mut objects, mut caveats, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for (listed, shown) in shown {
+            let key = self.source.target_key(&listed.key, self.facts);
+            let need = match shown {
+                Err(reason) => {
+                    Need::Access(unreadable(&self.source.facts, Scope::Upstream, &listed.key, reason))
+                }
+                Ok(original) => {
+                    let (name, table) = &self.source.names[&listed.key];
+                    let wanted = self.translator.translate(original, &key, &name.schema, table.as_deref());
+                    let fingerprint = wanted.as_ref().ok().map(Definition::fingerprint);
+                    // Merged databases usually have the same objects.
+                    match seen.insert(key.clone(), fingerprint.clone()) {
+                        Some(previous) if previous == fingerprint => continue,
+                        Some(_) => {
+                            let reason = format!("routes also lead a different definition to {}", key.name);
+                            Need::Attention(untranslatable(&listed.key, &reason))
+                        }
+                        None => {
+                            caveats.extend(self.translator.caveats(original, &key));
+                            wanted.map_or_else(
+                                |reason| self.without_translation(&key, &reason),
+                                |w| self.need(original, w),
+                            )
+                        }
+                    }
+                }
+            };
+            objects.push(ComparedObject { exists: self.state.objects.contains_key(&key), key, need });
+        }
+        (objects, caveats)
+    }
+
+    /// Accepts the user's substitute for an object that cannot be translated, but not an outdated copy.
+    fn without_translation(&self, key: &ObjectKey, reason: &str) -> Need {
+        let actual = self.state.fingerprint(key);
+        let history = self.state.history(key, &actual);
+        let is_copy = history.own.iter().chain(&history.others).any(|record| record.target_hash == actual);
+        Need::Attention(if actual.is_empty() || is_copy {
+            untranslatable(key, reason)
+        } else {
+            substituted(key)
+        })
+    }
+
+    fn need(&self, original: &Definition, wanted: Definition) -> Need {
+        let key = &wanted.key;
+        let mut record = Record {
+            source_id: self.state.source_id.clone(),
+            key: key.clone(),
+            source_hash: original.fingerprint(),
+            wanted_hash: wanted.fingerprint(),
+            target_hash: self.state.fingerprint(key),
+            rejection: None,
+        };
+        let history = self.state.history(key, &record.target_hash);
+        let attempt = history.own.filter(|own| own.wanted_hash == record.wanted_hash);
+        let verdict = history.judge(&record.source_hash, &record.wanted_hash, &record.target_hash);
+        let differences = match (self.state.objects.get(key), verdict) {
+            (None, _) => Vec::new(),
+            // An outdated view can be unreadable because its tables have changed.
+            (Some(Err(_)), Verdict::Outdated) if attempt.is_none_or(|own| own.rejection.is_some()) => {
+                vec!["definition"]
+            }
+            (Some(Err(reason)), _) => {
+                return Need::Access(unreadable(self.facts, Scope::Downstream, key, reason));
+            }
+            (Some(Ok(actual)), Verdict::Outdated) => wanted.differences(actual),
+            (_, Verdict::Current) => return Need::Nothing(record),
+            (_, Verdict::Substituted) => return Need::Attention(substituted(key)),
+            (_, Verdict::Contested) => return Need::Attention(occupied(key, "comes from another source")),
+            (_, Verdict::Foreign) => return Need::Attention(occupied(key, "was not created by the task")),
+        };
+        // Only a switch retries an event, so a stored rejection would block every later switch.
+        record.rejection =
+            attempt.and_then(|own| own.rejection.clone()).filter(|_| key.kind != ObjectKind::Event);
+        Need::Write(Box::new(PendingWrite { wanted, record, differences }))
+    }
+}
+
+fn substituted(key: &ObjectKey) -> CutoverCheck {
+    let message =
+        format!("{key} cannot be copied, and the target has a substitute that the task has not created");
+    CutoverCheck::warning(OBJECTS, message, "Check that it does the same as the source's.")
+}

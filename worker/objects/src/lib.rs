@@ -1,0 +1,33 @@
+//! Migrates views and stored programs by comparing the catalogs of the source and the target.
+//!
+//! `read` returns a server's definitions, `routes` and `translate` adapt them to the target, `compare` and
+//! `verdict` decide what each object needs, and `apply` writes. The binlog only tells `watch` when to compare.
+pub mod accounts;
+mod apply;
+mod compare;
+mod definition;
+mod diff;
+mod events;
+mod privileges;
+mod problem;
+mod read;
+mod records;
+mod routes;
+mod server;
+mod settings;
+mod statistics;
+mod switch;
+mod translate;
+mod triggers;
+mod verdict;
+mod watch;
+
+pub use self::{
+    diff::diff_objects,
+    events::{EventState, read_event_states},
+    problem::ITEM,
+    statistics::refresh_statistics,
+    switch::{prepare_switch, preview_accounts, preview_objects, review_objects},
+    triggers::{Trigger, read_triggers},
+    watch::{copy_objects, count_object_changes, keep_objects_current, release_names},
+};

@@ -1,0 +1,124 @@
+//! Describes why an object is not migrated. A problem is a line of the cutover's checklist.
+use dm_proto::{
+    error::{Code, Scope},
+    pb::{CutoverCheck, MissingGrant},
+};
+use dm_worker_db::failure::{Failure, server_role};
+use mysql_async::{Error, Result};
+
+use super::definition::{ObjectKey, ObjectKind};
+
+/// The name in `ignore-checking-items`.
+pub const ITEM: &str = "other_objects";
+/// The names of lines in the checklist.
+pub const OBJECTS: &str = "objects";
+pub const PRIVILEGES: &str = "privileges";
+pub const IGNORE_ADVICE: &str = "add `other_objects` to the task's `ignore-checking-items`";
+/// A syntax error quotes the body from here on, and a body may hold secrets.
+const SYNTAX_ERROR_EXCERPT: &str = " near '";
+const MAX_MESSAGE_CHARS: usize = 500;
+/// The number of problems that are described one by one.
+const MAX_PROBLEMS: usize = 20;
+
+/// The error with which the target has rejected a statement.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rejection {
+    pub code: u16,
+    pub message: String,
+}
+
+impl Rejection {
+    /// Separates the server's error for one statement from the failure of the connection.
+    pub fn of(outcome: Result<()>) -> Result<Option<Self>> {
+        let Err(Error::Server(error)) = outcome else { return outcome.map(|()| None) };
+        let message = match error.message.split_once(SYNTAX_ERROR_EXCERPT) {
+            Some((_, excerpt)) => {
+                let word: String = excerpt.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+                format!(
+                    "syntax error near '{word}' at line {}",
+                    excerpt.rsplit(' ').next().unwrap_or_default()
+                )
+            }
+            None => error.message.chars().take(MAX_MESSAGE_CHARS).collect(),
+        };
+        Ok(Some(Self { code: error.code, message }))
+    }
+
+    pub fn problem(&self, key: &ObjectKey) -> CutoverCheck {
+        let advice = match self.code {
+            1044 | 1142 | 1143 | 1227 | 1370 => {
+                "Grant the privilege in the error to the task's account on the target.".to_owned()
+            }
+            1205 => "End the transaction that uses the object on the target.".to_owned(),
+            1298 => "Load the time zone tables on the target with mysql_tzinfo_to_sql.".to_owned(),
+            1418 | 1419 => {
+                "Run \"SET GLOBAL log_bin_trust_function_creators = ON;\" on the target.".to_owned()
+            }
+            _ => manual_advice(key),
+        };
+        let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
+        CutoverCheck::blocker(OBJECTS, message, advice)
+    }
+}
+
+/// Returns the advice for an object that cannot be created on the target as it is.
+fn manual_advice(key: &ObjectKey) -> String {
+    match key.kind {
+        ObjectKind::Trigger | ObjectKind::Event => format!(
+            "Change or drop it on the source. To create it yourself after the switch, {IGNORE_ADVICE}."
+        ),
+        _ => format!(
+            "Change or drop it on the source, or create an equivalent on the target yourself. To switch \
+             without it, {IGNORE_ADVICE}."
+        ),
+    }
+}
+
+pub fn untranslatable(key: &ObjectKey, reason: &str) -> CutoverCheck {
+    CutoverCheck::blocker(OBJECTS, format!("{key} cannot be migrated: {reason}"), manual_advice(key))
+}
+
+/// Describes an object that the task must not overwrite. `origin` completes "it".
+pub fn occupied(key: &ObjectKey, origin: &str) -> CutoverCheck {
+    let message = format!("{key} on the target differs from the source's, and it {origin}");
+    let advice = format!("To keep it, {IGNORE_ADVICE}. To get this source's, drop it on the target.");
+    CutoverCheck::blocker(OBJECTS, message, advice).with_statements([key.drop_sql()])
+}
+
+/// Describes missing privileges, with the statements that grant them.
+pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> CutoverCheck {
+    let server = server_role(scope);
+    let message = format!("the task's account on the {server} cannot {what}");
+    CutoverCheck::blocker(PRIVILEGES, message, format!("Run this SQL on the {server}."))
+        .with_grants(scope, grants)
+}
+
+/// Keeps the most severe problems, and counts the others.
+pub fn abbreviate(mut problems: Vec<CutoverCheck>) -> Vec<CutoverCheck> {
+    problems.sort_by_key(|problem| !problem.is_blocker());
+    if problems.len() > MAX_PROBLEMS {
+        let message = format!("further problems with objects: {}", problems.len() - MAX_PROBLEMS);
+        problems.truncate(MAX_PROBLEMS);
+        problems.push(CutoverCheck::warning(OBJECTS, message, "They are listed once the others are fixed."));
+    }
+    problems
+}
+
+/// Converts a problem into an error or a finding.
+pub fn to_failure(problem: &CutoverCheck) -> Failure {
+    let advice = match problem.statements.as_slice() {
+        [] => problem.advice.clone(),
+        statements => {
+            format!("{}: \"{};\"", problem.advice.trim_end_matches(['.', ':']), statements.join("; "))
+        }
+    };
+    let grant =
+        |sql: &String| Some(MissingGrant { on_target: problem.grants_on_target?, statement: sql.clone() });
+    let grants = problem.statements.iter().filter_map(grant).collect();
+    Failure { grants, ..Failure::new(Code::ObjectNotMigrated, &problem.message).workaround(advice) }
+}
+
+/// Converts a failed step into a problem.
+pub fn from_failure(failure: &Failure) -> CutoverCheck {
+    CutoverCheck::blocker(OBJECTS, failure.message_with_cause(), failure.error.workaround.as_ref())
+}

@@ -1,0 +1,165 @@
+//! What a cutover and the pre-check need to know and do about objects.
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::{ObjectGroup, SourceConfig, SubtaskConfig},
+    pb::{CutoverCheck, CutoverCheckState},
+};
+use dm_worker_core::guards::{format_name_list, is_ignored};
+use dm_worker_db::{failure::Failure, source};
+use mysql_async::Conn;
+use tracing::warn;
+
+use super::{
+    apply::ObjectWriter,
+    compare::{Comparison, SourceObjects, TARGET_ERROR},
+    definition::ObjectKey,
+    privileges::{check_definers, hidden_on_source},
+    problem::{IGNORE_ADVICE, ITEM, OBJECTS, abbreviate, to_failure},
+    read::list_objects,
+    server::{ServerFacts, TARGET_TIMEOUT, connect_target},
+    triggers::{Trigger, try_triggers},
+};
+use crate::accounts::review_accounts;
+
+/// Returns the checklist's lines about objects and accounts. Changes nothing.
+pub async fn review_objects(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<CutoverCheck>, Failure> {
+    let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
+    let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
+    let (count, problems) = Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
+    lines.extend(problems);
+    if lines.is_empty() {
+        let message = match count {
+            0 => "the target lacks no view or stored program".to_owned(),
+            _ => format!("views and stored programs that are current or will be created: {count}"),
+        };
+        lines.push(CutoverCheck::passed(OBJECTS, message));
+    }
+    if subtask.objects.contains(&ObjectGroup::Accounts) {
+        let definers = SourceObjects::definers(&mut conn, subtask).await?;
+        lines.extend(Box::pin(review_accounts(source, subtask, &definers)).await?);
+    }
+    for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
+        line.set_state(CutoverCheckState::CutoverCheckWarning);
+    }
+    Ok(lines)
+}
+
+/// Returns what would keep the objects that a task selects from being migrated. Changes nothing.
+pub async fn preview_objects(source: &mut Conn, target: &mut Conn, subtask: &SubtaskConfig) -> Vec<Failure> {
+    match Box::pin(review_selected(source, target, subtask)).await {
+        Ok((_, problems)) => problems.iter().map(to_failure).collect(),
+        Err(failure) => vec![failure],
+    }
+}
+
+/// Returns what would keep the selected accounts from being migrated. Changes nothing.
+pub async fn preview_accounts(
+    source: &SourceConfig,
+    conn: &mut Conn,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<Failure>, Failure> {
+    if !subtask.objects.contains(&ObjectGroup::Accounts) {
+        return Ok(Vec::new());
+    }
+    let definers = SourceObjects::definers(conn, subtask).await?;
+    let lines = Box::pin(review_accounts(source, subtask, &definers)).await?;
+    Ok(lines.iter().filter(|line| line.is_blocker()).map(to_failure).collect())
+}
+
+/// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
+/// triggers that the target lacks, in the order of their creation, after it has accepted each on a scratch table.
+pub async fn prepare_switch(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Vec<Trigger>, Failure> {
+    if subtask.objects.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut writer = Box::pin(ObjectWriter::open(source, subtask)).await?;
+    let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
+    let mut triggers: Vec<Trigger> =
+        comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
+    if is_ignored(subtask, ITEM) || !problems.iter().any(CutoverCheck::is_blocker) {
+        let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
+        problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
+    }
+    for problem in problems.iter().filter(|problem| problem.is_blocker()) {
+        if !is_ignored(subtask, ITEM) {
+            return Err(to_failure(problem));
+        }
+        warn!(problem = problem.message, "ignoring an object that is not migrated");
+    }
+    Ok(triggers)
+}
+
+/// Returns the number of objects in the groups that the task selects, and their problems.
+async fn review_selected(
+    source: &mut Conn,
+    target: &mut Conn,
+    subtask: &SubtaskConfig,
+) -> Result<(usize, Vec<CutoverCheck>), Failure> {
+    if subtask.objects.is_empty() {
+        return Ok((0, Vec::new()));
+    }
+    let comparison = Box::pin(Comparison::read(source, target, subtask, &subtask.objects)).await?;
+    let mut problems = Vec::new();
+    if !subtask.objects.contains(&ObjectGroup::Accounts) {
+        let checking = check_definers(target, &comparison.target, comparison.definers.clone());
+        problems.extend(TARGET_TIMEOUT.query(TARGET_ERROR, checking).await?);
+    }
+    problems.extend(comparison.problems(subtask));
+    problems.extend(comparison.caveats);
+    Ok((comparison.objects.len(), abbreviate(problems)))
+}
+
+/// Reports the objects of the other groups that the target lacks. Only missing triggers block a switch, because
+/// writes would succeed without their effects.
+async fn review_unselected(
+    source: &mut Conn,
+    target: &mut Conn,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<CutoverCheck>, Failure> {
+    let mut groups = &BTreeSet::from(ObjectGroup::ALL) - &subtask.objects;
+    groups.remove(&ObjectGroup::Accounts);
+    if groups.is_empty() {
+        return Ok(Vec::new());
+    }
+    let objects = Box::pin(SourceObjects::list(source, subtask, &groups)).await?;
+    let facts = TARGET_TIMEOUT.query(TARGET_ERROR, ServerFacts::read(target)).await?;
+    let schemas = objects.target_schemas(&facts);
+    let existing = TARGET_TIMEOUT.query(TARGET_ERROR, list_objects(target, &groups, &schemas)).await?;
+    let existing: BTreeSet<ObjectKey> = existing.into_iter().map(|object| object.key).collect();
+    let mut lines = Vec::new();
+    for group in groups {
+        let keys = objects.listed.iter().map(|object| &object.key).filter(|key| key.kind.group() == group);
+        let missing = keys.filter(|key| !existing.contains(&objects.target_key(key, &facts)));
+        let names: Vec<String> = missing.map(|key| key.name.quoted()).collect();
+        let lacking = (!names.is_empty()).then(|| missing_group(group, &names, &facts));
+        for mut line in lacking.into_iter().chain(hidden_on_source(&objects.facts, &objects.routes, group)) {
+            if group != ObjectGroup::Triggers {
+                line.set_state(CutoverCheckState::CutoverCheckWarning);
+            }
+            lines.push(line);
+        }
+    }
+    Ok(lines)
+}
+
+fn missing_group(group: ObjectGroup, names: &[String], target: &ServerFacts) -> CutoverCheck {
+    let name = group.as_str();
+    let mut advice = match target.grants.is_tidb() && group != ObjectGroup::Views {
+        true => format!("TiDB runs no {name}, so the application must do their work."),
+        false => {
+            format!("Add `{name}` to `objects` in the task file, then run `stop-task` and `start-task`.")
+        }
+    };
+    if group == ObjectGroup::Triggers {
+        advice = format!("{advice} To switch without them, {IGNORE_ADVICE}.");
+    }
+    CutoverCheck::blocker(
+        OBJECTS,
+        format!("the target lacks these {name}: {}", format_name_list(names)),
+        advice,
+    )
+}

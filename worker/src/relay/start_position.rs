@@ -1,0 +1,115 @@
+//! Chooses where a new relay log starts.
+use std::{sync::Arc, time::Duration};
+
+use dm_binlog::{Decoder, Event, GtidSet, file_number};
+use dm_proto::{
+    config::{SourceConfig, StartPosition},
+    error::Code,
+};
+use dm_replication::StartAt;
+use dm_worker_core::{context::Process, status::NeededBinlog};
+use dm_worker_db::{
+    connection::QueryTimeout,
+    failure::Failure,
+    source::{SourceCatalog, SourceIdentity, connect_binlog, effective_start, next_event},
+};
+use tokio::time::{Instant, timeout_at};
+
+use super::interruption::Interruption;
+
+/// How long to wait for subtasks that start together with the relay log to read their checkpoints.
+const CHECKPOINT_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The server may have to scan its binlog files for a GTID set.
+const FIND_FILE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
+
+/// Returns the start of the oldest existing binlog file that a subtask needs. Falls back to the configured
+/// relay start, and then to the source's newest file.
+pub async fn choose_start_position(
+    process: &Process,
+    source_id: &str,
+    source: &Arc<SourceConfig>,
+    identity: &SourceIdentity,
+) -> Result<StartAt, Interruption> {
+    let server = identity.unique_id();
+    let mut files = Vec::new();
+    for need in collect_needed_binlogs(process, source_id).await {
+        match need {
+            NeededBinlog::From { server: needed_server, at: StartAt::Position(at) }
+                if needed_server == server =>
+            {
+                files.push(at.file)
+            }
+            // GTIDs are valid on every server.
+            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => {
+                files.extend(find_start_file(source, identity, at).await)
+            }
+            _ => {}
+        }
+    }
+    let configured =
+        StartPosition { file: source.relay.file.clone(), pos: 4, gtid: source.relay.gtids.clone() };
+    // Without a usable configured start, the log begins with the newest file.
+    let gtids = effective_start(&configured, source, identity).ok().and_then(|start| start.gtid);
+    if gtids.as_deref() == Some("") && files.is_empty() {
+        let oldest = SourceCatalog::new(Arc::clone(source)).list_binlog_files().await?.into_iter().next();
+        files.extend(oldest.map(|(file, _)| file));
+    } else if let Some(gtids) = gtids.filter(|_| files.is_empty()) {
+        let set = GtidSet::parse(identity.flavor, &gtids).map_err(|e| {
+            let message =
+                format!("`relay-binlog-gtid: {gtids}` is not a GTID set of a {} source", identity.flavor);
+            Failure::new(Code::GtidUnparseable, message)
+                .workaround("Correct or remove `relay-binlog-gtid` in the source file.")
+                .cause(e)
+        })?;
+        files.extend(find_start_file(source, identity, StartAt::Gtid(set)).await);
+    }
+    if files.is_empty() {
+        files.extend(source.relay.file.clone());
+    }
+    files.sort_by_key(|file| file_number(file));
+    let mut definitions = SourceCatalog::new(Arc::clone(source));
+    for file in files {
+        // A task that needs a purged file must not block the relay log for the others.
+        if definitions.binlog_file_size(&file).await?.is_some() {
+            return Ok(StartAt::beginning_of_file(&file));
+        }
+    }
+    Ok(StartAt::beginning_of_file(&definitions.binlog_end().await?.position.file))
+}
+
+/// Returns the binlog that each subtask needs, after waiting briefly for subtasks that are starting.
+async fn collect_needed_binlogs(process: &Process, source_id: &str) -> Vec<NeededBinlog> {
+    let deadline = Instant::now() + CHECKPOINT_WAIT_TIMEOUT;
+    let mut changes = process.statuses.subscribe();
+    loop {
+        changes.mark_unchanged();
+        let subtasks = process.statuses.subtasks(source_id);
+        let waits =
+            subtasks.iter().any(|s| s.is_starting_or_syncing() && s.needed_binlog() == NeededBinlog::Unknown);
+        if !waits || timeout_at(deadline, changes.changed()).await.is_err() {
+            return subtasks.iter().map(|s| s.needed_binlog()).collect();
+        }
+    }
+}
+
+/// Returns the binlog file in which the source starts a stream from `at`, or `None` after an error or
+/// timeout.
+async fn find_start_file(source: &SourceConfig, identity: &SourceIdentity, at: StartAt) -> Option<String> {
+    let lookup = async {
+        let mut client = connect_binlog(source, identity, at).await?;
+        let first = next_event(&mut client).await?;
+        client.close().await;
+        let mut decoder = Decoder::new(identity.flavor);
+        Ok::<_, Failure>(match decoder.decode(&first) {
+            Ok((_, Event::Rotate(rotate))) => Some(String::from_utf8_lossy(rotate.file).into_owned()),
+            _ => None,
+        })
+    };
+    match FIND_FILE_TIMEOUT.run("cannot open the source's binlog", Box::pin(lookup)).await {
+        Ok(file) => file,
+        Err(failure) => {
+            tracing::warn!(%failure, "cannot find the binlog file that a task resumes from; the relay log may start after it");
+            None
+        }
+    }
+}

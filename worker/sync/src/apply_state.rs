@@ -1,0 +1,172 @@
+//! The state that row changes and DDL share: the open batch and the table definitions.
+use dm_proto::worker::ShardDdl;
+use dm_worker_core::{
+    checkpoint::stored::PendingDdl,
+    context::SubtaskContext,
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    verification::{self, PendingEvents, TableEvent},
+};
+use dm_worker_db::failure::Failure;
+
+use super::{
+    checkpoint::writer::CheckpointWriter, rows::batcher::Batcher, shard_report::ShardReporter,
+    target::SyncTarget,
+};
+
+/// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
+/// checkpoint and the masters.
+pub struct ApplyState<'a> {
+    context: &'a SubtaskContext,
+    target: SyncTarget<'a>,
+    checkpoint: &'a CheckpointWriter<'a>,
+    tables: TableRegistry,
+    batcher: Batcher<'a>,
+    shards: ShardReporter<'a>,
+    /// The effects of the running DDL statement on the verification state of its tables.
+    table_events: Option<PendingEvents>,
+}
+
+impl<'a> ApplyState<'a> {
+    pub fn new(
+        context: &'a SubtaskContext,
+        target: SyncTarget<'a>,
+        checkpoint: &'a CheckpointWriter<'a>,
+        tables: TableRegistry,
+        batcher: Batcher<'a>,
+    ) -> Self {
+        Self {
+            context,
+            target,
+            checkpoint,
+            tables,
+            batcher,
+            shards: ShardReporter::new(context, target),
+            table_events: None,
+        }
+    }
+
+    pub fn target(&self) -> SyncTarget<'a> {
+        self.target
+    }
+
+    /// Returns the source's table definitions at the current binlog position, with the task's rules.
+    pub fn catalog(&self) -> &SchemaTracker {
+        &self.tables.tracker
+    }
+
+    pub fn tables_mut(&mut self) -> &mut TableRegistry {
+        &mut self.tables
+    }
+
+    pub fn into_tables(self) -> TableRegistry {
+        self.tables
+    }
+
+    pub fn batcher_mut(&mut self) -> &mut Batcher<'a> {
+        &mut self.batcher
+    }
+
+    /// Returns whether transactions have been collected but not yet submitted to the target.
+    pub fn has_open_batch(&self) -> bool {
+        !self.batcher.is_empty()
+    }
+
+    /// Submits the open batch to the target without waiting for its commit.
+    pub async fn flush(&mut self) -> Result<(), Failure> {
+        self.batcher.flush().await
+    }
+
+    /// Submits the open batch and waits until the target has applied every batch.
+    pub async fn drain(&mut self) -> Result<(), Failure> {
+        self.batcher.flush().await?;
+        self.target.drain().await
+    }
+
+    /// Submits the open batch and waits until the target has applied every change to one table.
+    pub async fn drain_table(&mut self, table_id: u64) -> Result<(), Failure> {
+        self.batcher.flush().await?;
+        self.target.drain_tables(&[table_id]).await
+    }
+
+    /// Returns whether a concurrent DDL statement has started whose new definitions are not in effect yet.
+    pub fn has_concurrent_ddl(&self) -> bool {
+        self.tables.has_running_ddl()
+    }
+
+    /// Waits for the concurrent DDL statement, if there is one, and puts its new definitions into effect. The open
+    /// batch is submitted first, so that it does not have to wait.
+    pub async fn wait_for_concurrent_ddl(&mut self) -> Result<(), Failure> {
+        if self.has_concurrent_ddl() {
+            self.batcher.flush().await?;
+            self.target.wait_for_ddl().await?;
+            self.poll_concurrent_ddl().await?;
+        }
+        Ok(())
+    }
+
+    /// Puts the new definitions of the concurrent DDL statement into effect if the target has finished it.
+    pub async fn poll_concurrent_ddl(&mut self) -> Result<(), Failure> {
+        if !self.has_concurrent_ddl() || self.target.is_ddl_running() {
+            return Ok(());
+        }
+        self.tables.end_ddl();
+        self.context.status.sync.set_blocking_ddl("");
+        self.finish_ddl().await
+    }
+
+    /// Writes a checkpoint with the definitions from before and after a DDL statement. After a crash, the executed
+    /// set decides which of the two are valid.
+    pub async fn record_ddl_intent(&mut self, pending: &PendingDdl) -> Result<(), Failure> {
+        let mut stored = self.tables.to_stored();
+        stored.pending = Some(pending.clone());
+        self.checkpoint.store_definitions(stored).await;
+        self.checkpoint.write().await
+    }
+
+    /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
+    pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
+        if !events.is_empty() {
+            self.table_events = Some(verification::begin_events(self.context, events).await?);
+        }
+        Ok(())
+    }
+
+    /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
+    /// finished, so that other shards may run their DDL.
+    pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
+        if let Some(events) = self.table_events.take() {
+            verification::finish_events(&self.context.status, events);
+        }
+        self.stage_changed_definitions().await;
+        self.publish_shards(None)
+    }
+
+    /// Adds the table list and the definitions to the next checkpoint if they have changed. Returns whether the
+    /// definitions have changed.
+    pub async fn stage_changed_definitions(&mut self) -> bool {
+        self.stage_changed_table_list().await;
+        let Some(definitions) = self.tables.take_changed() else { return false };
+        self.checkpoint.store_definitions(definitions).await;
+        true
+    }
+
+    /// Adds the table list, which the task's other sources read, to the next checkpoint if it has changed.
+    pub async fn stage_changed_table_list(&mut self) {
+        if let Some(names) = self.tables.tracker.listed.take_changed() {
+            self.checkpoint.store_listed(names).await;
+        }
+    }
+
+    /// Reports this source's shards to the masters, with the DDL statement that blocks the stream, if any.
+    pub fn publish_shards(&mut self, ddl: Option<ShardDdl>) -> Result<(), Failure> {
+        self.shards.publish(&self.tables.tracker, ddl)
+    }
+
+    /// Reports the shards again once the stream has reached the position at which their definitions were read.
+    pub fn refresh_shard_report(&mut self) -> Result<(), Failure> {
+        if !self.shards.is_outdated() || self.has_concurrent_ddl() {
+            return Ok(());
+        }
+        self.publish_shards(self.context.status.shard_ddl())
+    }
+}

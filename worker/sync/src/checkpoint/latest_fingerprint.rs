@@ -1,0 +1,196 @@
+//! Chooses the source fingerprint for the next checkpoint: that of a recently applied transaction.
+
+use dm_binlog::{BinlogLocation, Gtid};
+use dm_target::{ExecutedSet, TxnId};
+use dm_worker_core::checkpoint::resume_location::ResumeLocation;
+use dm_worker_db::source::{AppliedEvent, ReachedFile, SourceFingerprint};
+use parking_lot::{Mutex, MutexGuard};
+
+/// A completely read transaction that can become the source fingerprint once it is applied.
+#[derive(Debug, Clone)]
+pub struct FingerprintCandidate {
+    pub txn: TxnId,
+    pub gtid: Option<Gtid>,
+    pub before: Option<Gtid>,
+    pub server: String,
+    pub file: String,
+    pub created: u32,
+    pub begin: u64,
+    pub end: u64,
+    pub hash: u64,
+    pub committed: u64,
+}
+
+impl FingerprintCandidate {
+    fn into_fingerprint(self) -> SourceFingerprint {
+        let text = |gtid: Option<Gtid>| gtid.map(|g| g.to_string()).unwrap_or_default();
+        SourceFingerprint {
+            server: self.server,
+            file: self.file,
+            created: self.created,
+            applied: Some(AppliedEvent {
+                gtid: text(self.gtid),
+                before: text(self.before),
+                begin: self.begin,
+                end: self.end,
+                hash: self.hash,
+                committed: self.committed,
+                settled: false,
+            }),
+            reached: None,
+            resume_at: None,
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+struct Slots {
+    /// The candidate that becomes the fingerprint when it is applied.
+    waiting: Option<FingerprintCandidate>,
+    /// The newest candidate, which waits next.
+    newest: Option<FingerprintCandidate>,
+    /// The oldest and the newest resume location that are not stored yet.
+    locations: Vec<ResumeLocation>,
+    /// The current fingerprint.
+    last: Option<SourceFingerprint>,
+    /// Whether the current fingerprint has not been stored yet.
+    changed: bool,
+}
+
+impl Slots {
+    /// Moves the newest location that is applied into the fingerprint.
+    fn promote_location(&mut self, executed: &ExecutedSet) {
+        let Some(last) = &mut self.last else { return };
+        let applied = self.locations.iter().take_while(|location| location.is_applied(executed)).count();
+        if let Some(ResumeLocation { position, gtids }) = self.locations.drain(..applied).next_back() {
+            let resume_at = Some(BinlogLocation { position, gtids: gtids.to_string() });
+            self.changed |= last.resume_at != resume_at;
+            last.resume_at = resume_at;
+        }
+    }
+}
+
+/// The current source fingerprint and two candidates for the next, which is enough to keep up with the
+/// stream.
+#[derive(Debug, Default)]
+pub struct LatestFingerprint {
+    slots: Mutex<Slots>,
+}
+
+impl LatestFingerprint {
+    /// Sets the stored fingerprint, which must be of the same server.
+    pub fn initialise(&self, fingerprint: Option<SourceFingerprint>) {
+        self.lock().last = fingerprint;
+    }
+
+    /// Adds to the fingerprint that an idle source has rotated to `file`, which has the creation time
+    /// `created`.
+    pub fn record_rotation(&self, file: &str, created: u32) {
+        let mut slots = self.lock();
+        let Some(last) = &mut slots.last else { return };
+        let known = last.reached.as_ref().map_or(&last.file, |reached| &reached.file);
+        if known != file && created > 0 {
+            last.reached = Some(ReachedFile { file: file.to_owned(), created });
+            slots.changed = true;
+        }
+    }
+
+    /// Adds the candidate for the transaction that was read last.
+    pub fn offer(&self, candidate: FingerprintCandidate) {
+        let mut slots = self.lock();
+        let slot = if slots.waiting.is_none() { &mut slots.waiting } else { &mut slots.newest };
+        *slot = Some(candidate);
+    }
+
+    /// Adds the stream's current location, which is stored once everything before it is applied.
+    pub fn offer_location(&self, location: ResumeLocation) {
+        let mut slots = self.lock();
+        slots.locations.truncate(1);
+        slots.locations.push(location);
+    }
+
+    /// Sets the fingerprint unless there is one of the current server.
+    pub fn set_if_missing(&self, fingerprint: SourceFingerprint) {
+        self.lock().last.get_or_insert(fingerprint);
+    }
+
+    /// Promotes the candidates that are in `executed`, and returns the fingerprint if it has changed since
+    /// the last call.
+    ///
+    /// Only an applied transaction qualifies, because a source that crashes may lose transactions that were
+    /// merely read.
+    pub fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
+        let mut slots = self.lock();
+        while let Some(waiting) = slots.waiting.take_if(|c| executed.contains(&c.txn)) {
+            let resume_at = slots.last.take().and_then(|last| last.resume_at);
+            slots.last = Some(SourceFingerprint { resume_at, ..waiting.into_fingerprint() });
+            slots.changed = true;
+            slots.waiting = slots.newest.take();
+        }
+        slots.promote_location(executed);
+        let changed = std::mem::take(&mut slots.changed);
+        slots.last.clone().filter(|_| changed)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Slots> {
+        self.slots.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_binlog::BinlogPosition;
+
+    use super::*;
+
+    fn candidate(pos: u64) -> FingerprintCandidate {
+        FingerprintCandidate {
+            txn: TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) },
+            gtid: None,
+            before: None,
+            server: String::new(),
+            file: "b.000001".to_owned(),
+            created: 1,
+            begin: pos - 1,
+            end: pos,
+            hash: 0,
+            committed: 0,
+        }
+    }
+
+    #[test]
+    fn newest_applied_transaction_eventually_becomes_the_fingerprint() {
+        let latest = LatestFingerprint::default();
+        let at = |pos| {
+            let fingerprint =
+                latest.take_update(&ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", pos)));
+            fingerprint.map(|p| p.applied.unwrap().end)
+        };
+        for pos in 11..=20 {
+            latest.offer(candidate(pos));
+        }
+        assert_eq!(at(10), None);
+        assert_eq!(at(15), Some(11));
+        latest.offer(candidate(21));
+        assert_eq!(at(20), Some(20));
+        assert_eq!(at(20), None);
+        assert_eq!(at(21), Some(21));
+    }
+
+    #[test]
+    fn rotation_of_an_idle_source_is_added_to_the_fingerprint() {
+        let latest = LatestFingerprint::default();
+        latest.record_rotation("b.000002", 7);
+        let set = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", 11));
+        assert_eq!(latest.take_update(&set), None, "there is nothing to add it to");
+        latest.offer(candidate(11));
+        assert_eq!(latest.take_update(&set).unwrap().reached, None);
+        latest.record_rotation("b.000001", 1);
+        assert_eq!(latest.take_update(&set), None);
+        latest.record_rotation("b.000002", 7);
+        latest.record_rotation("b.000002", 7);
+        let fingerprint = latest.take_update(&set).unwrap();
+        assert_eq!((fingerprint.applied.unwrap().end, fingerprint.reached.unwrap().created), (11, 7));
+        assert_eq!(latest.take_update(&set), None, "written once");
+    }
+}

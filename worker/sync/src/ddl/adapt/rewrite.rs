@@ -1,0 +1,158 @@
+//! Rewrites steps whose text would fail or have a different result on the target.
+use std::collections::HashSet;
+
+use dm_binlog::Flavor;
+use dm_proto::error::{Code, Scope};
+use dm_schema::{
+    AlterClauses, SqlMode, TableName,
+    ddl::parse,
+    lex::{Cursor, tokenize},
+    quote_identifier,
+};
+use dm_target::{DdlClass, DdlObject, DdlStep};
+use dm_worker_core::{
+    transaction::assembler::{Statement, abbreviate_sql},
+    translation::log_omission,
+};
+use dm_worker_db::failure::Failure;
+
+use crate::ddl::{
+    adapt::{implicit_changes, json_columns},
+    facts::{Facts, RuleError},
+    plan::{recovery_class, second_step, step_table},
+    session::source::SessionVariable,
+};
+
+/// Rewrites and splits the steps so that they have the same result on the target's tables as the statement
+/// had on the source's.
+pub fn rewrite_for_target(
+    facts: &Facts<'_>,
+    mut steps: Vec<DdlStep>,
+    statement: &Statement,
+) -> Result<Vec<DdlStep>, RuleError> {
+    steps = complete_translation(facts, steps)?;
+    let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same_family();
+    for step in &mut steps {
+        let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        let upper = sql.to_ascii_uppercase();
+        let adds_key = ["KEY", "INDEX", "UNIQUE"].iter().any(|word| upper.contains(word));
+        let matters = adds_key || (before_key && upper.contains("FIRST"));
+        let [object, ..] = step.objects.as_slice() else { continue };
+        let Some(table) = object.table.as_ref().filter(|_| matters && upper.starts_with("ALTER")) else {
+            continue;
+        };
+        let Some(model) = facts.target_table(&TableName::new(&object.schema, table))? else { continue };
+        if let Some(rewritten) = model.adapt_alter_for_target(&sql, before_key) {
+            step.sql = rewritten.into_bytes();
+        }
+    }
+    if let [step] = steps.as_mut_slice() {
+        implicit_changes::add_implicit_changes(facts, step, statement)?;
+    }
+    steps = steps.into_iter().flat_map(|step| split_rename_clause(facts, step)).collect();
+    if facts.dialect.is_to_mariadb() {
+        let adapted = steps.into_iter().map(|step| json_columns::adapt_json_columns(facts, step));
+        steps = adapted.collect::<Result<Vec<_>, _>>()?.concat();
+    }
+    Ok(if facts.target.mariadb {
+        steps
+    } else {
+        steps.into_iter().flat_map(split_create_or_replace).collect()
+    })
+}
+
+/// Splits MariaDB's `CREATE OR REPLACE` of a table or database into the two statements that it stands for.
+fn split_create_or_replace(step: DdlStep) -> Vec<DdlStep> {
+    let sql = String::from_utf8_lossy(&step.sql).into_owned();
+    let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+    let mut c = Cursor::new(&tokens);
+    let replaces =
+        c.eat_words(&["CREATE", "OR", "REPLACE"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]);
+    let drop = match step.objects.first().filter(|_| replaces) {
+        None => return vec![step],
+        Some(DdlObject { schema, table: Some(table) }) => {
+            format!("DROP TABLE IF EXISTS {}", TableName::new(schema, table).quoted())
+        }
+        Some(database) => format!("DROP DATABASE IF EXISTS {}", quote_identifier(&database.schema)),
+    };
+    let create = second_step(&step, format!("CREATE {}", &sql[c.offset()..]), DdlClass::Decidable);
+    vec![DdlStep { sql: drop.into_bytes(), ..step }, create]
+}
+
+/// Applies the part of the dialect translation that depends on the target's table or session. Removes an
+/// ALTER DATABASE that has no options left, and rejects a statement that cannot be translated.
+fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, RuleError> {
+    steps.retain(|step| !is_alter_database_without_options(&String::from_utf8_lossy(&step.sql)));
+    let (dialect, mut altered) = (facts.dialect, HashSet::new());
+    for step in &mut steps {
+        let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        reject_untranslatable(&sql, dialect.rejection_reason(&sql))?;
+        step.session.extend(dialect.session_setting().map(str::to_owned));
+        let Some(object) = step.objects.first() else { continue };
+        let Some(table) = object.table.as_ref().map(|table| TableName::new(&object.schema, table)) else {
+            continue;
+        };
+        // The target's definition is out of date after the first statement on a table.
+        if !altered.insert(table.clone()) || !dialect.depends_on_table(&sql) {
+            continue;
+        }
+        let zone = SessionVariable::TimeZone.find_statement(&step.session);
+        let Some(create) = facts.target_create_table(&table, zone)? else { continue };
+        reject_untranslatable(&sql, dialect.rejection_reason_for_table(&sql, create))?;
+        if let Some(adapted) = dialect.adapt_to_table(&sql, create, |what| log_omission(what, &sql)) {
+            step.sql = adapted.into_bytes();
+        }
+    }
+    Ok(steps)
+}
+
+/// Fails if there is a `reason` why the statement cannot be translated for the target.
+fn reject_untranslatable(sql: &str, reason: Option<String>) -> Result<(), Failure> {
+    let Some(reason) = reason else { return Ok(()) };
+    Err(Failure::new(
+        Code::DefinitionRejected,
+        format!("cannot translate [{}] for the target: {reason}", abbreviate_sql(sql)),
+    )
+    .scope(Scope::Downstream)
+    .workaround(
+        "Use binlog replace to replace the statement with one that has the same result on the target.",
+    ))
+}
+
+/// Returns whether the translation has removed the only option of an ALTER DATABASE. No server accepts what
+/// is left.
+fn is_alter_database_without_options(sql: &str) -> bool {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    matches!(tokens.as_slice(), [alter, kind, _] if alter.is_word("ALTER") && (kind.is_word("DATABASE") || kind.is_word("SCHEMA")))
+}
+
+/// Keeps the ordinal of the RENAME apart from that of a `second_step` of the ALTER TABLE.
+const RENAME_ORDINAL: u32 = 1 << 21;
+
+/// Moves the RENAME clause of a MySQL 8 source's ALTER TABLE into a separate step for MySQL 5.7 and MariaDB.
+///
+/// When one statement both copies and renames a table, these servers lose the table's foreign keys and leave
+/// those of its children with the old name. MariaDB can also leave the old table behind.
+fn split_rename_clause(facts: &Facts<'_>, step: DdlStep) -> Vec<DdlStep> {
+    let is_needed = facts.source_is_mysql_8() && (facts.target.mariadb || facts.target_is_mysql_57());
+    is_needed.then(|| alter_then_rename(&step)).flatten().unwrap_or_else(|| vec![step])
+}
+
+/// Splits a step into an ALTER TABLE and a RENAME TABLE. Returns `None` unless the step does both.
+fn alter_then_rename(step: &DdlStep) -> Option<Vec<DdlStep>> {
+    let [old, DdlObject { schema, table: Some(table) }] = step.objects.as_slice() else { return None };
+    let new_name = TableName::new(schema, table);
+    let old_name = step_table(step).filter(|name| *name != new_name)?;
+    let alter = AlterClauses::parse(&String::from_utf8_lossy(&step.sql))?.without_rename()?.to_string();
+    let class = recovery_class(parse(&alter, SqlMode::default(), &old.schema).ok()?.first()?);
+    let rename = format!("RENAME TABLE {} TO {}", old_name.quoted(), new_name.quoted());
+    Some(vec![
+        DdlStep { sql: alter.into_bytes(), class, objects: vec![old.clone()], ..step.clone() },
+        DdlStep {
+            ordinal: step.ordinal | RENAME_ORDINAL,
+            sql: rename.into_bytes(),
+            class: DdlClass::Decidable,
+            ..step.clone()
+        },
+    ])
+}

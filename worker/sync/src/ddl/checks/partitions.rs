@@ -1,0 +1,246 @@
+//! Statements that remove the rows of a partition, where the target distributes rows differently than the source.
+//!
+//! TiDB has its own hash function for KEY and treats LINEAR HASH as HASH. MySQL and MariaDB hash some column types
+//! differently, and the hash of a string depends on its collation.
+use dm_proto::error::Code;
+use dm_schema::{
+    Column, SqlMode, TableName, TypeKind,
+    charset::default_collation,
+    collation::same_rules,
+    ddl::{DdlKind, TableObjects},
+    lex::{Cursor, Token, tokenize},
+    quote_identifier,
+};
+use dm_target::DdlStep;
+use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_db::failure::Failure;
+
+use crate::ddl::{
+    facts::{Facts, RuleError},
+    plan::{ResultMismatch, step_table},
+    tokens::is_any_keyword,
+};
+
+#[derive(Debug, PartialEq, Eq)]
+enum PartitionMethod {
+    /// RANGE of an expression, or LIST.
+    ByValue,
+    RangeColumns(Vec<String>),
+    Hash,
+    LinearHash,
+    /// KEY or LINEAR KEY with these columns; none stands for the primary key.
+    Key(Vec<String>),
+}
+
+/// Rejects TRUNCATE, EXCHANGE and DROP PARTITION if they would remove different rows than on the source.
+pub fn check_partition_rows(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+) -> Result<(), RuleError> {
+    let ([part], [step]) = (statement.statements.as_slice(), steps) else { return Ok(()) };
+    let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), step_table(step), part.kind)
+    else {
+        return Ok(());
+    };
+    let Some(partitions) = emptied_partitions(part.canonical()) else { return Ok(()) };
+    let Some(cause) = distribution_difference(facts, source, &target, &partitions)? else { return Ok(()) };
+    if !facts.target_has_rows(&target)? {
+        return Ok(());
+    }
+    let reason =
+        format!("the partitions of {target} hold different rows on the target than on the source: {cause}");
+    let advice = format!(
+        "Delete from {target} on the target the rows that the partition held on the source, then skip the \
+         statement with `binlog skip`. For DROP PARTITION, use binlog replace to replace it with a \
+         REORGANIZE PARTITION that merges the partition into the next one."
+    );
+    Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
+}
+
+/// Makes DROP PARTITION keep or delete the rows as on the source, or returns a mismatch if the target cannot.
+///
+/// With the COPY algorithm, MySQL 8 moves the rows to the next partition instead of deleting them.
+/// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global
+/// value is used.
+pub fn adapt_drop_partition(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    tokens: &[Token<'_>],
+) -> Result<Option<ResultMismatch>, RuleError> {
+    if !tokens.windows(2).any(|t| t[0].is_word("DROP") && t[1].is_word("PARTITION")) {
+        return Ok(None);
+    }
+    let mut algorithm =
+        tokens.iter().skip_while(|t| !t.is_word("ALGORITHM")).skip(1).filter(|t| !t.is_punct('='));
+    let keeps_rows = facts.source_is_mysql_8()
+        && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
+            Some(name) => name.is_word("COPY"),
+            None => facts.source_has_old_alter_table()?,
+        };
+    if facts.target_is_mysql_8() {
+        step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
+        return Ok(None);
+    }
+    Ok(keeps_rows.then(|| ResultMismatch {
+        reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
+            .to_owned(),
+        advice: "Use binlog replace to replace the statement with a REORGANIZE PARTITION that merges the \
+         partition into the next one.".to_owned(),
+    }))
+}
+
+/// Returns the partitions that a statement truncates, exchanges or drops; `None` for other statements and for ALL.
+fn emptied_partitions(sql: &str) -> Option<Vec<String>> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let at = tokens.windows(2).position(|t| {
+        is_any_keyword(&t[0], &["TRUNCATE", "EXCHANGE", "DROP"]) && t[1].is_word("PARTITION")
+    })?;
+    let mut c = Cursor::new(&tokens);
+    c.seek(at + 2);
+    c.eat_words(&["IF", "EXISTS"]);
+    if c.is_word("ALL") {
+        return None;
+    }
+    let mut names = vec![c.eat_identifier()?.into_owned()];
+    while c.eat_punct(',') {
+        names.push(c.eat_identifier()?.into_owned());
+    }
+    Some(names)
+}
+
+/// Returns why the target may have other rows in these partitions.
+fn distribution_difference(
+    facts: &Facts<'_>,
+    source: &TableName,
+    target: &TableName,
+    partitions: &[String],
+) -> Result<Option<String>, RuleError> {
+    let Some(create) = facts.target_create_table(target, None)? else { return Ok(None) };
+    let Some(table) = TableObjects::from_definition(create) else { return Ok(None) };
+    let names_subpartition = !partitions.iter().all(|name| table.has_partition(name));
+    let of_subpartitions = parse_partition_method(create, "SUBPARTITION").filter(|_| names_subpartition);
+    match of_subpartitions.or_else(|| parse_partition_method(create, "PARTITION")) {
+        Some(PartitionMethod::Key(_)) if facts.target_is_tidb() => {
+            Ok(Some("TiDB has another hash function for KEY partitioning".to_owned()))
+        }
+        Some(PartitionMethod::Hash | PartitionMethod::LinearHash) if facts.target_is_tidb() => {
+            let is_plain = source_partition_method(facts, source)? == Some(PartitionMethod::Hash);
+            Ok((!is_plain)
+                .then(|| "TiDB distributes the rows of LINEAR HASH partitioning as HASH does".to_owned()))
+        }
+        Some(PartitionMethod::Key(names)) => {
+            let model = &table.model;
+            let columns: Vec<&Column> = match model.identity_key().filter(|_| names.is_empty()) {
+                Some((_, indexes)) => indexes.iter().map(|index| &model.columns[*index]).collect(),
+                None => names.iter().filter_map(|name| model.column(name)).collect(),
+            };
+            for column in columns {
+                if !hashes_alike(facts, source, column)? {
+                    let name = quote_identifier(&column.name);
+                    return Ok(Some(format!("the servers compute different hashes of column {name}")));
+                }
+            }
+            Ok(None)
+        }
+        Some(PartitionMethod::RangeColumns(names)) => {
+            for column in
+                names.iter().filter_map(|name| table.model.column(name)).filter(|c| c.ty.kind.is_text())
+            {
+                if !sorts_alike(facts, source, target, column)? {
+                    let name = quote_identifier(&column.name);
+                    return Ok(Some(format!("column {name} has another collation on the target")));
+                }
+            }
+            Ok(None)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Returns whether KEY partitioning gives a value of the target's column the same hash as on the source.
+fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<bool, RuleError> {
+    let kind = column.ty.kind;
+    if !kind.is_text() {
+        let is_portable =
+            kind.is_integer() || kind.is_binary() || matches!(kind, TypeKind::Decimal | TypeKind::DateTime);
+        return Ok(is_portable || facts.dialect.is_same_family());
+    }
+    // If the table is gone from the source, a later statement drops or renames it, and only the families can be compared.
+    let on_source = source_collation(facts, source, column)?;
+    Ok(on_source.map_or(facts.dialect.is_same_family(), |own| own == effective_collation(column)))
+}
+
+/// Returns whether the values of a string column have the same order on both servers. With different
+/// collations, scans the target table for values that may sort differently. Returns `true` if the source no
+/// longer has the column.
+pub fn sorts_alike(
+    facts: &Facts<'_>,
+    source: &TableName,
+    target: &TableName,
+    column: &Column,
+) -> Result<bool, RuleError> {
+    let on_target = effective_collation(column);
+    let on_source = source_collation(facts, source, column)?;
+    let Some(on_source) = on_source.filter(|own| *own != on_target && !same_rules(own, &on_target)) else {
+        return Ok(true);
+    };
+    // Dates and codes sort alike in a collation and its closest substitute.
+    let letters =
+        if [&on_source, &on_target].iter().all(|name| name.ends_with("_ci")) { "A-Za-z" } else { "" };
+    let (table, name) = (target.quoted(), quote_identifier(&column.name));
+    let others = format!("SELECT 1, 1 FROM {table} WHERE {name} NOT REGEXP '^[0-9{letters}-]*$' LIMIT 1");
+    Ok(facts.target_scan(others)?.is_empty())
+}
+
+/// Returns the current collation of the column of the same name in the source table, if it still exists.
+fn source_collation(
+    facts: &Facts<'_>,
+    source: &TableName,
+    column: &Column,
+) -> Result<Option<String>, RuleError> {
+    Ok(facts.source_table(source)?.and_then(|model| model.column(&column.name)).map(effective_collation))
+}
+
+/// Returns a column's explicit collation, or else the default of its character set.
+fn effective_collation(column: &Column) -> String {
+    let charset = column.charset.as_deref().unwrap_or_default();
+    let default =
+        || default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned);
+    column.collation.clone().unwrap_or_else(default)
+}
+
+/// Returns the source's partitioning at this position of the binlog, or else its present one.
+fn source_partition_method(
+    facts: &Facts<'_>,
+    source: &TableName,
+) -> Result<Option<PartitionMethod>, RuleError> {
+    let known = facts.catalog.get(source).and_then(|table| {
+        let mut newest_first = table.altered.iter().rev().map(|ddl| &ddl.sql).chain([&table.create]);
+        newest_first.find_map(|sql| parse_partition_method(sql, "PARTITION"))
+    });
+    match known {
+        Some(method) => Ok(Some(method)),
+        None => Ok(facts
+            .source_create_table(source)?
+            .and_then(|create| parse_partition_method(create, "PARTITION"))),
+    }
+}
+
+/// Reads the `PARTITION BY` or `SUBPARTITION BY` clause of a statement.
+fn parse_partition_method(sql: &str, level: &str) -> Option<PartitionMethod> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    c.seek(tokens.windows(2).position(|t| t[0].is_word(level) && t[1].is_word("BY"))? + 2);
+    let is_linear = c.eat_word("LINEAR");
+    if c.is_word("HASH") {
+        return Some(if is_linear { PartitionMethod::LinearHash } else { PartitionMethod::Hash });
+    }
+    let is_key = c.is_word("KEY");
+    if !is_key && !c.is_words(&["RANGE", "COLUMNS"]) {
+        return Some(PartitionMethod::ByValue);
+    }
+    let list = tokens[c.index()..].iter().skip_while(|t| !t.is_punct('(')).take_while(|t| !t.is_punct(')'));
+    let columns = list.filter_map(|token| Some(token.identifier()?.into_owned())).collect();
+    Some(if is_key { PartitionMethod::Key(columns) } else { PartitionMethod::RangeColumns(columns) })
+}

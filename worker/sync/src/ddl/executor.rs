@@ -1,0 +1,394 @@
+//! The path of a DDL event from the binlog to the target. Read it from [`DdlExecutor::apply_ddl`] downwards.
+use dm_proto::config::ObjectGroup;
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement, StoredObject},
+};
+use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
+use dm_worker_core::{
+    checkpoint::stored::PendingDdl,
+    context::SubtaskContext,
+    metrics::SubtaskSyncMetrics,
+    tables::{names::table_number, schema_tracker::SchemaTracker},
+    transaction::{
+        assembler::{Statement, Transaction, abbreviate_sql},
+        recent::{OpenDdl, RecentTransactions},
+    },
+    verification,
+};
+use dm_worker_db::failure::Failure;
+use dm_worker_objects::release_names;
+use tracing::{info, warn};
+
+use super::{
+    adapt::{already_applied, conditional, decidable, rewrite::rewrite_for_target},
+    concurrency::{affected_tables, is_excluded},
+    cross_source_guard::check_other_sources,
+    kept_rows::row_removals,
+    normalise::view_renames::skip_view_renames,
+    plan::{DdlEvent, Plan, set_event_position},
+    planning::{
+        catalog_changes::CatalogChanges,
+        event::{normalise_statement, plan_event},
+        lookalikes::{introduced_name, new_lookalikes},
+        routing,
+    },
+    rule_runner::RuleRunner,
+    session::target::adapt_steps_to_target,
+    shards::coordinator::{Coordination, ShardCoordinator},
+    table_events::table_events,
+};
+use crate::{
+    apply_state::ApplyState,
+    checkpoint::writer::CheckpointWriter,
+    operators::pending::{PendingOperators, is_operator_step},
+    rows::applier::{RowApplier, is_ddl_ordering_disabled},
+    target::with_detail,
+};
+
+/// Plans the DDL events of one attempt and executes them on the target.
+pub struct DdlExecutor<'a> {
+    context: &'a SubtaskContext,
+    metrics: &'a SubtaskSyncMetrics,
+    checkpoint: &'a CheckpointWriter<'a>,
+    recent: &'a RecentTransactions,
+    runner: RuleRunner<'a>,
+    /// The steps that an earlier attempt executed for transactions that are not in the executed set yet.
+    executed_steps: Vec<DdlRecord>,
+}
+
+impl<'a> DdlExecutor<'a> {
+    pub fn new(
+        context: &'a SubtaskContext,
+        metrics: &'a SubtaskSyncMetrics,
+        checkpoint: &'a CheckpointWriter<'a>,
+        recent: &'a RecentTransactions,
+        executed_steps: Vec<DdlRecord>,
+    ) -> Self {
+        Self { context, metrics, checkpoint, recent, runner: RuleRunner::new(context), executed_steps }
+    }
+
+    /// Makes the rules treat the lookalikes that a statement introduces as ordinary tables. They are stored with the
+    /// statement's other effects.
+    pub async fn admit_lookalikes(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        statement: &Statement,
+    ) -> Result<(), Failure> {
+        let parts = &statement.statements;
+        if parts.iter().filter_map(introduced_name).any(|name| state.catalog().rules.may_be_lookalike(name)) {
+            state.wait_for_concurrent_ddl().await?;
+            let names = self.runner.run(state, |facts| new_lookalikes(facts, parts)).await?;
+            state.catalog().rules.lookalikes.extend(names);
+        }
+        Ok(())
+    }
+
+    /// Applies a parsed DDL event, and any row events of its transaction, to the target. The `injected` steps
+    /// of a binlog operator run first.
+    ///
+    /// The DDL may still be running on return; see [`Self::execute_plan`]. If the subtask stops while the
+    /// statement waits for other shards, returns `Ok` without applying it.
+    pub async fn apply_ddl(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        rows: &mut RowApplier<'a>,
+        operators: &mut PendingOperators<'a>,
+        event: DdlEvent<'_>,
+        mut injected: Vec<DdlStep>,
+    ) -> Result<(), Failure> {
+        let DdlEvent { txn, transaction, statement } = event;
+        let rows_follow = !transaction.events.is_empty();
+        verification::refresh_table_list(&self.context.status, &state.catalog().rules, &statement.statements);
+        if rows.safe_mode().load_includes_ddl(statement, transaction, &state.catalog().rules)? {
+            info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: the load has already copied its result");
+            // The load has recorded which lookalikes exist after the statement.
+            state.catalog().publish_lookalikes();
+            let pending = end_online_changes(state.catalog(), event);
+            if pending.online.is_none() && injected.is_empty() {
+                return rows.apply_rows(state, txn, transaction).await;
+            }
+            let plan = Plan::new(injected, pending);
+            return self.execute_plan(state, plan, txn, transaction, rows_follow.then_some(rows)).await;
+        }
+
+        // 1. Plan. A statement is planned against the definitions that the previous statement has left.
+        if !is_excluded(&state.catalog().rules, statement)? {
+            state.wait_for_concurrent_ddl().await?;
+        }
+        let statement = &self.runner.run(state, |facts| skip_view_renames(facts, statement)).await?;
+        let event = DdlEvent { statement, ..event };
+        self.report_stored_objects(state.catalog(), statement);
+        let names_lock = Box::pin(release_names(self.context, &state.catalog().rules, statement)).await?;
+        let removals = row_removals(state.catalog(), &statement.statements)?;
+        let mut plan = self.plan(state, event).await?;
+
+        // 2. Coordinate with the other shards of a merged table.
+        let mut coordinator = self.shard_coordinator(state, operators);
+        if coordinator.coordinate_shard_ddl(&mut plan, event, &mut injected).await?
+            == Coordination::Interrupted
+        {
+            return Ok(());
+        }
+        injected.extend(plan.steps.extract_if(.., |step| is_operator_step(step.ordinal)));
+        let kept: Vec<_> =
+            removals.into_iter().filter_map(|removal| removal.unless_executed(&plan.steps)).collect();
+        if !kept.is_empty() {
+            verification::begin_events(self.context, &kept).await?;
+        }
+
+        // 3. Adapt the steps to the target. A plan without steps still has to be recorded if it changes the source's
+        // definitions, as a filtered ALTER TABLE or the rename of a shard does.
+        let PendingDdl { gone, after, charsets, .. } = &plan.pending;
+        if !plan.steps.is_empty() || !injected.is_empty() || plan.updates_online_change {
+            let steps = self
+                .runner
+                .run(state, |facts| rewrite_for_target(facts, plan.steps.clone(), statement))
+                .await?;
+            plan.steps = injected.into_iter().chain(steps).collect();
+        } else if gone.is_empty() && after.is_empty() && charsets.is_empty() {
+            rows.apply_rows(state, txn, transaction).await?;
+            // An excluded statement has not waited for the concurrent DDL statement, which must keep its turn.
+            return if state.has_concurrent_ddl() { Ok(()) } else { state.publish_shards(None) };
+        }
+        self.execute_plan(state, plan, txn, transaction, rows_follow.then_some(rows)).await?;
+        if names_lock.is_some() {
+            state.wait_for_concurrent_ddl().await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the coordinator for one statement that may alter a merged table.
+    pub fn shard_coordinator<'s>(
+        &'s mut self,
+        state: &'s mut ApplyState<'a>,
+        operators: &'s PendingOperators<'a>,
+    ) -> ShardCoordinator<'s, 'a> {
+        ShardCoordinator::new(self.context, state, &mut self.runner, operators)
+    }
+
+    /// Executes a plan on the target, then applies the transaction's row events if `rows` is given. The transaction
+    /// enters the executed set with those rows, or else with the last step.
+    ///
+    /// A plan that affects only some tables is started and left running, so that only their rows wait for it. Any other
+    /// plan blocks the stream.
+    pub async fn execute_plan(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        mut plan: Plan,
+        txn: &TxnId,
+        transaction: &Transaction,
+        rows: Option<&mut RowApplier<'a>>,
+    ) -> Result<(), Failure> {
+        let target = state.target();
+
+        // 4. Remove the steps whose result the target already has.
+        state.wait_for_concurrent_ddl().await?;
+        state.flush().await?;
+        set_event_position(&mut plan.pending, transaction);
+        let mut plan = self.remaining_plan(state, plan, txn).await?;
+        if let Some(step) = plan.steps.last_mut() {
+            step.last = rows.is_none();
+        }
+        for step in &plan.steps {
+            let sql = String::from_utf8_lossy(&step.sql);
+            info!(ddl = %sql, "executing DDL on the target");
+        }
+        if rows.is_none()
+            && let Some(tables) = affected_tables(state.tables_mut(), &plan).await?
+        {
+            return self.start_concurrent_ddl(state, plan, tables, txn, transaction).await;
+        }
+
+        // 5. Record the intent.
+        target.drain().await?;
+        list_untracked_tables(&mut state.tables_mut().tracker, &plan.pending, transaction);
+        state.stage_changed_table_list().await;
+        self.record_intent(state, &plan).await?;
+
+        // 6. Execute.
+        self.context.status.sync.set_blocking_ddl(&plan.joined_sql());
+        for step in plan.steps {
+            let sql = String::from_utf8_lossy(&step.sql).into_owned();
+            target.execute_ddl(step).await.map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
+        }
+        self.context.status.sync.set_blocking_ddl("");
+
+        // 7. Finish.
+        if rows.is_none() && !target.executed().contains(txn) {
+            // No step was left that could add the transaction to the executed set.
+            target.skip_transaction(txn).await?;
+        }
+        state.tables_mut().apply_ddl(plan.pending);
+        if let Some(rows) = rows {
+            rows.apply_rows(state, txn, transaction).await?;
+            state.drain().await?;
+        }
+        state.finish_ddl().await
+    }
+
+    /// Waits for the earlier rows of the `affected` target tables, records the intent, and starts the plan without
+    /// waiting for it. [`ApplyState::poll_concurrent_ddl`] finishes it.
+    async fn start_concurrent_ddl(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        plan: Plan,
+        affected: Vec<TableName>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        let target = state.target();
+        let tables: Vec<u64> = affected.iter().map(table_number).collect();
+        if !is_ddl_ordering_disabled() {
+            target.drain_tables(&tables).await?;
+        }
+        state.tables_mut().begin_ddl(affected, plan.pending.clone());
+        self.checkpoint.positions.mark_hole(txn);
+        self.record_intent(state, &plan).await?;
+
+        let sql = plan.joined_sql();
+        self.context.status.sync.set_blocking_ddl(&sql);
+        self.recent.begin_ddl(OpenDdl {
+            txn: txn.clone(),
+            sql,
+            location: transaction.location(),
+            start: transaction.position().clone(),
+            transaction_start: transaction.start.clone(),
+        });
+        self.context.status.sync.record_concurrent_ddl(txn);
+        let start = transaction.start.clone();
+        target
+            .start_concurrent_ddl(ConcurrentDdl { txn: txn.clone(), start, tables, steps: plan.steps })
+            .await
+    }
+
+    /// Stores a plan's effects on the definitions and on the verified tables. Fails if the plan would remove rows
+    /// of another source.
+    async fn record_intent(&mut self, state: &mut ApplyState<'a>, plan: &Plan) -> Result<(), Failure> {
+        state.record_ddl_intent(&plan.pending).await?;
+        check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
+        let events = self.runner.run(state, |facts| table_events(facts, &plan.steps)).await?;
+        state.begin_table_events(&events).await
+    }
+
+    /// Plans a DDL event, and updates the catalog's list of the tables that exist on the source.
+    async fn plan(&mut self, state: &mut ApplyState<'a>, event: DdlEvent<'_>) -> Result<Plan, Failure> {
+        let DdlEvent { txn, transaction, statement } = event;
+        state.tables_mut().tracker.add_existing(tables_existing_after(statement));
+        let mut plan = self.runner.run(state, |facts| plan_event(facts, txn, statement, transaction)).await?;
+        plan.log_notes();
+        if let [part] = statement.statements.as_slice()
+            && part.kind == DdlKind::DropDatabase
+            && let Some(database) = part.subject()
+        {
+            state.tables_mut().tracker.forget_database(&database.schema);
+        }
+        Ok(plan)
+    }
+
+    /// Filters, routes and translates a statement of a binlog operator. The checks for results that differ from the
+    /// source's are skipped, because the user has accepted them. `invalid` builds the error from its cause.
+    pub async fn plan_user_statement(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        event: DdlEvent<'_>,
+        invalid: impl Fn(&dyn std::fmt::Display) -> Failure,
+    ) -> Result<Vec<DdlStep>, Failure> {
+        let statement = self.runner.run(state, |facts| normalise_statement(facts, event.statement)).await?;
+        let dialect = self.runner.dialect();
+        let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, dialect)
+            .map_err(|error| invalid(&error))?;
+        if plan.updates_online_change && (plan.is_cutover || plan.steps.is_empty()) {
+            return Err(invalid(
+                &"the statement names the shadow table of an online schema change, which does not exist on \
+                 the target; skip this event with `binlog skip`, and use binlog replace to replace the \
+                 final RENAME TABLE with the statement for the original table",
+            ));
+        }
+        let (plan, _mismatch) =
+            self.runner.run(state, |facts| adapt_steps_to_target(facts, plan.clone(), &statement)).await?;
+        Ok(plan.steps)
+    }
+
+    /// Returns the plan without the steps that an earlier attempt has executed or whose result the target already has.
+    async fn remaining_plan(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        mut plan: Plan,
+        txn: &TxnId,
+    ) -> Result<Plan, Failure> {
+        plan.steps.retain(|step| {
+            !self
+                .executed_steps
+                .iter()
+                .any(|done| done.txn.as_ref() == Some(txn) && done.ordinal == step.ordinal)
+        });
+        let mut remaining = self
+            .runner
+            .run(state, |facts| {
+                let mut plan = plan.clone();
+                conditional::resolve_conditional_clauses(facts, &mut plan)?;
+                already_applied::remove_applied_steps(facts, &mut plan)?;
+                decidable::mark_decidable_steps(facts, &mut plan.steps)?;
+                Ok(plan)
+            })
+            .await?;
+        remaining.log_notes();
+        Ok(remaining)
+    }
+
+    /// Logs and counts the statements on views, triggers, routines and events of migrated databases, unless the
+    /// task selects them with `objects`. The text is not logged, because the body of a routine may hold secrets.
+    fn report_stored_objects(&self, catalog: &SchemaTracker, statement: &Statement) {
+        for part in &statement.statements {
+            let Some((object, name)) = part.stored_object(statement.sql_mode, &statement.schema) else {
+                continue;
+            };
+            let group = match object {
+                StoredObject::View => ObjectGroup::Views,
+                StoredObject::Trigger => ObjectGroup::Triggers,
+                StoredObject::Event => ObjectGroup::Events,
+                StoredObject::Procedure | StoredObject::Function | StoredObject::Package => {
+                    ObjectGroup::Routines
+                }
+            };
+            if catalog.rules.allow.allows_schema(&name.schema)
+                && !self.context.subtask.objects.contains(&group)
+            {
+                self.metrics.skipped_object_ddl[object as usize].inc();
+                warn!(object = object.name(), %name, "DDL of a view, trigger, routine or event is not replicated");
+            }
+        }
+    }
+}
+
+/// Returns the catalog changes that end the online schema changes whose shadow tables the event names.
+fn end_online_changes(catalog: &SchemaTracker, event: DdlEvent<'_>) -> PendingDdl {
+    let mut effects = CatalogChanges::new(catalog);
+    for shadow in event.statement.statements.iter().filter_map(DdlStatement::subject) {
+        effects.forget_online_change(shadow);
+    }
+    effects.into_pending(event.txn)
+}
+
+/// Adds the tables of a DDL statement that have no stored definition to the catalog's table list. The task's other
+/// sources would otherwise not know of these tables until their first rows arrive.
+fn list_untracked_tables(catalog: &mut SchemaTracker, pending: &PendingDdl, transaction: &Transaction) {
+    for name in transaction.ddl.iter().flat_map(tables_existing_after) {
+        let known = catalog.get(&name).is_some() || pending.after.iter().any(|t| t.name() == name);
+        if !known && catalog.may_be_shared(&name) {
+            catalog.listed.add(name);
+        }
+    }
+}
+
+/// Returns the source tables that a statement creates, alters or renames, under their names after the statement.
+fn tables_existing_after(statement: &Statement) -> impl Iterator<Item = TableName> {
+    use DdlKind::{
+        AlterTable, CreateIndex, CreateTable, CreateTableLike, CreateTableSelect, DropIndex, RenameTable,
+    };
+    const KINDS: [DdlKind; 7] =
+        [AlterTable, CreateIndex, CreateTable, CreateTableLike, CreateTableSelect, DropIndex, RenameTable];
+    let parts = statement.statements.iter().filter(|part| KINDS.contains(&part.kind));
+    parts.filter_map(|part| part.new_name.as_ref().map(|new| &new.name).or_else(|| part.subject())).cloned()
+}

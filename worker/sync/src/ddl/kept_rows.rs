@@ -1,0 +1,73 @@
+//! Finds the target tables that keep rows which DDL has removed on the source, because of an event filter or a
+//! shard merge. A repair must not delete these rows: the target has the only copy.
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_target::DdlStep;
+use dm_worker_core::{tables::schema_tracker::SchemaTracker, verification::TableEvent};
+use dm_worker_db::failure::Failure;
+
+use super::table_events::has_words;
+
+/// A part of a DDL event that should remove rows from a target table.
+pub struct RowRemoval {
+    /// The ordinal of the part, or `None` for a statement on a database.
+    ordinal: Option<usize>,
+    target: TableName,
+    statement: String,
+}
+
+impl RowRemoval {
+    /// Returns the event that records the kept rows, unless one of `steps` removes them.
+    pub fn unless_executed(self, steps: &[DdlStep]) -> Option<TableEvent> {
+        let is_executed = steps.iter().any(|step| match self.ordinal {
+            Some(ordinal) => step.ordinal as usize == ordinal,
+            None => step.objects.iter().any(|object| object.schema == self.target.schema),
+        });
+        let reason = format!("the task did not replicate {}", self.statement);
+        (!is_executed).then_some(TableEvent::RowsKept(self.target, reason))
+    }
+}
+
+/// Returns the removals of an event. Call it before planning, while the catalog knows a dropped database's tables.
+pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<Vec<RowRemoval>, Failure> {
+    let mut removals = Vec::new();
+    for (ordinal, part) in parts.iter().enumerate() {
+        let Some((subject, action)) = part.subject().zip(removing_action(part)) else { continue };
+        let sources = match (subject.is_schema(), part.kind, &part.new_name) {
+            (true, ..) => catalog.tables_of(&subject.schema).collect(),
+            // EXCHANGE PARTITION removes rows from both of its tables.
+            (_, DdlKind::AlterTable, None) => part.tables.iter().collect(),
+            _ => vec![subject],
+        };
+        let new_target = part.new_name.as_ref().map(|new| catalog.rules.target_of(&new.name)).transpose()?;
+        for source in sources {
+            let Some(target) = catalog.rules.target_of(source)? else { continue };
+            // The rows stay with their target in the swap of an online schema change, and in a rename within a merge.
+            if new_target.as_ref().is_some_and(|new| new.as_ref().is_none_or(|new| *new == target)) {
+                continue;
+            }
+            let ordinal = (!subject.is_schema()).then_some(ordinal);
+            removals.push(RowRemoval { ordinal, target, statement: format!("{action} of {subject}") });
+        }
+    }
+    Ok(removals)
+}
+
+/// Describes a statement that removes rows from its subject, and returns `None` for any other.
+fn removing_action(part: &DdlStatement) -> Option<&'static str> {
+    let removes_partition = |verb: &&str| has_words(part.canonical(), &[verb, "PARTITION"]);
+    match part.kind {
+        _ if part.new_name.is_some() => Some("a RENAME"),
+        DdlKind::TruncateTable => Some("a TRUNCATE"),
+        DdlKind::DropTable | DdlKind::DropDatabase => Some("a DROP"),
+        DdlKind::AlterTable if ["DROP", "TRUNCATE", "EXCHANGE", "CONVERT"].iter().any(removes_partition) => {
+            Some("the removal of a partition")
+        }
+        DdlKind::CreateTable | DdlKind::CreateTableLike | DdlKind::CreateDatabase => {
+            part.is_create_or_replace().then_some("a CREATE OR REPLACE")
+        }
+        _ => None,
+    }
+}

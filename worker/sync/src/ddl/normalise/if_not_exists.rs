@@ -1,0 +1,40 @@
+//! Determines whether `CREATE ... IF NOT EXISTS` has created an object on the source.
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel, TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_worker_core::transaction::assembler::Statement;
+
+use crate::ddl::facts::{Facts, RuleError};
+
+/// Marks each `CREATE ... IF NOT EXISTS` that has created its object on the source.
+///
+/// Newer servers record this in the event. Otherwise the target shows what the source had at this position:
+/// the object is new if the target lacks it. A target table with the same columns counts as new too, because
+/// the worker may have created it just before a crash.
+pub fn mark_effective_creates(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+    let effective = statement.effective;
+    for part in statement.statements.iter_mut().filter(|part| part.if_not_exists) {
+        let Some(subject) = part.subject().filter(|subject| facts.catalog.get(subject).is_none()) else {
+            continue;
+        };
+        let Some(target) = facts.catalog.rules.target_of(subject)? else { continue };
+        part.known_to_create |= match part.kind {
+            DdlKind::CreateDatabase | DdlKind::CreateTable | DdlKind::CreateTableLike if effective => true,
+            DdlKind::CreateDatabase => facts.target_database(&target.schema)?.is_none(),
+            DdlKind::CreateTable | DdlKind::CreateTableLike => match facts.target_table(&target)? {
+                None => true,
+                Some(existing) => created_table(part, &target)
+                    .is_some_and(|created| created.has_same_column_layout(existing)),
+            },
+            _ => false,
+        };
+    }
+    Ok(())
+}
+
+/// Parses the table that a CREATE TABLE defines. Returns `None` if the statement has no complete definition.
+fn created_table(part: &DdlStatement, target: &TableName) -> Option<TableModel> {
+    let defaults = TableDefaults::default();
+    TableModel::parse_create(part.canonical(), SqlMode::default(), &target.schema, &defaults).ok()
+}

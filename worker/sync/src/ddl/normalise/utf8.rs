@@ -1,0 +1,86 @@
+//! Resolves the character set alias `utf8` of a MariaDB source. Its meaning depends on the session's
+//! `old_mode`, which the binlog does not record and which can differ on the target.
+use dm_schema::{
+    DefaultCollations, SqlMode, TableDefaults, TableModel, TableName,
+    charset::default_collation,
+    ddl::{DdlKind, DdlStatement},
+    normalise_charset, utf8_alias_offsets,
+};
+use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
+
+use crate::ddl::facts::{Facts, RuleError};
+
+const UTF8MB3: &str = "utf8mb3";
+const UTF8MB4: &str = "utf8mb4";
+
+/// Replaces `utf8` by `utf8mb4` in a statement if the source has interpreted it that way.
+pub fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), RuleError> {
+    let Some(by_default) = facts.source.utf8_is_utf8mb4() else { return Ok(()) };
+    for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
+        let offsets = utf8_alias_offsets(part.canonical());
+        if offsets.is_empty() || !source_used_utf8mb4(facts, part)?.unwrap_or(by_default) {
+            continue;
+        }
+        let suffixes: Vec<_> = offsets.into_iter().map(|at| (at, "mb4".to_owned())).collect();
+        part.insert_text(&suffixes);
+        let defaults = DefaultCollations { utf8mb4: default_collation(UTF8MB4), database: None };
+        part.insert_text(&defaults.insertions(part.canonical(), SqlMode::default()));
+    }
+    Ok(())
+}
+
+/// Returns whether the source's current table or database shows that `utf8` meant utf8mb4, or `None` if there
+/// is no evidence.
+fn source_used_utf8mb4(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<bool>, RuleError> {
+    let Some(subject) = part.subject() else { return Ok(None) };
+    if facts.catalog.rules.target_of(subject)?.is_none() {
+        return Ok(None);
+    }
+    if subject.is_schema() {
+        let own = facts.source_charsets()?.iter().find(|(schema, _)| *schema == subject.schema);
+        return Ok(own.and_then(|(_, charset)| is_utf8mb4(&normalise_charset(charset))));
+    }
+    let name = part.new_name.as_ref().map_or(subject, |new| &new.name);
+    let Some(current) = facts.source_table(name)? else { return Ok(None) };
+    let before = facts.catalog.get(subject).filter(|_| part.kind == DdlKind::AlterTable);
+    let before = before.map(StoredTable::model).transpose()?;
+    Ok(columns_became_utf8mb4(part, before.as_ref(), current, subject))
+}
+
+/// Returns whether the columns that a statement declares as `utf8` are utf8mb4 in the `current` definition.
+/// Returns `None` if they disagree or none can be compared.
+fn columns_became_utf8mb4(
+    part: &DdlStatement,
+    before: Option<&TableModel>,
+    current: &TableModel,
+    name: &TableName,
+) -> Option<bool> {
+    let (sql, mode) = (part.canonical(), SqlMode::default().with_mariadb(true));
+    let after = match before {
+        Some(before) => {
+            let mut after = before.clone();
+            after.apply_alter(sql, mode).ok()?;
+            after
+        }
+        None => TableModel::parse_create(sql, mode, &name.schema, &TableDefaults::default()).ok()?,
+    };
+    let had = |column: &str| {
+        before.and_then(|b| b.column(column)).is_some_and(|c| c.charset.as_deref() == Some(UTF8MB3))
+    };
+    let given = after.columns.iter().filter(|c| c.charset.as_deref() == Some(UTF8MB3) && !had(&c.name));
+    // A column with another type has been converted since, so its present character set is no evidence.
+    let unchanged =
+        given.filter_map(|c| current.column(&c.name).filter(|present| present.ty.kind == c.ty.kind));
+    let mut evidence = unchanged.filter_map(|c| is_utf8mb4(c.charset.as_deref()?));
+    let first = evidence.next()?;
+    evidence.all(|other| other == first).then_some(first)
+}
+
+/// Returns `true` for utf8mb4, `false` for utf8mb3, and `None` for other character sets.
+fn is_utf8mb4(charset: &str) -> Option<bool> {
+    match charset {
+        UTF8MB4 => Some(true),
+        UTF8MB3 => Some(false),
+        _ => None,
+    }
+}

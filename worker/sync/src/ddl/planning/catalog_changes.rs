@@ -1,0 +1,329 @@
+//! Computes how DDL statements change the stored definitions of the source's tables.
+use std::collections::BTreeMap;
+
+use dm_proto::error::Code;
+use dm_schema::{
+    SqlMode, TableName,
+    ddl::{DdlKind, DdlStatement, Rewritten, SequenceUse, TableObjects},
+};
+use dm_target::TxnId;
+use dm_worker_core::{
+    checkpoint::stored::{PendingDdl, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
+    rules::OnlineDdlRole,
+    tables::schema_tracker::SchemaTracker,
+    transaction::assembler::abbreviate_sql,
+};
+use dm_worker_db::failure::Failure;
+
+use crate::ddl::planning::{lookalikes::introduced_name, online::OnlineAction};
+
+/// Returns the pending changes of a transaction that changes no definition.
+pub fn no_catalog_changes(txn: &TxnId) -> PendingDdl {
+    PendingDdl { transaction: txn.to_string(), ..PendingDdl::default() }
+}
+
+/// The changes that the parts of an event have made so far, as an overlay on the unchanged catalog.
+pub struct CatalogChanges<'a> {
+    catalog: &'a SchemaTracker,
+    updated: Vec<StoredTable>,
+    removed: Vec<(String, String)>,
+    /// The new list of all online schema changes, or `None` if it is unchanged.
+    online: Option<Vec<StoredOnlineDdl>>,
+    /// The new default character sets, by database.
+    charsets: BTreeMap<String, String>,
+}
+
+impl<'a> CatalogChanges<'a> {
+    pub fn new(catalog: &'a SchemaTracker) -> Self {
+        Self { catalog, updated: Vec::new(), removed: Vec::new(), online: None, charsets: BTreeMap::new() }
+    }
+
+    /// Converts the changes to the form that the checkpoint stores.
+    pub fn into_pending(self, txn: &TxnId) -> PendingDdl {
+        let Self { updated, removed, online, charsets, .. } = self;
+        PendingDdl { after: updated, gone: removed, online, charsets, ..no_catalog_changes(txn) }
+    }
+
+    /// Tracks the default character set of a database, which its new tables inherit. This is needed even if
+    /// the target skips the statement.
+    pub fn track_database_charset(&mut self, part: &DdlStatement) {
+        let Some(schema) = part.subject().map(|s| &s.schema) else { return };
+        let known = self.database_charset(schema);
+        let charset = match part.kind {
+            // With IF NOT EXISTS, the statement may have left an existing database unchanged.
+            DdlKind::CreateDatabase if known.is_empty() || part.known_to_create || !part.if_not_exists => {
+                part.database_charset()
+            }
+            DdlKind::AlterDatabase => part.database_charset(),
+            DdlKind::DropDatabase => Some(String::new()),
+            _ => None,
+        };
+        let wanted = !known.is_empty() || self.catalog.rules.allow.allows_schema(schema);
+        if let Some(charset) = charset.filter(|c| wanted && *c != known) {
+            self.charsets.insert(schema.clone(), charset);
+        }
+    }
+
+    /// Returns the default character set of a source database, or an empty string if it is unknown.
+    fn database_charset(&self, schema: &str) -> String {
+        let known = self.charsets.get(schema).map(String::as_str);
+        known.or_else(|| self.catalog.charset(schema)).unwrap_or_default().to_owned()
+    }
+
+    /// Returns the online schema change that uses this shadow table.
+    pub fn online_change(&self, shadow: &TableName) -> Option<&StoredOnlineDdl> {
+        self.online_changes().iter().find(|c| !c.is_lookalike() && c.shadow_table() == *shadow)
+    }
+
+    /// Returns the online schema changes in progress.
+    fn online_changes(&self) -> &[StoredOnlineDdl] {
+        self.online.as_deref().unwrap_or(self.catalog.online_ddls())
+    }
+
+    /// Stops tracking the online schema change that uses this shadow table.
+    pub fn forget_online_change(&mut self, shadow: &TableName) {
+        if self.online_change(shadow).is_some() {
+            self.online =
+                Some(self.online_changes().iter().filter(|c| c.shadow_table() != *shadow).cloned().collect());
+        }
+    }
+
+    /// Applies one statement of an online schema change to the tracked state. The SET statements in `session`
+    /// are stored with a recorded statement for its replay at the cutover. For `included`, see
+    /// [`Self::apply_statement`].
+    pub fn apply_online_action(
+        &mut self,
+        part: &DdlStatement,
+        action: &OnlineAction,
+        session: Vec<String>,
+        mode: SqlMode,
+        included: &impl Fn(&StoredTable) -> bool,
+    ) -> Result<(), Failure> {
+        let Some(subject) = part.subject() else { return Ok(()) };
+        match action {
+            OnlineAction::Begin => {
+                self.forget_online_change(subject);
+                if let OnlineDdlRole::Shadow(real) = self.catalog.rules.online_ddl_role(subject) {
+                    let mut online = self.online_changes().to_vec();
+                    online.push(StoredOnlineDdl {
+                        schema: subject.schema.clone(),
+                        table: subject.table.clone(),
+                        real: real.table,
+                        statements: Vec::new(),
+                    });
+                    self.online = Some(online);
+                }
+                self.apply_statement(part, mode, included)
+            }
+            OnlineAction::Record => {
+                let mut online = self.online_changes().to_vec();
+                if let Some(change) = online.iter_mut().find(|c| c.shadow_table() == *subject) {
+                    change.statements.push(StoredStatement {
+                        sql: part.canonical().to_owned(),
+                        mode: mode.for_canonical_sql().bits(),
+                        session,
+                    });
+                    self.online = Some(online);
+                }
+                // The statement may not fit: the shadow's template can be a definition that the load has
+                // copied after the cutover.
+                self.apply_or_invalidate(part, mode, included);
+                Ok(())
+            }
+            OnlineAction::Forget => {
+                self.forget_online_change(subject);
+                if self.definition(subject).is_some() {
+                    self.remove_definition(subject);
+                }
+                Ok(())
+            }
+            OnlineAction::RetireOriginal => {
+                self.remove_definition(subject);
+                Ok(())
+            }
+            OnlineAction::CutOver(real) => {
+                self.forget_online_change(subject);
+                let model = self.definition(subject);
+                self.remove_definition(subject);
+                if let Some(model) = model {
+                    self.rename_table(model, real);
+                }
+                Ok(())
+            }
+            OnlineAction::Ordinary | OnlineAction::Ignore | OnlineAction::Reject(..) => Ok(()),
+        }
+    }
+
+    /// Returns a table's definition including the changes so far, or `None` if it is unknown or removed.
+    pub fn definition(&self, name: &TableName) -> Option<StoredTable> {
+        if let Some(table) = self.updated.iter().find(|t| t.name() == *name) {
+            return Some(table.clone());
+        }
+        if self.removed.iter().any(|(s, t)| *s == name.schema && *t == name.table) {
+            return None;
+        }
+        self.catalog.get(name).cloned()
+    }
+
+    fn set_definition(&mut self, table: StoredTable) {
+        self.updated.retain(|t| t.name() != table.name());
+        self.updated.push(table);
+    }
+
+    pub fn remove_definition(&mut self, name: &TableName) {
+        self.updated.retain(|t| t.name() != *name);
+        self.removed.push((name.schema.clone(), name.table.clone()));
+    }
+
+    fn rename_table(&mut self, mut table: StoredTable, to: &TableName) {
+        self.remove_definition(&table.name());
+        table.schema.clone_from(&to.schema);
+        table.table.clone_from(&to.table);
+        self.set_definition(table);
+    }
+
+    /// Applies a statement to the definitions. If that fails, removes the table's definition, so that it is
+    /// read from the source when the next row arrives.
+    pub fn apply_or_invalidate(
+        &mut self,
+        part: &DdlStatement,
+        mode: SqlMode,
+        included: &impl Fn(&StoredTable) -> bool,
+    ) {
+        if self.apply_statement(part, mode, included).is_err()
+            && let Some(subject) = part.subject()
+        {
+            self.remove_definition(subject);
+        }
+    }
+
+    /// Applies a statement to the definitions. An ALTER is ignored for a table for which `included` returns
+    /// true, because its definition was read after the statement.
+    pub fn apply_statement(
+        &mut self,
+        part: &DdlStatement,
+        mode: SqlMode,
+        included: &impl Fn(&StoredTable) -> bool,
+    ) -> Result<(), Failure> {
+        let Some(subject) = part.subject() else { return Ok(()) };
+        self.track_lookalikes(part, subject);
+        if part.sequences == SequenceUse::Subject {
+            // All sequences have the same definition, which is read when the first value arrives.
+            self.remove_definition(subject);
+            return Ok(());
+        }
+        // The canonical text does not depend on the quoting modes, but it still depends on REAL_AS_FLOAT.
+        let mode = mode.for_canonical_sql().bits();
+        match part.kind {
+            DdlKind::CreateTable
+                if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? =>
+            {
+                // The table may have existed before, so its definition is read when its first row arrives.
+            }
+            DdlKind::CreateTable => self.set_definition(StoredTable {
+                schema: subject.schema.clone(),
+                table: subject.table.clone(),
+                create: part.canonical().to_owned(),
+                mode,
+                charset: self.database_charset(&subject.schema),
+                ..StoredTable::default()
+            }),
+            DdlKind::CreateTableLike => {
+                let model = part.tables.get(1).and_then(|like| self.definition(like));
+                match model {
+                    _ if part.if_not_exists && !part.known_to_create && !self.is_new_shard(subject)? => {}
+                    Some(mut model) => {
+                        model.schema.clone_from(&subject.schema);
+                        model.table.clone_from(&subject.table);
+                        self.set_definition(model);
+                    }
+                    None => self.remove_definition(subject),
+                }
+            }
+            DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
+                if let Some(table) = self.definition(subject).filter(|t| !included(t)) {
+                    self.alter_table(table, part, mode)?;
+                }
+            }
+            DdlKind::DropTable => self.remove_definition(subject),
+            DdlKind::DropDatabase => {
+                if self.online_changes().iter().any(|c| c.schema == subject.schema) {
+                    let left = self.online_changes().iter().filter(|c| c.schema != subject.schema);
+                    self.online = Some(left.cloned().collect());
+                }
+                let inside: Vec<TableName> =
+                    self.catalog.names().filter(|n| n.schema == subject.schema).cloned().collect();
+                for name in inside {
+                    self.remove_definition(&name);
+                }
+            }
+            DdlKind::RenameTable => {
+                if let (Some(table), Some(to)) = (self.definition(subject), part.tables.get(1)) {
+                    self.rename_table(table, to);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Records the lookalike that a statement creates, and forgets the one that it drops or renames.
+    fn track_lookalikes(&mut self, part: &DdlStatement, subject: &TableName) {
+        let mut online = self.online_changes().to_vec();
+        if part.kind == DdlKind::DropTable || part.new_name.is_some() {
+            online.retain(|entry| !entry.is_lookalike() || entry.shadow_table() != *subject);
+        }
+        if let Some(name) = introduced_name(part).filter(|name| self.catalog.rules.lookalikes.contains(name))
+        {
+            online.retain(|entry| entry.shadow_table() != *name);
+            online.push(StoredOnlineDdl::lookalike(name.clone()));
+        }
+        if online != self.online_changes() {
+            self.online = Some(online);
+        }
+    }
+
+    /// Returns whether a table is a shard that did not exist before. All existing shards are registered when
+    /// the stream starts.
+    fn is_new_shard(&self, name: &TableName) -> Result<bool, Failure> {
+        let target = self.catalog.rules.target_of(name)?;
+        Ok(self.definition(name).is_none() && target.is_some_and(|target| self.catalog.is_merged(&target)))
+    }
+
+    /// Appends an ALTER TABLE or index statement to a stored definition. Fails if the statement does not fit
+    /// the definition.
+    fn alter_table(&mut self, mut table: StoredTable, part: &DdlStatement, mode: u64) -> Result<(), Failure> {
+        let before = table.name();
+        let mut model = table.model()?;
+        let sql = match TableObjects::from_model(model.clone()).resolve_conditions(part.canonical()) {
+            Rewritten::Unchanged => part.canonical().to_owned(),
+            Rewritten::Text(sql) => sql,
+            Rewritten::Empty => {
+                self.set_definition(table);
+                return Ok(());
+            }
+        };
+        model.apply_alter(&sql, SqlMode::from_bits(mode)).map_err(|e| {
+            Failure::new(
+                Code::DdlUnparseable,
+                format!(
+                    "cannot apply the statement to the stored definition of table {before}: {}",
+                    abbreviate_sql(&sql)
+                ),
+            )
+            .workaround(format!(
+                "{} Otherwise apply the change on the target manually, then skip the statement with \
+                 `binlog skip`.",
+                dm_worker_core::tables::tracked_definition_advice(&before)
+            ))
+            .cause(e)
+        })?;
+        table.altered.push(StoredDdl { sql, mode });
+        if model.name == before {
+            self.set_definition(table);
+        } else {
+            self.rename_table(table, &model.name);
+        }
+        Ok(())
+    }
+}

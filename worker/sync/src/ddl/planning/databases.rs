@@ -1,0 +1,376 @@
+//! CREATE, ALTER and DROP DATABASE. These statements are routed like the database's tables. They must affect
+//! only what the task has migrated, because a target database can hold other objects too.
+use std::collections::HashMap;
+
+use dm_proto::error::Code;
+use dm_schema::{
+    Dialect, SqlMode, TableName, charset,
+    ddl::{DdlKind, DdlStatement, SkipReason, parse},
+    lex::{Cursor, tokenize},
+};
+use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
+use dm_worker_core::{
+    tables::schema_tracker::SchemaTracker,
+    target_server::DatabaseContents,
+    transaction::assembler::{Statement, abbreviate_sql},
+    translation::translate,
+};
+use dm_worker_db::failure::Failure;
+
+use super::event_filter::is_skipped_by_filter;
+use crate::ddl::{
+    facts::{Facts, RuleError},
+    plan::{Plan, PlanNote, ddl_rejection, new_step, second_step},
+    planning::other_writers::{find_other_writer, shared_rows_rejection, skips_shard_removal},
+};
+
+/// Returns one step for each target database to which the source `database` is routed.
+pub fn route_database_ddl(
+    part: &DdlStatement,
+    database: &TableName,
+    catalog: &SchemaTracker,
+    txn: &TxnId,
+    dialect: &Dialect,
+    session: &[String],
+) -> Result<Vec<DdlStep>, Failure> {
+    let targets = catalog.rules.target_databases(database)?;
+    let steps = targets.into_iter().enumerate().map(|(ordinal, target)| {
+        let sql = translate(dialect, &part.rewrite(|_| target.clone()));
+        let object = DdlObject { schema: target.schema, table: None };
+        new_step(txn, ordinal, part, sql, vec![object], session.to_vec())
+    });
+    Ok(steps.collect())
+}
+
+/// Removes the `READ ONLY` option from an ALTER DATABASE, and skips the statement if it has no other option.
+/// Returns a warning if the option was present. It controls access to one server, as a grant does, and would
+/// block every write to that database of the target.
+pub fn remove_read_only(statement: &mut Statement) -> Option<PlanNote> {
+    let part = statement.statements.iter_mut().find(|part| part.kind == DdlKind::AlterDatabase)?;
+    let sql = part.canonical().to_owned();
+    let tokens = tokenize(&sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let (mut options, mut other_tokens) = (Vec::new(), 0);
+    while !c.at_end() {
+        let start = c.offset();
+        if c.eat_words(&["READ", "ONLY"]) {
+            c.eat_punct('=');
+            c.take();
+            options.push(start..c.end_of_last());
+        } else {
+            c.take();
+            other_tokens += 1;
+        }
+    }
+    if options.is_empty() {
+        return None;
+    }
+    // ALTER, DATABASE and the name.
+    if other_tokens == 3 {
+        part.skip(SkipReason::Other("READ ONLY option"));
+    } else {
+        options.into_iter().rev().for_each(|option| part.remove_text(option));
+    }
+    Some(PlanNote::warning(&sql, "the READ ONLY option of a database is not replicated"))
+}
+
+/// A statement on a source database, routed to one target database.
+struct DatabaseDdl<'a> {
+    part: &'a DdlStatement,
+    source: &'a TableName,
+    target: TableName,
+    statement: &'a Statement,
+}
+
+/// Removes or rewrites the steps of a database statement that are unnecessary or would affect objects that
+/// the task has not migrated. Rejects the statement if the user has to decide.
+pub fn restrict_database_steps(
+    facts: &Facts<'_>,
+    plan: &mut Plan,
+    statement: &Statement,
+) -> Result<(), RuleError> {
+    let [part] = statement.statements.as_slice() else { return Ok(()) };
+    let Some(source) = part.subject().filter(|s| s.is_schema() && part.kind.is_ddl()) else {
+        return Ok(());
+    };
+    for mut step in std::mem::take(&mut plan.steps) {
+        let Some(object) = step.objects.first() else { continue };
+        let target = TableName::schema_only(&object.schema);
+        let ddl = DatabaseDdl { part, source, target, statement };
+        let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        // TiDB has no routines and events.
+        let uncertain = facts
+            .target_database(&ddl.target.schema)?
+            .filter(|db| db.hides_objects && !facts.target_is_tidb());
+        let creates = part.kind == DdlKind::CreateDatabase && !part.is_create_or_replace();
+        if creates
+            && (!part.if_not_exists || statement.effective)
+            && uncertain
+                .is_some_and(|existing| existing.is_empty() && !database_options_match(&sql, existing))
+            && !is_shared_database(facts.catalog, source, &ddl.target)?
+        {
+            // An earlier DROP DATABASE has dropped only the tables, so the database still has its old
+            // options.
+            plan.steps.extend(alter_database_step(&step, &sql));
+            continue;
+        }
+        match skip_reason(facts, &ddl, &sql, &mut plan.notes)? {
+            Some(reason) => {
+                let text = format!("skipping a database statement on the target: {reason}");
+                plan.notes.push(PlanNote::warning(&sql, text));
+            }
+            None => {
+                if is_shared_database(facts.catalog, source, &ddl.target)? {
+                    // Another source may be creating the database concurrently.
+                    step.sql = create_database_if_not_exists(&step.sql);
+                }
+                if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&ddl.target) {
+                    plan.pending.removes.push((ddl.target.schema.clone(), String::new()));
+                }
+                match uncertain.filter(|_| part.kind == DdlKind::DropDatabase || part.is_create_or_replace())
+                {
+                    Some(existing) => drop_tables_only(plan, step, &sql, existing),
+                    None => plan.steps.push(step),
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Replaces a statement that drops a database by one that drops its tables, which all belong to the task. The server
+/// would also drop the routines and events that the account cannot see.
+fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, existing: &DatabaseContents) {
+    let schema = step.objects.first().map(|object| object.schema.as_str()).unwrap_or_default();
+    let text = "the tables are dropped, but the database is kept on the target: without the privileges EXECUTE and \
+                EVENT the account cannot see whether the database holds routines or events";
+    plan.notes.push(PlanNote::warning(sql, text));
+    let tables: Vec<String> =
+        existing.tables.iter().map(|table| TableName::new(schema, table).quoted()).collect();
+    let alter = alter_database_step(&step, sql);
+    if !tables.is_empty() {
+        let drop = format!("DROP TABLE IF EXISTS {}", tables.join(", "));
+        plan.steps.push(DdlStep { sql: drop.into_bytes(), class: DdlClass::Repeatable, ..step });
+    }
+    plan.steps.extend(alter);
+}
+
+/// Returns the step that gives an existing database the options of a CREATE DATABASE; `None` for other statements.
+fn alter_database_step(step: &DdlStep, sql: &str) -> Option<DdlStep> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let creates = c.eat_word("CREATE");
+    c.eat_words(&["OR", "REPLACE"]);
+    c.take();
+    c.eat_words(&["IF", "NOT", "EXISTS"]);
+    let has_options = creates && c.peek_at(1).is_some();
+    has_options
+        .then(|| second_step(step, format!("ALTER DATABASE {}", &sql[c.offset()..]), DdlClass::Repeatable))
+}
+
+/// Returns why a statement is skipped for one target database, or `None` if it must be executed. Fails if the
+/// user has to decide.
+fn skip_reason(
+    facts: &Facts<'_>,
+    ddl: &DatabaseDdl<'_>,
+    sql: &str,
+    notes: &mut Vec<PlanNote>,
+) -> Result<Option<String>, RuleError> {
+    let contents = facts.target_database(&ddl.target.schema)?;
+    let replaces = ddl.part.is_create_or_replace();
+    match (ddl.part.kind, contents) {
+        (DdlKind::CreateDatabase, None) => Ok(None),
+        (DdlKind::CreateDatabase, Some(existing)) if !replaces => {
+            Ok(create_skip_reason(facts, ddl, sql, existing)?)
+        }
+        (_, None) => Ok(Some("the target has no such database".to_owned())),
+        (DdlKind::AlterDatabase, Some(existing)) => {
+            let (migrated, _) = classify_database_objects(facts.catalog, ddl.source, &ddl.target, existing)?;
+            let is_unrelated = migrated.is_empty() && !existing.is_empty();
+            Ok(is_unrelated.then(|| "the database holds no table that this task has migrated".to_owned()))
+        }
+        (_, Some(existing)) => drop_skip_reason(facts, ddl, existing, notes),
+    }
+}
+
+/// Returns why CREATE DATABASE is skipped for a database that exists on the target. Fails if the character
+/// set or collation conflicts.
+fn create_skip_reason(
+    facts: &Facts<'_>,
+    ddl: &DatabaseDdl<'_>,
+    sql: &str,
+    existing: &DatabaseContents,
+) -> Result<Option<String>, Failure> {
+    let target = &ddl.target;
+    // MySQL and MariaDB have different defaults, so between them only the explicit options are compared.
+    let text = if facts.dialect.is_same_family() { sql } else { ddl.statement.sql.as_str() };
+    // If several databases are merged, the first of them has determined the options.
+    let shared = is_shared_database(facts.catalog, ddl.source, target)?;
+    if ddl.part.if_not_exists || shared || database_options_match(text, existing) {
+        return Ok(Some("the database already exists on the target".to_owned()));
+    }
+    let reason = format!(
+        "database {target} already exists on the target with a different character set or collation; the \
+         statement is [{sql}], but the target has [{}]",
+        existing.create
+    );
+    Err(Failure::new(Code::DatabaseExecute, reason).workaround(format!(
+        "Use ALTER DATABASE to give {target} on the target the source's character set and collation, then \
+         run `resume-task`. To leave {target} unchanged, skip the statement with `binlog skip`."
+    )))
+}
+
+/// Returns why DROP DATABASE is skipped, or `None` if it drops only tables migrated from this source
+/// database. Fails if other data would be lost.
+fn drop_skip_reason(
+    facts: &Facts<'_>,
+    ddl: &DatabaseDdl<'_>,
+    existing: &DatabaseContents,
+    notes: &mut Vec<PlanNote>,
+) -> Result<Option<String>, RuleError> {
+    let DatabaseDdl { part, source, target, .. } = ddl;
+    if let Some(other) = find_other_writer(facts, source, target)? {
+        if skips_shard_removal(facts.catalog, part, &other, notes) {
+            return Ok(Some("the database also holds the rows of other shards".to_owned()));
+        }
+        return Err(shared_rows_rejection(&other).into());
+    }
+    let (migrated, other_objects) = classify_database_objects(facts.catalog, source, target, existing)?;
+    for name in migrated.iter().filter(|_| !facts.catalog.rules.events.is_empty()) {
+        let drop = parse(&format!("DROP TABLE {}", name.quoted()), SqlMode::default(), "");
+        let kept = drop.unwrap_or_default().iter().try_fold(false, |kept, drop| {
+            is_skipped_by_filter(drop, None, &facts.catalog.rules, None).map(|skips| kept || skips)
+        })?;
+        if kept {
+            return Ok(Some(format!("an event filter prevents dropping table {name}")));
+        }
+    }
+    if other_objects.is_empty() {
+        return Ok(None);
+    }
+    let tables = migrated.iter().map(TableName::quoted).collect::<Vec<_>>().join(", ");
+    let rest = match migrated.is_empty() {
+        true => "To keep the database, skip the statement with `binlog skip`.".to_owned(),
+        false => {
+            format!(
+                "To drop only the migrated tables, use binlog replace to replace the statement with [DROP \
+             TABLE {tables}]."
+            )
+        }
+    };
+    let reason = format!(
+        "dropping database {target} on the target would also drop objects that this task has not migrated \
+         from {source}: {}",
+        abbreviate_sql(&other_objects.join(", "))
+    );
+    Err(ddl_rejection(&reason)
+        .workaround(format!(
+            "{rest} To drop everything, use binlog replace to replace the statement with itself."
+        ))
+        .into())
+}
+
+/// Returns whether the target database may receive tables of several databases, or the source database is
+/// routed to several targets.
+fn is_shared_database(
+    catalog: &SchemaTracker,
+    source: &TableName,
+    target: &TableName,
+) -> Result<bool, Failure> {
+    Ok(catalog.rules.target_databases(source)?.len() > 1
+        || catalog.rules.routes_to(target)
+        || catalog.others_write_to(target))
+}
+
+/// Splits the objects of a target database. Returns the source names of the tables migrated from the `source`
+/// database, and descriptions of all other objects.
+fn classify_database_objects(
+    catalog: &SchemaTracker,
+    source: &TableName,
+    target: &TableName,
+    existing: &DatabaseContents,
+) -> Result<(Vec<TableName>, Vec<String>), Failure> {
+    let mut known = HashMap::new();
+    for name in catalog.tables_of(&source.schema) {
+        if let Some(to) = catalog.rules.target_of(name)?.filter(|to| to.schema == target.schema) {
+            known.insert(existing.comparable_name(&to.table), name);
+        }
+    }
+    let (mut migrated, mut other_objects) = (Vec::new(), Vec::new());
+    for table in &existing.tables {
+        match known.get(&existing.comparable_name(table)) {
+            Some(name) => migrated.push(TableName::clone(name)),
+            None => other_objects.push(format!("table {}", dm_schema::quote_identifier(table))),
+        }
+    }
+    other_objects.extend(existing.other_objects.iter().cloned());
+    Ok((migrated, other_objects))
+}
+
+/// Adds IF NOT EXISTS to a CREATE DATABASE statement, because another source may have created the database.
+/// Returns other statements unchanged.
+pub fn create_database_if_not_exists(sql: &[u8]) -> Vec<u8> {
+    let text = String::from_utf8_lossy(sql);
+    let mut words = text.splitn(3, ' ');
+    let (Some(create), Some(database), Some(rest)) = (words.next(), words.next(), words.next()) else {
+        return sql.to_vec();
+    };
+    let creates = create.eq_ignore_ascii_case("CREATE")
+        && ["DATABASE", "SCHEMA"].iter().any(|word| database.eq_ignore_ascii_case(word));
+    if !creates || rest.trim_start().to_ascii_uppercase().starts_with("IF ") {
+        return sql.to_vec();
+    }
+    format!("{create} {database} IF NOT EXISTS {rest}").into_bytes()
+}
+
+/// Returns whether an existing database has the character set and collation that a CREATE DATABASE statement
+/// specifies.
+fn database_options_match(sql: &str, existing: &DatabaseContents) -> bool {
+    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
+    let mut c = Cursor::new(&tokens);
+    let mut same = true;
+    while !c.at_end() {
+        let collation = c.eat_word("COLLATE");
+        let charset = !collation && (c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET"));
+        if !collation && !charset {
+            c.take();
+            continue;
+        }
+        c.eat_punct('=');
+        let Some(token) = c.take() else { break };
+        let Some(name) = token.string_value().or_else(|| token.identifier()) else { continue };
+        same &= match collation {
+            true => {
+                let name = charset::normalise_collation(&name);
+                let existing = charset::normalise_collation(&existing.collation);
+                // MariaDB's short collation names apply to any character set.
+                existing == name || (name.starts_with("uca") && existing.ends_with(&name))
+            }
+            false => charset::normalise_charset(&name) == charset::normalise_charset(&existing.charset),
+        };
+    }
+    same
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_explicit_database_options_are_compared() {
+        let existing = DatabaseContents {
+            charset: "utf8".to_owned(),
+            collation: "utf8_bin".to_owned(),
+            ..DatabaseContents::default()
+        };
+        for (sql, same) in [
+            ("CREATE DATABASE `d`", true),
+            ("CREATE DATABASE `d` CHARSET utf8mb3", true),
+            ("CREATE DATABASE `d` /*!40100 DEFAULT CHARACTER SET utf8 COLLATE 'utf8mb3_bin' */", true),
+            ("CREATE DATABASE `d` CHARACTER SET = latin1", false),
+            ("CREATE DATABASE `d` COLLATE utf8_general_ci", false),
+        ] {
+            assert_eq!(database_options_match(sql, &existing), same, "{sql}");
+        }
+    }
+}

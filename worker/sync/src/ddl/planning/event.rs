@@ -1,0 +1,181 @@
+//! Plans one DDL event: normalises it, routes it, and checks that the target will get the source's result.
+use dm_proto::error::Code;
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_target::TxnId;
+use dm_worker_core::{
+    checkpoint::stored::StoredTable,
+    transaction::assembler::{Statement, Transaction},
+};
+use dm_worker_db::failure::Failure;
+
+use crate::ddl::{
+    checks::{conversions, nondeterministic, partitions, row_order},
+    facts::{Facts, RuleError},
+    normalise::{
+        default_charset, if_not_exists, printed_definitions, references, shortened_keys, source_engine,
+        timestamps, utf8,
+    },
+    plan::{Plan, PlanNote, ResultMismatch, ddl_rejection},
+    planning::{
+        databases,
+        event_filter::is_skipped_by_filter,
+        extracted_columns::check_extract_target_exists,
+        online::{OnlineAction, online_actions},
+        other_writers::{
+            find_affected_writer, removed_target_table, shared_rows_rejection, skips_shard_removal,
+        },
+        routing,
+    },
+    session::{recomputed_columns, target::adapt_steps_to_target},
+};
+
+/// Returns the plan for a DDL event, or rejects an event that cannot be replicated safely.
+pub fn plan_event(
+    facts: &Facts<'_>,
+    txn: &TxnId,
+    statement: &Statement,
+    transaction: &Transaction,
+) -> Result<Plan, RuleError> {
+    let (catalog, end) = (facts.catalog, &transaction.end);
+    let mut named = statement.clone();
+    utf8::resolve_utf8_alias(facts, &mut named)?;
+    printed_definitions::complete_printed_definition(facts, &mut named)?;
+    let mut statement = normalise_statement(facts, &named)?;
+    if_not_exists::mark_effective_creates(facts, &mut statement)?;
+    let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
+    let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
+    let actions = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
+    let (mut skipped_ordinals, mut removes) = (Vec::new(), Vec::new());
+    for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
+        match action {
+            OnlineAction::CutOver(real) => check_cutover_is_tracked(facts, part, real)?,
+            OnlineAction::Ignore if part.kind == DdlKind::CreateTable => {
+                let text =
+                    "the table is not replicated: its name marks it as part of an online schema change";
+                notes.push(PlanNote::warning(part.canonical(), text));
+            }
+            _ => {}
+        }
+        if *action != OnlineAction::Ordinary {
+            continue;
+        }
+        let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
+        let before = part.subject().and_then(|subject| catalog.get(subject));
+        if is_skipped_by_filter(part, original, &catalog.rules, before)? {
+            if is_database_ddl {
+                let text = "an event filter skips the statement, so the database on the target is unchanged";
+                notes.push(PlanNote::info(part.canonical(), text));
+            }
+            continue;
+        }
+        check_extract_target_exists(facts, part, &mut notes)?;
+        if is_database_ddl {
+            // Statements on databases are checked below, once they are routed.
+            continue;
+        }
+        if let Some(other) = find_affected_writer(facts, part)? {
+            if !skips_shard_removal(catalog, part, &other, &mut notes) {
+                return Err(shared_rows_rejection(&other).into());
+            }
+            skipped_ordinals.push(u32::try_from(ordinal).unwrap_or(u32::MAX));
+        } else if let Some(target) =
+            removed_target_table(facts, part)?.filter(|target| catalog.others_write_to(target))
+        {
+            removes.push((target.schema, target.table));
+        }
+    }
+    let included = |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), end);
+    let mut plan = routing::route_event(&statement, catalog, txn, included, facts.dialect)?;
+    plan.notes = notes;
+    plan.pending.removes = removes;
+    plan.steps.retain(|step| !skipped_ordinals.contains(&step.ordinal));
+    databases::restrict_database_steps(facts, &mut plan, &statement)?;
+    if !plan.steps.is_empty() {
+        reject_if_failed_on_source(&statement)?;
+    }
+    nondeterministic::check_new_column_values(facts, &plan.steps)?;
+    row_order::check_row_order(facts, &plan.steps, &statement)?;
+    conversions::check_type_conversions(facts, &plan.steps, &statement)?;
+    partitions::check_partition_rows(facts, &plan.steps, &statement)?;
+    let (mut plan, mut mismatch) = adapt_steps_to_target(facts, plan, &statement)?;
+    if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.is_cutover) {
+        mismatch = recomputed_columns::adapt_column_recomputation(facts, step, &statement)?;
+    }
+    match mismatch {
+        None => Ok(plan),
+        Some(ResultMismatch { reason, advice }) => {
+            Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
+        }
+    }
+}
+
+/// Returns the statement with the implicit defaults of the source's server and session made explicit, because
+/// the target may have other defaults.
+pub fn normalise_statement(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, RuleError> {
+    let mut statement = statement.clone();
+    default_charset::resolve_default_charset(facts, &mut statement)?;
+    timestamps::add_timestamp_defaults(facts, &mut statement)?;
+    references::expand_references(facts, &mut statement)?;
+    source_engine::remove_ignored_foreign_keys(facts, &mut statement)?;
+    shortened_keys::redefine_shortened_keys(facts, &mut statement)?;
+    Ok(statement)
+}
+
+/// Rejects a statement that the source has logged with an error code.
+///
+/// A server without atomic DDL also logs a statement that has failed in part. For example, MySQL 5.7 logs all
+/// tables of a DROP TABLE, including one that a foreign key has kept. The event does not record which part
+/// took effect.
+fn reject_if_failed_on_source(statement: &Statement) -> Result<(), RuleError> {
+    /// A DROP TABLE with this error has dropped all of its tables that existed.
+    const UNKNOWN_TABLE: u16 = 1051;
+    if matches!(statement.error_code, 0 | UNKNOWN_TABLE) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the statement failed on the source with error {}, and may have taken effect only in part",
+        statement.error_code
+    );
+    let advice = "Check the statement's tables on the source. Use binlog replace to replace the statement with the \
+     part that took effect, or skip it with `binlog skip` if no part did.";
+    Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
+}
+
+/// Rejects the cutover of an online schema change whose start the task has not read, unless the target table
+/// already has the source's columns and keys.
+fn check_cutover_is_tracked(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    real: &TableName,
+) -> Result<(), RuleError> {
+    let Some(shadow) = part.subject() else { return Ok(()) };
+    let Some(target) = facts.catalog.rules.target_of(real)? else { return Ok(()) };
+    if facts.catalog.online_ddls().iter().any(|c| c.shadow_table() == *shadow)
+        || target_matches_source(facts, real, &target)?
+    {
+        return Ok(());
+    }
+    let reason = format!(
+        "cannot complete the online schema change: the task has not seen the statements that created and \
+         altered {shadow}, and the columns or keys of {target} on the target differ from those of {real} \
+         on the source"
+    );
+    Err(ddl_rejection(&reason)
+        .workaround(format!(
+            "Use binlog replace to replace the statement with the ALTER TABLE of {real} that was passed \
+             to gh-ost or pt-online-schema-change. If the target table needs no change, skip the \
+             statement with `binlog skip`."
+        ))
+        .into())
+}
+
+/// Returns whether a source table and its target table currently have the same columns and keys.
+fn target_matches_source(facts: &Facts<'_>, name: &TableName, target: &TableName) -> Result<bool, RuleError> {
+    let Some(model) = facts.source_table(name)? else { return Ok(false) };
+    let Some(on_target) = facts.target_table(target)? else { return Ok(false) };
+    let on_target = facts.catalog.without_extracted(name, on_target.clone())?;
+    Ok(!model.diff(&on_target).iter().any(|d| d.changes_column_layout() || d.adds_or_removes_key()))
+}

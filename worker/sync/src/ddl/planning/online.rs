@@ -1,0 +1,245 @@
+//! Replicates the online schema changes of gh-ost and pt-online-schema-change.
+//!
+//! Such a tool creates a shadow table, alters it, copies the rows, and swaps the names (the cutover). The
+//! shadow table never exists on the target: its ALTER statements are recorded in the checkpoint and replayed
+//! on the original table at the cutover. Only the tools' exact form of RENAME TABLE counts as a cutover. Any
+//! other rename between their tables and a replicated table stops the task.
+use dm_proto::error::Code;
+use dm_schema::{
+    Dialect, SqlMode, TableName,
+    ddl::{DdlKind, DdlStatement, parse},
+};
+use dm_target::{DdlStep, TxnId};
+use dm_worker_core::{
+    checkpoint::stored::{StoredOnlineDdl, StoredTable},
+    rules::{OnlineDdlRole, Rules},
+    tables::schema_tracker::SchemaTracker,
+    translation::translate,
+};
+use dm_worker_db::failure::Failure;
+
+use super::{catalog_changes::CatalogChanges, event_filter::is_skipped_by_filter};
+use crate::ddl::plan::{changed_objects, ddl_rejection, new_step};
+
+/// The meaning of one statement for online schema changes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum OnlineAction {
+    /// The statement is not part of an online schema change.
+    Ordinary,
+    /// The statement affects only a tool's auxiliary tables.
+    Ignore,
+    /// The statement creates a shadow table.
+    Begin,
+    /// The statement alters a shadow table, and is replayed at the cutover.
+    Record,
+    /// The shadow table is dropped or can no longer be tracked.
+    Forget,
+    /// The first half of a cutover, which renames the original table to a trash table.
+    RetireOriginal,
+    /// The second half of a cutover, which gives the shadow table this name.
+    CutOver(TableName),
+    /// The statement is ambiguous and stops the task. The fields are the reason and the workaround.
+    Reject(String, String),
+}
+
+/// Classifies each part of an event by its role in an online schema change.
+pub fn online_actions(
+    parts: &[DdlStatement],
+    rules: &Rules,
+    in_progress: &[StoredOnlineDdl],
+) -> Result<Vec<OnlineAction>, Failure> {
+    if let Some(real) = cutover_table(parts, rules)? {
+        return Ok(vec![OnlineAction::RetireOriginal, OnlineAction::CutOver(real)]);
+    }
+    parts.iter().map(|part| classify_part(part, rules, in_progress)).collect()
+}
+
+/// Returns `t` if the event is exactly `RENAME TABLE t TO trash, shadow TO t` and `t` is replicated.
+pub fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<TableName>, Failure> {
+    let [aside, into] = parts else { return Ok(None) };
+    if [aside, into].iter().any(|p| p.kind != DdlKind::RenameTable) {
+        return Ok(None);
+    }
+    let ([real, trash], [shadow, to]) = (aside.tables.as_slice(), into.tables.as_slice()) else {
+        return Ok(None);
+    };
+    let swap = real == to
+        && rules.online_ddl_role(trash) == OnlineDdlRole::Trash
+        && rules.online_ddl_role(shadow) == OnlineDdlRole::Shadow(real.clone())
+        && rules.target_of(real)?.is_some();
+    Ok(swap.then(|| real.clone()))
+}
+
+/// Returns the role in an online schema change of a statement that is not a cutover.
+fn classify_part(
+    part: &DdlStatement,
+    rules: &Rules,
+    in_progress: &[StoredOnlineDdl],
+) -> Result<OnlineAction, Failure> {
+    let Some(subject) = part.subject().filter(|s| !s.is_schema()) else { return Ok(OnlineAction::Ordinary) };
+    let role = rules.online_ddl_role(subject);
+    let Some(new) = &part.new_name else {
+        return Ok(match role {
+            OnlineDdlRole::Ordinary => match in_progress.iter().find(|c| c.real_table() == *subject) {
+                Some(change) if part.kind == DdlKind::DropTable => reject_drop(subject, change),
+                _ => OnlineAction::Ordinary,
+            },
+            OnlineDdlRole::Trash => OnlineAction::Ignore,
+            OnlineDdlRole::Shadow(_) => classify_shadow_ddl(part),
+        });
+    };
+    let into = rules.online_ddl_role(&new.name);
+    let is_excluded = |name: &TableName| rules.target_of(name).map(|target| target.is_none());
+    Ok(match (&role, &into) {
+        (OnlineDdlRole::Ordinary, OnlineDdlRole::Ordinary) => OnlineAction::Ordinary,
+        (OnlineDdlRole::Trash, OnlineDdlRole::Trash) => OnlineAction::Ignore,
+        (OnlineDdlRole::Shadow(_), OnlineDdlRole::Trash) => OnlineAction::Forget,
+        // Neither the old name nor the new name is replicated.
+        (OnlineDdlRole::Ordinary, OnlineDdlRole::Trash) if is_excluded(subject)? => OnlineAction::Ignore,
+        (OnlineDdlRole::Trash, OnlineDdlRole::Ordinary) if is_excluded(&new.name)? => OnlineAction::Ignore,
+        (OnlineDdlRole::Shadow(_), OnlineDdlRole::Ordinary) if is_excluded(&new.name)? => {
+            OnlineAction::Forget
+        }
+        _ => reject_rename(subject, &new.name, in_progress),
+    })
+}
+
+/// Returns the action for a statement on a shadow table, other than a rename.
+fn classify_shadow_ddl(part: &DdlStatement) -> OnlineAction {
+    match part.kind {
+        // The table may have existed before. It is not tracked, so the cutover compares definitions instead.
+        DdlKind::CreateTable | DdlKind::CreateTableLike if part.if_not_exists => OnlineAction::Ignore,
+        DdlKind::CreateTable | DdlKind::CreateTableLike => OnlineAction::Begin,
+        DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => OnlineAction::Record,
+        DdlKind::TruncateTable => OnlineAction::Ignore,
+        // This covers DROP TABLE and unsupported statements.
+        _ => OnlineAction::Forget,
+    }
+}
+
+const ORDINARY_TABLES_ADVICE: &str = "If these tables do not belong to gh-ost or pt-online-schema-change, narrow `shadow-table-rules` and \
+ `trash-table-rules` or set `online-ddl: false` in the task file, and load the tables again.";
+
+/// Builds the rejection of a rename that involves a shadow or trash table but is not a cutover.
+fn reject_rename(subject: &TableName, new: &TableName, in_progress: &[StoredOnlineDdl]) -> OnlineAction {
+    let reason = format!(
+        "cannot replicate the rename of {subject} to {new}: the names belong to an online schema change, \
+         but the statement is not its cutover (RENAME TABLE t TO _t_old, _t_new TO t)"
+    );
+    OnlineAction::Reject(
+        reason,
+        format!("{}{ORDINARY_TABLES_ADVICE}", describe_recorded_statements(in_progress, subject)),
+    )
+}
+
+/// Builds the rejection of a DROP TABLE during an online schema change of that table.
+fn reject_drop(subject: &TableName, change: &StoredOnlineDdl) -> OnlineAction {
+    let reason = format!(
+        "cannot drop table {subject} during its online schema change: the target has no shadow table {}, \
+         so the rows would be lost",
+        change.shadow_table()
+    );
+    let workaround = format!(
+        "If the shadow table replaces the table next, skip this statement with `binlog skip` and use \
+         binlog replace to replace the rename that follows. {}",
+        describe_recorded_statements(std::slice::from_ref(change), &change.shadow_table())
+    );
+    OnlineAction::Reject(reason, workaround)
+}
+
+/// Returns a sentence for a workaround that lists the statements recorded for a shadow table, or an empty
+/// string if the table is not tracked.
+fn describe_recorded_statements(in_progress: &[StoredOnlineDdl], shadow: &TableName) -> String {
+    let Some(change) = in_progress.iter().find(|c| c.shadow_table() == *shadow) else { return String::new() };
+    let statements: Vec<&str> = change.statements.iter().map(|s| s.sql.as_str()).collect();
+    format!("The statements recorded for {} are [{}]. ", change.real_table(), statements.join("; "))
+}
+
+/// Returns the recorded statements of an online schema change, rewritten for the original table, each with
+/// its `sql_mode`.
+pub fn statements_for_original(change: &StoredOnlineDdl) -> Result<Vec<(DdlStatement, u64)>, Failure> {
+    let (shadow, real) = (change.shadow_table(), change.real_table());
+    let mut statements = Vec::new();
+    for stored in &change.statements {
+        let broken = |cause: &dyn std::fmt::Display| {
+            let message = format!(
+                "cannot parse a statement in the checkpoint for the online schema change of table {real}: [{}]",
+                stored.sql
+            );
+            Failure::new(Code::CheckpointBroken, message).cause(cause)
+        };
+        let parse_one = |sql: &str| match parse(sql, SqlMode::default(), &real.schema) {
+            Ok(parts) => parts.into_iter().next().ok_or_else(|| broken(&"no statement")),
+            Err(error) => Err(broken(&error)),
+        };
+        let sql =
+            parse_one(&stored.sql)?.rewrite(|name| if *name == shadow { real.clone() } else { name.clone() });
+        statements.push((parse_one(&sql)?, stored.mode));
+    }
+    Ok(statements)
+}
+
+/// Returns the steps that replay an online schema change on the original table `real`. Fails if the recorded
+/// statements do not explain the shadow table's definition.
+pub fn cutover_steps(
+    change: &StoredOnlineDdl,
+    real: &TableName,
+    effects: &CatalogChanges<'_>,
+    catalog: &SchemaTracker,
+    txn: &TxnId,
+    dialect: &Dialect,
+) -> Result<Vec<DdlStep>, Failure> {
+    if change.statements.is_empty() {
+        return Err(ddl_rejection(&format!(
+            "cannot replicate the table swap: shadow table {} was never altered, so this is not a schema \
+             change and the rows may differ",
+            change.shadow_table()
+        ))
+        .workaround("If both tables have the same rows, skip the statement with `binlog skip`."));
+    }
+    let statements = statements_for_original(change)?;
+    // Compare only definitions built from the binlog. One that was read from the source may date from after
+    // the cutover.
+    let is_from_binlog = |t: &StoredTable| t.known_gtids.is_empty() && t.known_file.is_empty();
+    let before = catalog.get(real).filter(|t| is_from_binlog(t));
+    if let (Some(before), Some(after)) =
+        (before, effects.definition(&change.shadow_table()).filter(is_from_binlog))
+    {
+        let mut expected = before.model()?;
+        let mut fits = true;
+        for (part, mode) in &statements {
+            fits &= expected.apply_alter(part.canonical(), SqlMode::from_bits(*mode)).is_ok();
+        }
+        if !fits || !expected.has_same_column_layout(&after.model()?) {
+            return Err(ddl_rejection(&format!(
+                "cannot complete the online schema change: the statements recorded for shadow table {} \
+                 would not give {real} the same columns; the tables differed initially, or one was \
+                 altered separately",
+                change.shadow_table()
+            ))
+            .workaround(
+                "Use binlog replace to replace the statement with an ALTER TABLE that gives the table its \
+             new columns.",
+            ));
+        }
+    }
+    let mut steps = Vec::new();
+    for (ordinal, ((part, _), stored)) in statements.iter().zip(&change.statements).enumerate() {
+        if is_skipped_by_filter(part, None, &catalog.rules, catalog.get(real))? {
+            continue;
+        }
+        let sql = translate(dialect, &catalog.rules.rewrite_for_target(part)?);
+        steps.push(new_step(
+            txn,
+            ordinal,
+            part,
+            sql,
+            changed_objects(part, catalog)?,
+            stored.session.clone(),
+        ));
+    }
+    Ok(steps)
+}
+
+#[cfg(test)]
+mod tests;

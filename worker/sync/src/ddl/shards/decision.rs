@@ -1,0 +1,323 @@
+//! Decides what the target executes for a shard's DDL statement during its turn.
+use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
+use dm_schema::{
+    MergeTurn, OtherShard, ShardMerge, ShardMergeState, ShardSourceState, SqlMode, TableDefaults, TableModel,
+    TableName, added_columns,
+    ddl::{DdlKind, parse},
+    is_staging_column, recreated_column,
+};
+use dm_target::{DdlStep, strip_auto_increment};
+use dm_worker_core::{checkpoint::stored::StoredTable, tables::schema_tracker::SchemaTracker};
+use dm_worker_db::failure::Failure;
+
+use crate::{
+    ddl::{
+        facts::{Facts, RuleError},
+        plan::Plan,
+    },
+    operators::pending::is_operator_step,
+};
+
+/// A shard's DDL statement that awaits a decision.
+pub struct ShardDdlRequest {
+    pub shard: TableName,
+    pub target: TableName,
+    /// The shard's definition after the statement, if known.
+    pub after: Option<StoredTable>,
+    /// The SET statement for the time zone in which the statement's TIMESTAMP defaults are written.
+    pub set_time_zone: Option<String>,
+    /// The statement as it is reported to the leader.
+    pub report: ShardDdl,
+    /// The decision of a binlog operator, which overrides that of `unlock`.
+    pub verdict: Option<ShardVerdict>,
+    /// Whether a binlog operator has supplied statements.
+    pub has_user_steps: bool,
+    /// The columns that a replaced event adds. The replacement may give existing rows other values.
+    pub replaced_columns: Vec<String>,
+}
+
+/// The result of one turn.
+pub enum TurnOutcome {
+    Execute(ShardDecision),
+    /// The statement must wait for other shards, for this reason.
+    Wait(String),
+    /// The statement cannot run for this reason, and the other shards cannot change that by reaching it.
+    Conflict(String),
+}
+
+/// The SQL to execute on the target, and the merge state to store.
+pub struct ShardDecision {
+    /// The new SQL of each step, or `None` for a skipped step. Without the list, all steps run unchanged.
+    step_sql: Option<Vec<Option<String>>>,
+    /// The shard's new merge state.
+    notes: ShardMergeState,
+    /// The old and new names of the columns that are renamed on the target.
+    renames: Vec<(String, String)>,
+}
+
+/// Decides whether a shard's DDL can run, and in which form, from the other shards and any request of the
+/// operator to skip or force it. The leader must have granted `turn`, so that no other shard changes
+/// meanwhile.
+pub fn decide_shard_ddl(
+    facts: &Facts<'_>,
+    request: &ShardDdlRequest,
+    steps: &[DdlStep],
+    turn: &ShardTurn,
+) -> Result<TurnOutcome, RuleError> {
+    let verdict = request.verdict.unwrap_or(turn.verdict());
+    let Some(create) = facts.target_create_table(&request.target, request.set_time_zone.as_deref())? else {
+        // The first shard creates the target table.
+        let step_sql = (verdict == ShardVerdict::ShardSkip).then(Vec::new);
+        let notes = stored_merge_state(request.after.as_ref());
+        return Ok(TurnOutcome::Execute(ShardDecision { step_sql, notes, renames: Vec::new() }));
+    };
+    Ok(merge_with_other_shards(
+        facts.catalog,
+        request,
+        steps,
+        &strip_auto_increment(create),
+        (turn, verdict),
+    )?)
+}
+
+/// Merges the steps with the target's definition `create` and the other shards.
+fn merge_with_other_shards(
+    catalog: &SchemaTracker,
+    request: &ShardDdlRequest,
+    steps: &[DdlStep],
+    create: &str,
+    (turn, verdict): (&ShardTurn, ShardVerdict),
+) -> Result<TurnOutcome, Failure> {
+    let target = StoredTable::from_create(&request.target, create.to_owned()).model()?;
+    let extracted = catalog.rules.extracted_columns(&request.shard)?;
+    let extracted: Vec<String> = extracted.into_iter().map(|e| e.column).collect();
+    let mut notes = stored_merge_state(catalog.get(&request.shard));
+    if target.identity_key().is_some() {
+        notes.unreliable_columns.extend(request.replaced_columns.iter().map(|name| name.to_lowercase()));
+    }
+    let mut after = request.after.clone();
+    if let Some(new_shard) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
+        // A new shard may still use the old names of columns that were renamed on the target.
+        for (from, to) in columns_renamed_on_target(catalog, &request.target)? {
+            if target.column(from).is_none() {
+                new_shard.rename_target_column(from, to)?;
+            }
+        }
+        notes.renamed.clone_from(&new_shard.merge.renamed);
+    }
+    let after = after.as_ref().map(StoredTable::model_with_target_names).transpose()?;
+    let numbers = MergeTurn { arrival: turn.since, latest: turn.seen, created_columns: turn.made.clone() };
+    let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
+        let merge = ShardMerge::new(target.clone(), create, others, extracted.clone(), notes.clone());
+        let mut merge = merge.with_turn(numbers.clone()).with_staging(turn.allows_staging);
+        if steps.is_empty() {
+            merge.skip_alter(&request.report.ddl);
+        }
+        let run = steps.iter().map(|step| merge_step(&mut merge, step, verdict, after.as_ref()));
+        let step_sql = Some(run.collect::<Result<_, _>>()?);
+        Ok(ShardDecision { step_sql, renames: merge.renames().to_vec(), notes: merge.into_state() })
+    };
+    let own = &catalog.rules.source_id;
+    let others = turn.others.iter().map(|group| other_shard_from_group(group, &turn.others, own));
+    let reason = match try_merge(others.clone().collect()) {
+        Ok(decision) => return Ok(TurnOutcome::Execute(decision)),
+        Err(reason) => reason,
+    };
+    Ok(match try_merge(others.filter(|other| !may_catch_up(other, &request.report)).collect()) {
+        Ok(_) => TurnOutcome::Wait(reason),
+        Err(reason) => TurnOutcome::Conflict(reason),
+    })
+}
+
+/// Returns the SQL to run for one step, if any. `after` is the shard's definition after the statement. The error is the
+/// reason why the step cannot run.
+fn merge_step(
+    merge: &mut ShardMerge,
+    step: &DdlStep,
+    verdict: ShardVerdict,
+    after: Option<&TableModel>,
+) -> Result<Option<String>, String> {
+    let sql = String::from_utf8_lossy(&step.sql);
+    let verdict = if is_operator_step(step.ordinal) { ShardVerdict::ShardExec } else { verdict };
+    if creates_table(&sql) {
+        let checked = after.filter(|_| verdict == ShardVerdict::ShardOpen);
+        return checked.map_or(Ok(()), |shard| merge.check_new_shard(shard)).map(|()| None);
+    }
+    match verdict {
+        ShardVerdict::ShardOpen => merge.merge_alter(&sql),
+        ShardVerdict::ShardExec => Ok(merge.force_alter(&sql)),
+        ShardVerdict::ShardSkip => {
+            merge.skip_alter(&sql);
+            Ok(None)
+        }
+    }
+}
+
+/// Returns whether waiting gives another shard the chance to make the same change. That is not so for a shard of the
+/// same source, whose DDL comes later in the blocked binlog, or for a shard that has already added the new columns.
+fn may_catch_up(other: &OtherShard, ddl: &ShardDdl) -> bool {
+    let added = added_columns(&ddl.ddl);
+    let has_added = !added.is_empty()
+        && recreated_column(&ddl.shape, &ddl.ddl).is_none()
+        && other.shape.as_ref().is_some_and(|shape| added.iter().all(|name| shape.column(name).is_some()));
+    other.source != ShardSourceState::Same && !has_added
+}
+
+/// Returns whether the SQL is a CREATE TABLE statement.
+pub fn creates_table(sql: &str) -> bool {
+    let kinds = [DdlKind::CreateTable, DdlKind::CreateTableLike];
+    parse(sql, SqlMode::default(), "").is_ok_and(|parts| parts.iter().any(|part| kinds.contains(&part.kind)))
+}
+
+/// Converts a group of shards from the leader's report to the input of the merge.
+fn other_shard_from_group(group: &ShardGroup, all: &[ShardGroup], own_source_id: &str) -> OtherShard {
+    let parse = |shape: &str| {
+        let shape = Some(shape).filter(|shape| !shape.is_empty())?;
+        TableModel::parse_create(shape, SqlMode::default(), "", &TableDefaults::default()).ok()
+    };
+    let ours = group.source_id == own_source_id;
+    let blocked = all.iter().find(|other| other.at_ddl && other.source_id == group.source_id);
+    OtherShard {
+        name: match group.tables.as_slice() {
+            [] => format!("source {} (which has not reported its shards yet)", group.source_id),
+            tables => format!("{} of source {}", tables.join(", "), group.source_id),
+        },
+        shape: parse(&group.shape),
+        is_waiting: group.at_ddl,
+        writer_is_informed: ours || group.stopped,
+        source: match blocked.and_then(|blocked| parse(&blocked.shape)) {
+            _ if ours => ShardSourceState::Same,
+            Some(after) => ShardSourceState::Waiting(after),
+            None => ShardSourceState::Running,
+        },
+    }
+}
+
+/// Returns the merge state that is stored with a shard's definition, or an empty state.
+pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
+    let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
+    // An unknown time counts as the most recent one.
+    let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
+    let dropped_columns = merge.left.iter().map(|column| (column.clone(), when(column))).collect();
+    ShardMergeState {
+        unreliable_columns: merge.loose,
+        dropped_columns,
+        created_columns: merge.made,
+        renamed: merge.renamed,
+    }
+}
+
+fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
+    let merge = &mut table.merge;
+    merge.left = state.dropped_columns.keys().cloned().collect();
+    (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
+    (merge.made, merge.renamed) = (state.created_columns, state.renamed);
+}
+
+/// Makes a shard that writes to the staging column `staging` write to `column`.
+pub fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
+    let mut state = stored_merge_state(Some(shard));
+    state.end_staging(staging, column, &shard.model()?);
+    store_merge_state(shard, state);
+    Ok(())
+}
+
+impl ShardDecision {
+    /// Replaces the plan's SQL by the decided SQL, and adds the new merge state to the plan's pending
+    /// definitions.
+    pub fn apply_to_plan(
+        self,
+        plan: &mut Plan,
+        request: &ShardDdlRequest,
+        catalog: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        if let Some(run) = self.step_sql {
+            let mut run = run.into_iter();
+            plan.steps.retain_mut(|step| match run.next().flatten() {
+                Some(sql) => {
+                    step.sql = sql.into_bytes();
+                    true
+                }
+                None => false,
+            });
+        }
+        for shard in shards_with_old_column_names(catalog, request, &self.renames)? {
+            plan.pending.after.retain(|t| t.name() != shard.name());
+            plan.pending.after.push(shard);
+        }
+        let Some(mut table) = request.after.clone() else { return Ok(()) };
+        store_merge_state(&mut table, self.notes);
+        table.merge.ddl.clone_from(&request.report.ddl);
+        table.merge.ddls += 1;
+        plan.pending.after.retain(|t| t.name() != table.name());
+        plan.pending.after.push(table);
+        Ok(())
+    }
+}
+
+/// Returns the source and target names of the columns that the target has renamed ahead of some shards of
+/// this source.
+fn columns_renamed_on_target<'a>(
+    catalog: &'a SchemaTracker,
+    target: &TableName,
+) -> Result<Vec<(&'a String, &'a String)>, Failure> {
+    let mut renamed = Vec::new();
+    for name in catalog.names() {
+        if let Some(stored) = catalog.get(name).filter(|stored| !stored.merge.renamed.is_empty())
+            && catalog.rules.target_of(name)?.as_ref() == Some(target)
+        {
+            renamed.extend(&stored.merge.renamed);
+        }
+    }
+    Ok(renamed)
+}
+
+/// Returns this source's other shards that still use the old names of `renames`, updated to write to the new
+/// names.
+fn shards_with_old_column_names(
+    catalog: &SchemaTracker,
+    request: &ShardDdlRequest,
+    renames: &[(String, String)],
+) -> Result<Vec<StoredTable>, Failure> {
+    let after = request.after.as_ref().map(StoredTable::model).transpose()?;
+    // A binlog operator may rename a column only on the target, to free its name.
+    let is_own =
+        |to: &str| !request.has_user_steps || after.as_ref().is_none_or(|after| after.column(to).is_some());
+    let mut behind = Vec::new();
+    for name in catalog.names().filter(|name| !renames.is_empty() && **name != request.shard) {
+        if catalog.rules.target_of(name)?.as_ref() != Some(&request.target) {
+            continue;
+        }
+        let Some(mut shard) = catalog.get(name).cloned() else { continue };
+        for (from, to) in renames {
+            if is_staging_column(from) {
+                end_staging(&mut shard, from, to)?;
+            } else if is_own(to) {
+                shard.rename_target_column(from, to)?;
+            }
+        }
+        if catalog.get(name).is_some_and(|known| known.merge != shard.merge) {
+            behind.push(shard);
+        }
+    }
+    Ok(behind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn create_table_is_distinguished_from_index_statements() {
+        for sql in [
+            "CREATE TABLE `d`.`t` (id INT, INDEX i (id))",
+            "CREATE TABLE IF NOT EXISTS `d`.`t` LIKE `d`.`o`",
+            "CREATE OR REPLACE TABLE `d`.`t` (id INT)",
+        ] {
+            assert!(creates_table(sql), "{sql}");
+        }
+        for sql in ["CREATE INDEX `TABLE` ON `d`.`t` (id)", "ALTER TABLE `d`.`t` ADD INDEX i (id)"] {
+            assert!(!creates_table(sql), "{sql}");
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Builds a shard's request for the turn to change its target table.
+use dm_proto::worker::ShardDdl;
+use dm_schema::{
+    TableModel, TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+use dm_target::{DdlStep, TxnId};
+use dm_worker_core::{context::SubtaskContext, tables::schema_tracker::SchemaTracker};
+use dm_worker_db::failure::Failure;
+
+use super::decision::{ShardDdlRequest, creates_table, stored_merge_state};
+use crate::{
+    apply_state::ApplyState,
+    ddl::{plan::Plan, session::source::SessionVariable},
+    operators::pending::is_operator_step,
+    shard_report::is_ahead_of_stream,
+};
+
+/// Returns the shard and its target table, or `None` unless the `steps` of the statements `parts` create or alter
+/// exactly one merged table.
+pub fn altered_shard(
+    catalog: &SchemaTracker,
+    steps: &[DdlStep],
+    parts: &[DdlStatement],
+) -> Result<Option<(TableName, TableName)>, Failure> {
+    use DdlKind::{AlterTable, CreateIndex, CreateTable, CreateTableLike, DropIndex, RenameTable};
+    let kinds = [AlterTable, CreateIndex, DropIndex, CreateTable, CreateTableLike, RenameTable];
+    let Some(object) = steps.first().and_then(|step| step.objects.first()) else { return Ok(None) };
+    let Some(table) = &object.table else { return Ok(None) };
+    let target = TableName::new(&object.schema, table);
+    let has_one_table = steps.iter().all(|step| matches!(step.objects.as_slice(), [one] if one == object));
+    let is_supported = parts.iter().all(|part| kinds.contains(&part.kind));
+    if !has_one_table || !is_supported || !catalog.is_merged(&target) {
+        return Ok(None);
+    }
+    for name in parts.iter().filter_map(|part| part.subject()) {
+        if catalog.rules.target_of(name)?.as_ref() == Some(&target) {
+            return Ok(Some((name.clone(), target)));
+        }
+    }
+    Ok(None)
+}
+
+/// Builds the request for the leader's permission to run `plan`. `ddl` is the text to report.
+pub async fn build_request(
+    context: &SubtaskContext,
+    state: &mut ApplyState<'_>,
+    (shard, target): (TableName, TableName),
+    (plan, ddl): (&Plan, String),
+    txn: &TxnId,
+) -> Result<ShardDdlRequest, Failure> {
+    let has_user_steps = plan.steps.iter().any(|step| is_operator_step(step.ordinal));
+    // A replaced event may have dropped the shard, or changed it in an unknown way.
+    let is_gone = has_user_steps
+        && plan.pending.gone.contains(&(shard.schema.clone(), shard.table.clone()))
+        && !plan.pending.after.iter().any(|t| t.name() == shard);
+    let before = state.catalog().get(&shard).filter(|_| !is_gone).cloned();
+    let mut after = plan.pending.after.iter().find(|t| t.name() == shard).cloned().or_else(|| before.clone());
+    if after.is_none()
+        && !is_gone
+        && !plan.steps.iter().any(|s| creates_table(&String::from_utf8_lossy(&s.sql)))
+    {
+        // The merge state is stored with a definition, so fall back to the source's current one.
+        after = state.tables_mut().servers.source_definition(&shard).await?;
+        if let Some(after) = &mut after {
+            after.merge.unchecked = true;
+        }
+    }
+    if let (Some(after), Some(before)) = (&mut after, before) {
+        // Keep the merge state even if an online schema change has recreated the table.
+        after.merge = before.merge;
+    }
+    let (_, applied) = context.status.sync.positions();
+    let executed = state.target().executed();
+    let shape = match after.as_ref().filter(|after| !is_ahead_of_stream(after, &applied, &executed)) {
+        Some(after) => {
+            let standing =
+                |model: TableModel| stored_merge_state(Some(after)).shape_while_waiting(&model, &ddl);
+            after.model().map(standing).unwrap_or_default()
+        }
+        None => String::new(),
+    };
+    let previous = context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
+    let report = ShardDdl {
+        transaction: txn.to_string(),
+        round: previous.map_or(1, |ddl| ddl.round + 1),
+        schema: shard.schema.clone(),
+        table: shard.table.clone(),
+        target_schema: target.schema.clone(),
+        target_table: target.table.clone(),
+        ddl,
+        shape,
+        waits: false,
+        reason: String::new(),
+    };
+    let zone = plan.steps.iter().find_map(|step| SessionVariable::TimeZone.find_statement(&step.session));
+    Ok(ShardDdlRequest {
+        shard,
+        target,
+        after,
+        set_time_zone: zone.map(str::to_owned),
+        report,
+        verdict: None,
+        replaced_columns: Vec::new(),
+        has_user_steps,
+    })
+}

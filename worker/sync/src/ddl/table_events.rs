@@ -1,0 +1,217 @@
+//! Finds what the steps of a plan do to the rows of target tables, for the record of verified tables.
+use std::collections::HashMap;
+
+use dm_schema::{
+    Column, ColumnType, Generated, SqlMode, TableDefaults, TableModel, TableName, TypeKind,
+    ddl::{DdlKind, DdlStatement, DefinedColumn, defined_columns, parse},
+    lex::tokenize,
+    quote_identifier,
+};
+use dm_target::DdlStep;
+use dm_worker_core::verification::TableEvent;
+
+use super::{
+    facts::{Facts, RuleError},
+    plan::step_table,
+};
+
+/// Returns the events of `steps`. There are none for statements that leave all stored values as they are.
+pub fn table_events(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<Vec<TableEvent>, RuleError> {
+    let may_convert = steps.iter().any(|step| redefines_columns(&String::from_utf8_lossy(&step.sql)));
+    let mut models: HashMap<TableName, Option<TableModel>> = HashMap::new();
+    let mut events = Vec::new();
+    for step in steps {
+        let Ok(parts) = parse(&String::from_utf8_lossy(&step.sql), SqlMode::default(), "") else {
+            let reason = "the effect of a DDL statement on its rows is unknown";
+            events.extend(step_table(step).map(|table| TableEvent::Risk(table, reason.to_owned())));
+            continue;
+        };
+        for part in &parts {
+            events.extend(row_movements(part));
+            let Some(table) = part.subject().filter(|_| part.kind == DdlKind::AlterTable) else { continue };
+            if may_convert && !models.contains_key(table) {
+                let create = facts.target_create_table(table, None)?;
+                models.insert(table.clone(), create.and_then(parse_definition));
+            }
+            let reason = value_change(part.canonical(), models.entry(table.clone()).or_default());
+            let name = part.new_name.as_ref().map_or(table, |new| &new.name);
+            events.extend(reason.map(|reason| TableEvent::Risk(name.clone(), reason)));
+        }
+    }
+    Ok(events)
+}
+
+/// Returns `None` for an unsupported definition. Every redefined column then counts as converted.
+fn parse_definition(create: &str) -> Option<TableModel> {
+    TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
+}
+
+/// Returns whether `sql` has these keywords in a row, outside quotes.
+pub fn has_words(sql: &str, words: &[&str]) -> bool {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    tokens.windows(words.len()).any(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
+}
+
+fn redefines_columns(sql: &str) -> bool {
+    [&["MODIFY"][..], &["CHANGE"], &["CONVERT", "TO"]].iter().any(|words| has_words(sql, words))
+}
+
+/// Returns the events of a statement that removes rows or moves them to another name.
+fn row_movements(part: &DdlStatement) -> Vec<TableEvent> {
+    let Some(table) = part.subject() else { return Vec::new() };
+    if let Some(new) = &part.new_name {
+        return vec![TableEvent::Renamed { from: table.clone(), to: new.name.clone() }];
+    }
+    let received = |from: &TableName, to: &TableName| TableEvent::RowsReceived {
+        from: Some(from.clone()),
+        to: to.clone(),
+    };
+    match part.kind {
+        DdlKind::DropTable | DdlKind::DropDatabase => vec![TableEvent::Dropped(table.clone())],
+        DdlKind::TruncateTable => vec![TableEvent::Truncated(table.clone())],
+        DdlKind::AlterTable if has_words(part.canonical(), &["PARTITION"]) => match part.tables.as_slice() {
+            [_, other] => vec![received(table, other), received(other, table)],
+            _ => vec![TableEvent::RowsRemoved],
+        },
+        DdlKind::CreateIndex => Vec::new(),
+        _ if part.is_create_or_replace() => vec![TableEvent::Dropped(table.clone())],
+        _ => Vec::new(),
+    }
+}
+
+/// Applies an ALTER TABLE to `model`, and describes the stored values that each server derives on its own, if any.
+fn value_change(sql: &str, model: &mut Option<TableModel>) -> Option<String> {
+    let before = model.clone();
+    model.take_if(|model| model.apply_alter(sql, SqlMode::default()).is_err());
+    let is_kept = |old: &str, new: &str| {
+        let columns =
+            before.as_ref().and_then(|m| m.column(old)).zip(model.as_ref().and_then(|m| m.column(new)));
+        columns.is_some_and(|(old, new)| keeps_values(old, new))
+    };
+    if has_words(sql, &["IGNORE", "TABLE"]) {
+        return Some("ALTER IGNORE TABLE may have removed rows".to_owned());
+    }
+    let keeps_all =
+        |table: &TableModel| table.columns.iter().all(|column| is_kept(&column.name, &column.name));
+    if has_words(sql, &["CONVERT", "TO"]) && !before.as_ref().is_some_and(keeps_all) {
+        return Some("ALTER TABLE converted its character set".to_owned());
+    }
+    defined_columns(sql).into_iter().find_map(|DefinedColumn { column, previous, .. }| {
+        let verb = match previous {
+            Some(previous) => (!is_kept(&previous, &column.name)).then_some("converted"),
+            None => is_computed(&column).then_some("computed"),
+        }?;
+        Some(format!("ALTER TABLE {verb} the values of column {}", quote_identifier(&column.name)))
+    })
+}
+
+/// Returns whether the existing rows get computed values in a new column.
+fn is_computed(column: &Column) -> bool {
+    // MySQL requires parentheses around the constant default of a TEXT column.
+    let is_expression =
+        |default: &str| default.contains('(') && !default.trim_start_matches('(').starts_with(['\'', '_']);
+    let is_clock = matches!(column.ty.kind, TypeKind::Timestamp | TypeKind::DateTime)
+        && column.default.as_deref().is_some_and(|default| !default.starts_with('('));
+    column.generated == Generated::Stored
+        || column.auto_increment
+        || (column.default.as_deref().is_some_and(is_expression) && !is_clock)
+}
+
+/// Returns whether redefining the column `old` as `new` leaves every stored value as it is.
+fn keeps_values(old: &Column, new: &Column) -> bool {
+    let is_recomputed = new.generated == Generated::Stored
+        && (old.generated != new.generated || old.expression.0 != new.expression.0);
+    // NULL, and zero in an AUTO_INCREMENT column, are replaced.
+    let is_filled = (old.nullable && !new.nullable) || (new.auto_increment && !old.auto_increment);
+    let keeps_charset = old.charset == new.charset
+        || matches!(
+            (old.charset.as_deref(), new.charset.as_deref()),
+            (Some("utf8" | "utf8mb3"), Some("utf8mb4"))
+        );
+    new.generated == Generated::Virtual
+        || (!is_recomputed && !is_filled && keeps_charset && is_same_or_wider(&old.ty, &new.ty))
+}
+
+fn is_same_or_wider(old: &ColumnType, new: &ColumnType) -> bool {
+    use TypeKind::*;
+    let ascends = |kinds: &[TypeKind]| {
+        let rank = |ty: &ColumnType| kinds.iter().position(|kind| *kind == ty.kind);
+        rank(old).is_some() && rank(old) < rank(new)
+    };
+    if old.kind != new.kind {
+        return (ascends(&[TinyInt, SmallInt, MediumInt, Int, BigInt]) && (old.unsigned || !new.unsigned))
+            || [TinyText, VarChar].iter().any(|first| ascends(&[*first, Text, MediumText, LongText]))
+            || [TinyBlob, VarBinary].iter().any(|first| ascends(&[*first, Blob, MediumBlob, LongBlob]));
+    }
+    let scale = |ty: &ColumnType| ty.decimals.unwrap_or(0);
+    let integer_digits = |ty: &ColumnType| ty.length.unwrap_or(10).saturating_sub(scale(ty));
+    old.unsigned == new.unsigned
+        && match old.kind {
+            Decimal => scale(old) <= scale(new) && integer_digits(old) <= integer_digits(new),
+            Char | VarChar | VarBinary | Bit => old.length.unwrap_or(1) <= new.length.unwrap_or(1),
+            Time | DateTime | Timestamp => old.length.unwrap_or(0) <= new.length.unwrap_or(0),
+            Enum | Set => new.labels.starts_with(&old.labels),
+            // A longer BINARY is padded, and FLOAT(M,D) is rounded.
+            Binary | Float | Double | Vector => old == new,
+            _ => true,
+        }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn changes_values(clause: &str) -> bool {
+        let mut model = parse_definition(
+            "CREATE TABLE t (i int(11), u int unsigned NOT NULL, s varchar(9), d decimal(6,2), e enum('a','b'), \
+             b binary(2), at datetime(3), g int AS (i + 1) STORED) CHARSET=latin1",
+        );
+        value_change(&format!("ALTER TABLE `d`.`t` {clause}"), &mut model).is_some()
+    }
+
+    #[test]
+    fn conversions_and_computed_columns_are_risks() {
+        for clause in [
+            "MODIFY i smallint",
+            "MODIFY i bigint unsigned",
+            "MODIFY i int NOT NULL",
+            "MODIFY u int",
+            "CHANGE s z varchar(8)",
+            "MODIFY s char(9)",
+            "MODIFY s varchar(9) CHARSET utf8mb4",
+            "CONVERT TO CHARACTER SET utf8mb4",
+            "MODIFY d decimal(6,3)",
+            "MODIFY e enum('b','a')",
+            "MODIFY b binary(3)",
+            "MODIFY at datetime",
+            "MODIFY g int AS (i + 2) STORED",
+            "ADD n int AS (i * 2) STORED",
+            "ADD n int DEFAULT (i * 2)",
+            "ADD n int AUTO_INCREMENT PRIMARY KEY",
+            "MODIFY unknown int",
+        ] {
+            assert!(changes_values(clause), "{clause}");
+        }
+    }
+
+    #[test]
+    fn widening_and_plain_changes_are_not_risks() {
+        for clause in [
+            "MODIFY i int COMMENT 'CONVERT TO'",
+            "MODIFY u bigint",
+            "CHANGE s z varchar(90)",
+            "MODIFY s text",
+            "MODIFY d decimal(8,3)",
+            "MODIFY e enum('a','b','c')",
+            "MODIFY at datetime(6)",
+            "CONVERT TO CHARACTER SET latin1",
+            "DEFAULT CHARSET utf8mb4",
+            "ADD n varchar(3) NOT NULL DEFAULT '(a)'",
+            "ADD n datetime(3) DEFAULT NOW(3)",
+            "ADD n int AS (i * 2) VIRTUAL",
+            "DROP s, ADD UNIQUE KEY (i)",
+        ] {
+            assert!(!changes_values(clause), "{clause}");
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! The sync unit reads the source's binlog and applies each transaction to the target exactly once.
+//!
+//! [`start`] finds the position at which the stream starts. [`pipeline`] assembles events into transactions and
+//! dispatches each to [`rows`], [`ddl`] or [`operators`]. These three share the open batch and the table
+//! definitions through [`apply_state`]. [`checkpoint`] stores the progress on the target.
+mod apply_state;
+mod checkpoint;
+mod ddl;
+mod hold;
+mod operators;
+mod pipeline;
+mod rows;
+mod shard_report;
+mod start;
+mod target;
+mod unit;
+mod validate;
+
+pub use operators::binlog_schema::edit_definition;
+pub use unit::SyncUnit;

@@ -1,0 +1,109 @@
+//! Reports the statement and the row counts of a failed transaction.
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_binlog::RowsKind;
+use dm_proto::{
+    error::Code,
+    pb::{ChangedTable, FailedTransaction},
+};
+use dm_schema::{
+    SqlMode, TableName,
+    ddl::DdlKind,
+    lex::{editable_statement, mask_passwords},
+};
+use dm_worker_core::{
+    context::SubtaskContext,
+    rules::Rules,
+    tables::names::lowercase_name,
+    target_server::TargetCatalog,
+    transaction::{Transaction, spool::SpooledEvent},
+};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, source::corrupt_event_failure};
+
+/// These two limits bound the size of every report of the failed subtask.
+const MAX_TABLES: usize = 100;
+const MAX_STATEMENT_BYTES: usize = 32 << 10;
+const FOREIGN_KEYS_TIMEOUT: Duration = Duration::from_secs(10);
+
+type RowCounts = BTreeMap<TableName, ChangedTable>;
+
+/// Sets the statement and the tables of `failed`.
+pub async fn describe_contents(
+    context: &SubtaskContext,
+    transaction: &Transaction,
+    failed: &mut FailedTransaction,
+) -> Result<(), Failure> {
+    (failed.statement, failed.statement_schema) = ddl_statement(transaction).unwrap_or_default();
+    let (counts, is_decoded) = count_rows(transaction).await?;
+    failed.tables = counts.values().take(MAX_TABLES).cloned().collect();
+    failed.omitted_tables = counts.len().saturating_sub(MAX_TABLES) as u64;
+    failed.counts_complete = is_decoded
+        && failed.omitted_tables == 0
+        && !transaction.has_deferred_failure()
+        && transaction.statement_changes.is_empty()
+        && (transaction.ddl.is_none() || !failed.statement.is_empty())
+        && !may_cascade(context, &counts).await?;
+    Ok(())
+}
+
+/// Returns the DDL statement and its default database. Viewers can read the statement, so it is omitted if it has
+/// row values or a password.
+pub fn ddl_statement(transaction: &Transaction) -> Option<(String, String)> {
+    let is_unparseable =
+        transaction.deferred_failure.as_ref().is_some_and(|f| f.error.is(Code::DdlUnparseable));
+    let is_ddl = |kind: DdlKind| kind.is_ddl() || matches!(kind, DdlKind::Unknown | DdlKind::Unsupported(_));
+    let (sql, mode, schema) = match &transaction.ddl {
+        Some(ddl) if ddl.statements.iter().all(|part| is_ddl(part.kind)) => {
+            (&ddl.sql, ddl.sql_mode, &ddl.schema)
+        }
+        None if is_unparseable && !transaction.begun => {
+            (&transaction.skipped_sql, SqlMode::default(), &transaction.schema)
+        }
+        _ => return None,
+    };
+    let text = editable_statement(sql, mode).ok().filter(|text| text.len() <= MAX_STATEMENT_BYTES)?;
+    mask_passwords(&text).is_ok_and(|masked| masked == text).then(|| (text, schema.clone()))
+}
+
+/// Counts the row changes of each migrated table, and returns whether all rows could be decoded.
+async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Failure> {
+    let (mut counts, mut is_decoded) = (RowCounts::new(), true);
+    let mut events = transaction.events.read()?;
+    while let Some(event) = events.next_event()? {
+        tokio::task::consume_budget().await;
+        let SpooledEvent::Rows(event) = event else { continue };
+        let rows = event.decode().map_err(|error| corrupt_event_failure(transaction.start.text(), error))?;
+        let table = counts
+            .entry(TableName::new(rows.table.schema_lossy(), rows.table.table_lossy()))
+            .or_insert_with_key(|name| ChangedTable { table: name.quoted(), ..ChangedTable::default() });
+        let count = match rows.kind {
+            RowsKind::Write => &mut table.inserted,
+            RowsKind::Update => &mut table.updated,
+            RowsKind::Delete => &mut table.deleted,
+        };
+        let mut cursor = rows.cursor(&[]);
+        while let Some(row) = cursor.advance().transpose() {
+            *count += 1;
+            if row.is_err() {
+                is_decoded = false;
+                break;
+            }
+        }
+    }
+    Ok((counts, is_decoded))
+}
+
+/// Returns whether foreign key actions may have changed further rows, which the binlog lacks.
+async fn may_cascade(context: &SubtaskContext, counts: &RowCounts) -> Result<bool, Failure> {
+    let (rules, mut changed) = (Rules::for_attempt(context)?, Vec::new());
+    for (name, _) in counts.iter().filter(|(_, table)| table.updated + table.deleted > 0) {
+        changed.extend(rules.target_of(name)?.as_ref().map(lowercase_name));
+    }
+    if changed.is_empty() || context.identity.logs_cascades() {
+        return Ok(false);
+    }
+    let keys = QueryTimeout::target(FOREIGN_KEYS_TIMEOUT)
+        .run("cannot read the foreign keys of the target", TargetCatalog::new(context).foreign_keys())
+        .await?;
+    Ok(keys.iter().any(|(_, parent, cascades)| *cascades && changed.contains(&lowercase_name(parent))))
+}

@@ -1,0 +1,76 @@
+//! Describes the transaction at which the sync unit has failed, so that the user knows what a skip would discard.
+//!
+//! The target may reject a transaction long after the pipeline has released its events, and the pipeline may fail
+//! before it has read them all. The transaction is therefore read from the binlog again.
+mod contents;
+mod duplicates;
+mod reread;
+
+use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
+use dm_target::{Attachment, TargetError};
+use dm_worker_core::{context::SubtaskContext, tables::registry::TableRegistry, transaction::Transaction};
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+use super::stop::with_failed_transaction;
+use crate::validate::explain_duplicate_key;
+
+/// MySQL's error number `ER_DUP_ENTRY`.
+const DUPLICATE_KEY: u16 = 1062;
+
+/// Adds the transaction to a failure that has a stop point. `tables` are those of the failed pipeline. If the
+/// transaction cannot be read, its counts are marked as incomplete.
+pub async fn describe_failed_transaction(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    tables: Option<TableRegistry>,
+    failure: Failure,
+) -> Failure {
+    let Some(stop) = &failure.stop_point else { return failure };
+    let error = attachment.failure();
+    let is_duplicate = matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. }));
+    let mut failed = FailedTransaction {
+        can_overwrite: is_duplicate && !error.is_some_and(|error| error.is_ddl_error()),
+        ..transaction_at(context, stop)
+    };
+    let describe = async {
+        if failure.error.is(Code::SpoolFull) {
+            // Reading the transaction would fill the disk again.
+            return Ok(());
+        }
+        let transaction = reread::read_transaction(context, stop, &attachment.executed()).await?;
+        contents::describe_contents(context, &transaction, &mut failed).await?;
+        failed.can_overwrite &= transaction.ddl.is_none();
+        match tables.filter(|_| failed.can_overwrite) {
+            Some(tables) => duplicates::add_duplicates(context, tables, &transaction, &mut failed).await,
+            None => Ok(()),
+        }
+    };
+    if let Some(Err(error)) = context.drain.run_until_cancelled(Box::pin(describe)).await {
+        warn!(%error, "cannot describe the failed transaction completely");
+    }
+    let failure = with_failed_transaction(failure, context, failed);
+    if is_duplicate { Box::pin(explain_duplicate_key(context, failure)).await } else { failure }
+}
+
+/// Works like [`describe_failed_transaction`] for a DDL transaction that is still in memory.
+pub fn describe_blocked_ddl(
+    context: &SubtaskContext,
+    transaction: &Transaction,
+    failure: Failure,
+) -> Failure {
+    let Some(stop) = &failure.stop_point else { return failure };
+    let mut failed = transaction_at(context, stop);
+    (failed.statement, failed.statement_schema) = contents::ddl_statement(transaction).unwrap_or_default();
+    failed.counts_complete = transaction.events.is_empty() && !failed.statement.is_empty();
+    with_failed_transaction(failure, context, failed)
+}
+
+fn transaction_at(context: &SubtaskContext, stop: &StopPoint) -> FailedTransaction {
+    FailedTransaction {
+        source: context.source_id.clone(),
+        position: format!("{}:{}", stop.file, stop.pos),
+        gtid: stop.gtid.clone(),
+        ..FailedTransaction::default()
+    }
+}

@@ -1,0 +1,387 @@
+//! The main loop of the sync unit: assembles binlog events into transactions and dispatches each transaction.
+//!
+//! | component | handles |
+//! |---|---|
+//! | [`Assembler`] | events, until their transaction is complete |
+//! | [`PreparedXa`] | XA transactions, from XA PREPARE to XA COMMIT or XA ROLLBACK |
+//! | [`FingerprintCandidates`] | transactions that can serve as the source fingerprint |
+//! | [`RowApplier`] | row events |
+//! | [`DdlExecutor`] | DDL statements |
+//! | `OperatorExecutor` | transactions for which a binlog operator is set |
+mod dispatch;
+mod heartbeats;
+mod mariadb_gtids;
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet};
+use dm_proto::error::Code;
+use dm_replication::StartAt;
+use dm_target::{ExecutedSet, ResumeState};
+use dm_worker_core::{
+    context::SubtaskContext,
+    metrics::SubtaskSyncMetrics,
+    rules::Rules,
+    stream::{BinlogReader, LastEvent},
+    tables::registry::TableRegistry,
+    transaction::{
+        assembler::{Assembler, Transaction},
+        excluded::ExcludedTables,
+        gtid_order::GtidOrder,
+        operators::is_caused_by_event,
+        prepared_xa::PreparedXa,
+        recent::RecentTransactions,
+        spool_space::SpoolSpace,
+    },
+};
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy},
+    source::{corrupt_event_failure, hash_event},
+};
+use tracing::warn;
+
+use self::mariadb_gtids::PositionSwitch;
+use super::{
+    apply_state::ApplyState,
+    checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
+    ddl::{DdlExecutor, DdlOrigins, register_shards},
+    hold::HoldPoint,
+    operators::{pending::PendingOperators, stop::with_stop_point},
+    rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
+    start::StreamStart,
+    target::{SyncTarget, with_detail},
+};
+
+/// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
+const SHARD_DDL_STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// After skipping this many applied transactions, an attempt stores its position at once. Otherwise each of several
+/// failovers in quick succession would read more of the binlog again than the previous one.
+const SKIPS_BEFORE_EARLY_CHECKPOINT: u64 = 1000;
+
+/// Reads and applies the binlog during one attempt of the sync unit.
+pub struct Pipeline<'a> {
+    context: &'a SubtaskContext,
+    metrics: &'a SubtaskSyncMetrics,
+    target: SyncTarget<'a>,
+    checkpoint: &'a CheckpointWriter<'a>,
+    recent: &'a RecentTransactions,
+    decoder: Decoder,
+    assembler: Assembler,
+    /// The file position at which the stream was requested. Its file is empty for a request by GTID.
+    begin: BinlogPosition,
+    /// The executed set when the stream started. Its transactions are skipped.
+    executed_at_start: ExecutedSet,
+    /// The transactions that were skipped since the start or the last early checkpoint.
+    skipped: u64,
+    fingerprint_candidates: FingerprintCandidates,
+    prepared_xa: PreparedXa,
+    /// The order of the GTIDs, if the task identifies transactions by MariaDB GTID.
+    gtid_order: Option<GtidOrder>,
+    /// The switch for which the pipeline has stopped.
+    position_switch: Option<PositionSwitch>,
+    state: ApplyState<'a>,
+    rows: RowApplier<'a>,
+    ddl: DdlExecutor<'a>,
+    operators: PendingOperators<'a>,
+    side_effects: SideEffectGuard<'a>,
+    ddl_origins: DdlOrigins,
+    hold: HoldPoint<'a>,
+    /// The heartbeats since the last query for the end of the binlog.
+    heartbeats: u32,
+    /// The event after which a lost stream resumes. It is tracked only while a concurrent DDL statement runs.
+    last_event: LastEvent,
+}
+
+impl<'a> Pipeline<'a> {
+    pub fn new(
+        context: &'a SubtaskContext,
+        metrics: &'a SubtaskSyncMetrics,
+        target: SyncTarget<'a>,
+        checkpoint: &'a CheckpointWriter<'a>,
+        recent: &'a RecentTransactions,
+        start: StreamStart,
+        resume: &ResumeState,
+    ) -> Result<Self, Failure> {
+        let begin = match &start.at {
+            StartAt::Position(position) => position.clone(),
+            StartAt::Gtid(_) => BinlogPosition::new("", 4),
+        };
+        let gtid_order = match &start.at {
+            StartAt::Gtid(GtidSet::MariaDb(gtids)) => Some(GtidOrder::starting_after(gtids.clone())),
+            _ => start.gtids_at_start.map(GtidOrder::starting_at),
+        };
+        let space = SpoolSpace::for_subtask(context);
+        let mut assembler = Assembler::new(begin.clone(), Arc::clone(&space));
+        assembler.set_source(&context.identity);
+        assembler.set_excluded_tables(ExcludedTables::new(Rules::for_attempt(context)?));
+        let batcher = Batcher::new(target, context, resume);
+        let operators = PendingOperators::new(context);
+        assembler.set_operators(operators.list().clone());
+        Ok(Self {
+            context,
+            metrics,
+            target,
+            checkpoint,
+            recent,
+            decoder: Decoder::new(context.identity.flavor),
+            assembler,
+            begin,
+            fingerprint_candidates: FingerprintCandidates::new(&context.identity, &start.executed),
+            executed_at_start: start.executed,
+            skipped: 0,
+            prepared_xa: PreparedXa::new(space),
+            gtid_order,
+            position_switch: None,
+            state: ApplyState::new(context, target, checkpoint, start.tables, batcher),
+            rows: RowApplier::new(context, metrics, start.safe_mode),
+            ddl: DdlExecutor::new(context, metrics, checkpoint, recent, start.done_ddl),
+            operators,
+            side_effects: SideEffectGuard::new(context),
+            ddl_origins: DdlOrigins::default(),
+            hold: HoldPoint::new(context),
+            heartbeats: 0,
+            last_event: LastEvent::default(),
+        })
+    }
+
+    /// Applies the binlog until an error occurs, `context.drain` is cancelled or a GTID is out of order. Submits
+    /// all earlier transactions to the target before it returns.
+    pub async fn run(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
+        if reader.started_from_relay {
+            self.allow_events_before_start();
+        }
+        self.operators.consume_executed(&self.target.executed());
+        self.assembler.author.collations =
+            Arc::new(self.state.tables_mut().source_catalog().collations().await?);
+        self.state.tables_mut().list_source_tables().await;
+        self.state.tables_mut().read_charsets().await?;
+        if self.state.stage_changed_definitions().await {
+            self.checkpoint.write().await?;
+        }
+        let mut result = match register_shards(self.context, &mut self.state).await {
+            Ok(()) => Box::pin(self.event_loop(reader)).await,
+            failed => failed,
+        };
+        if result.is_ok() && self.state.catalog().merges_shards {
+            // Other shards are blocked until a running DDL statement has released its turn.
+            let ended =
+                tokio::time::timeout(SHARD_DDL_STOP_TIMEOUT, self.state.wait_for_concurrent_ddl()).await;
+            result = ended.unwrap_or(Ok(()));
+        }
+        if let Err(failure) = &mut result
+            && failure.error.is(Code::SourceLacksTransactions)
+        {
+            let position = format!(
+                "executed set {}, binlog read up to {}",
+                self.target.low_watermark(),
+                self.assembler.position().text()
+            );
+            *failure = with_detail(failure.clone(), &position);
+        }
+        if let Err(failure) = &result
+            && let Err(error) = self.state.flush().await
+        {
+            tracing::debug!(%failure, %error, "cannot send the transactions read before the error to the target; the next attempt reads \
+             them again");
+        }
+        if let Err(failure) = &result
+            && matches!(failure.retry_policy, RetryPolicy::Retry | RetryPolicy::Unreachable)
+            && self.target.is_ddl_running()
+        {
+            warn!(%failure, "waiting for the running DDL on the target before retrying");
+            // The result can be ignored, because the unit receives errors of the target from the attachment.
+            self.context.drain.run_until_cancelled(self.target.wait_for_ddl()).await;
+        }
+        result
+    }
+
+    /// Releases everything but the table definitions.
+    pub fn into_tables(self) -> TableRegistry {
+        self.state.into_tables()
+    }
+
+    /// Handles events until the subtask is stopped. Flushes the open batch whenever no event is ready and a
+    /// lane is idle.
+    async fn event_loop(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
+        loop {
+            // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
+            tokio::task::consume_budget().await;
+            let event = match reader.try_next() {
+                Some(event) => event,
+                None if !self.state.has_open_batch() => {
+                    // The stream is not drained while the rest of a transaction has yet to arrive.
+                    self.context.status.sync.set_drained(!self.assembler.in_transaction());
+                    let position = (!self.assembler.in_transaction()).then(|| self.assembler.position());
+                    self.hold.confirm_while_idle(&mut self.state, position).await?;
+                    let _waiting = self.metrics.read_duration.start_timer();
+                    tokio::select! {
+                        event = reader.next() => event,
+                        ended = self.target.wait_for_ddl(), if self.state.has_concurrent_ddl() => {
+                            ended?;
+                            self.state.poll_concurrent_ddl().await?;
+                            continue;
+                        }
+                        () = self.hold.changed() => continue,
+                        () = self.context.drain.cancelled() => return Ok(()),
+                    }
+                }
+                None => tokio::select! {
+                    biased;
+                    // The task has caught up, so a small batch is sent at once. While all lanes are busy,
+                    // waiting for more events adds no latency.
+                    () = self.target.wait_for_idle_lane() => {
+                        self.state.flush().await?;
+                        continue;
+                    }
+                    event = reader.next() => event,
+                    () = self.context.drain.cancelled() => return self.state.flush().await,
+                },
+            };
+            let event = match event {
+                Ok(event) => event,
+                Err(failure) => {
+                    self.reconnect_during_ddl(reader, failure).await?;
+                    continue;
+                }
+            };
+            if self.context.drain.is_cancelled() {
+                return self.state.flush().await;
+            }
+            self.context.status.sync.set_relayed(reader.is_relayed());
+            self.handle_event(&event).await?;
+            // A stop can interrupt a transaction, such as DDL that waits for other shards. Another round would
+            // report the stream as drained, and so that transaction as applied.
+            if self.position_switch.is_some() || self.context.drain.is_cancelled() {
+                return self.state.flush().await;
+            }
+            match self.state.has_concurrent_ddl() {
+                true => self.last_event.record_event(&event),
+                false => self.last_event = LastEvent::default(),
+            }
+        }
+    }
+
+    /// Reopens a lost binlog stream while a concurrent DDL statement runs. A new attempt would abort and
+    /// restart that statement, which may have run for hours. Returns the stream's error `lost` if no DDL is
+    /// running, if the DDL finishes first, or if the stream cannot be resumed.
+    async fn reconnect_during_ddl(
+        &mut self,
+        reader: &mut BinlogReader,
+        lost: Failure,
+    ) -> Result<(), Failure> {
+        if !self.state.has_concurrent_ddl() || lost.retry_policy != RetryPolicy::Unreachable {
+            return Err(lost);
+        }
+        warn!(failure = %lost, "lost the binlog connection; reconnecting while the DDL on the target continues");
+        self.state.flush().await?;
+        self.context.status.sync.set_drained(false);
+        let continued = tokio::select! {
+            continued = self.last_event.resume_stream(self.context, &self.assembler.position().file) => continued,
+            ended = self.target.wait_for_ddl() => ended.map(|()| None)?,
+            () = self.context.drain.cancelled() => None,
+        };
+        std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
+        // The new stream starts at a file position, so the source does not omit the applied transactions.
+        self.allow_events_before_start();
+        Ok(())
+    }
+
+    /// Decodes one binlog event, and applies the transaction that the event completes, if any.
+    async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
+        let begin = self.assembler.position().pos;
+        let decoded = self.decoder.decode(raw);
+        let (header, event) = decoded.map_err(|e| {
+            self.assembler.add_location(corrupt_event_failure(self.assembler.position().text(), e))
+        })?;
+        self.metrics.event_size.observe(raw.len() as f64);
+        self.fingerprint_candidates.record_times(&header, &event);
+        if let Event::MariaGtidList(list) = &event
+            && let Some(order) = &mut self.gtid_order
+        {
+            order.record_gtid_list(&list.gtids);
+        }
+        if let Event::Heartbeat(file) = &event {
+            return self.handle_heartbeat(file, header.log_pos.into()).await;
+        }
+        if let Some(list) = self.operators.refresh() {
+            self.assembler.set_operators(list.clone());
+            self.operators.consume_executed(&self.target.executed());
+        }
+        let read = match self.assembler.push_event(&mut self.decoder, &header, &event, raw) {
+            Err(failure)
+                if is_caused_by_event(&failure)
+                    && self
+                        .assembler
+                        .open
+                        .as_ref()
+                        .is_some_and(|open| open.may_be_in(&self.executed_at_start)) =>
+            {
+                self.assembler.defer_failure(failure, &header, &event)
+            }
+            read => read,
+        };
+        let finished = read.map_err(|failure| {
+            let (at, gtid) = self.assembler.current_start();
+            with_stop_point(failure, self.context, at, gtid)
+        })?;
+        if finished.is_some() {
+            // Clear the flag before the position advances. A status report would otherwise show this
+            // transaction as applied.
+            self.context.status.sync.set_drained(false);
+        }
+        self.context.status.sync.record_event(header.timestamp, self.assembler.position());
+        let Some(transaction) = finished else { return Ok(()) };
+        let end = (begin, hash_event(&header, raw, self.decoder.checksum()));
+        self.handle_transaction(transaction, end).await
+    }
+
+    /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
+    /// of its last event.
+    async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
+        self.context.status.sync.begin_transaction(transaction.timestamp);
+        self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
+        if self.gtid_order.is_some() && transaction.gtid.is_none() && transaction.start == self.begin {
+            // The start position is after this transaction's GTID event, so the start GTIDs include it.
+            self.context.status.sync.end_transaction();
+            return Ok(());
+        }
+        let txn = transaction.txn_id(&self.executed_at_start)?;
+        if let (Some(order), Some(gtid)) = (&mut self.gtid_order, &transaction.gtid)
+            && let Err(previous) = order.check(gtid)
+        {
+            return Box::pin(self.prepare_position_switch(&transaction, gtid, &previous)).await;
+        }
+        let source = self.state.tables_mut().source_catalog();
+        let candidate = self
+            .fingerprint_candidates
+            .candidate_for(&transaction, &txn, end, &mut self.assembler, source)
+            .await?;
+        let is_executed = self.executed_at_start.contains(&txn);
+        self.skipped += u64::from(is_executed);
+        self.apply_transaction(txn, transaction, is_executed).await?;
+        self.context.status.sync.end_transaction();
+        self.state.refresh_shard_report()?;
+        // A submitted transaction becomes the source fingerprint once it is applied. A concurrent DDL
+        // statement is no candidate: it can take hours, and would hold back the later candidates.
+        if let Some(candidate) = candidate
+            && !(self.state.has_concurrent_ddl() && self.recent.ddl_of(&candidate.txn).is_some())
+        {
+            self.checkpoint.fingerprint.offer(candidate);
+            self.offer_location(self.assembler.position());
+            if !is_executed && self.skipped >= SKIPS_BEFORE_EARLY_CHECKPOINT {
+                Box::pin(self.write_early_checkpoint()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until the transactions that were read are applied, and stores the position after them.
+    async fn write_early_checkpoint(&mut self) -> Result<(), Failure> {
+        self.skipped = 0;
+        self.state.flush().await?;
+        self.context.drain.run_until_cancelled(self.target.drain_rows()).await.transpose()?;
+        self.checkpoint.write().await
+    }
+}

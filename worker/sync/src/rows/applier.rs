@@ -1,0 +1,252 @@
+//! Applies the row events of a transaction.
+use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
+use dm_target::TxnId;
+use dm_worker_core::{
+    context::SubtaskContext,
+    guards::loops::LoopGuard,
+    metrics::SubtaskSyncMetrics,
+    tables::table::ReplicatedTable,
+    target_server::TargetCatalog,
+    transaction::{
+        assembler::Transaction,
+        spool::{SpooledEvent, SpooledRows},
+    },
+};
+use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
+use tracing::info;
+
+use super::{
+    batcher::check_applied_part,
+    changes::{TransactionChanges, row_write_failure},
+    overwrite::OverwritableTables,
+    safe_mode::SafeMode,
+};
+use crate::{apply_state::ApplyState, target::with_detail};
+
+/// Converts row events to SQL and adds them to the open batch.
+pub struct RowApplier<'a> {
+    context: &'a SubtaskContext,
+    metrics: &'a SubtaskSyncMetrics,
+    safe_mode: SafeMode,
+    loops: LoopGuard<'a>,
+    /// Set while [`Self::overwrite_rows`] runs.
+    overwritable: Option<OverwritableTables>,
+}
+
+impl<'a> RowApplier<'a> {
+    pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
+        Self { context, metrics, safe_mode, loops: LoopGuard::new(context), overwritable: None }
+    }
+
+    pub fn safe_mode(&self) -> &SafeMode {
+        &self.safe_mode
+    }
+
+    /// Returns the guard against replication loops.
+    pub fn loop_guard(&self) -> &LoopGuard<'a> {
+        &self.loops
+    }
+
+    /// Adds the row changes of a transaction to the open batch. A transaction that is too large for one batch
+    /// is submitted in parts; parts that an earlier attempt has applied are skipped.
+    pub async fn apply_rows(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        self.safe_mode.begin_transaction(transaction);
+        self.metrics.rows.begin(txn);
+        let mut changes = TransactionChanges::default();
+        let applied = state.batcher_mut().applied_part(txn).cloned();
+        let mut total = 0;
+        // A transaction that was spooled to disk does not fit into one request either.
+        let mut is_split = transaction.events.is_on_disk();
+        let mut events = transaction.events.read()?;
+        while let Some(held) = events.next_event()? {
+            let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
+            match held {
+                SpooledEvent::Rows(rows) => {
+                    total += self.convert_row_event(state, &rows, transaction, &mut changes, skip).await?
+                }
+                SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
+            }
+            if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
+                check_applied_part(part, &changes)?;
+            }
+            if state.batcher_mut().exceeds_batch_size(&changes, is_split) {
+                is_split = true;
+                state.batcher_mut().check_max_allowed_packet(&changes)?;
+                state.batcher_mut().submit_part(txn, &mut changes).await?;
+            }
+        }
+        self.metrics.batch_rows.observe(total as f64);
+        state.batcher_mut().add_transaction(txn.clone(), &mut changes, total).await?;
+        if state.stage_changed_definitions().await {
+            // The new definition may belong to a shard that the other sources do not know yet.
+            state.publish_shards(self.context.status.shard_ddl())?;
+        }
+        Ok(())
+    }
+
+    /// Applies a transaction like [`Self::apply_rows`], deletes the target rows that conflict with its rows, and
+    /// waits for the commit.
+    pub async fn overwrite_rows(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        // The conflict tokens do not cover the deleted rows, so no other transaction may run concurrently.
+        state.drain().await?;
+        self.overwritable = Some(OverwritableTables::default());
+        let result = self.apply_rows(state, txn, transaction).await;
+        self.overwritable = None;
+        result?;
+        state.drain().await
+    }
+
+    /// Appends the rows of one event to `changes`, and returns their number. Rows that are filtered out or
+    /// `already_applied` only advance the transaction's row count.
+    async fn convert_row_event(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        held: &SpooledRows,
+        transaction: &Transaction,
+        changes: &mut TransactionChanges,
+        already_applied: bool,
+    ) -> Result<u64, Failure> {
+        let ends = || describe_event_end(&transaction.end, &held.event);
+        let rows = held.decode().map_err(|e| corrupt_event_failure(ends(), e))?;
+        let Some(replay) = self.safe_mode.replay_mode(&rows.table) else {
+            // The load has already copied the result of these changes, possibly with a later definition.
+            changes.skip_event(&rows);
+            return Ok(0);
+        };
+        changes.replay = replay;
+        changes.resets_omitted = held.resets_omitted;
+        if state.tables_mut().is_blocked_by_ddl(&rows.table)? && !is_ddl_ordering_disabled() {
+            info!(table = %rows.table.table_lossy(), "row changes are waiting for the running DDL on their table");
+            state.wait_for_concurrent_ddl().await?;
+        }
+        let mut table = match state.tables_mut().cached_resolution(&rows.table) {
+            Some(table) => table,
+            None => {
+                let table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
+                drain_after_token_switch(state, changes).await?;
+                table
+            }
+        };
+        let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
+        if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
+            state.tables_mut().switch_to_table_token(known);
+            drain_after_token_switch(state, changes).await?;
+            table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
+        }
+        if let Some(table) = table.as_ref().filter(|table| table.filter.uses_current_time()) {
+            let at = EventHeader::parse(&held.event).map_err(|e| corrupt_event_failure(ends(), e))?.timestamp;
+            let zone = self.context.subtask.timezone.as_deref();
+            table.filter.set_now(at, state.tables_mut().source_catalog().utc_offset_seconds(zone, at).await?);
+        }
+        match table {
+            Some(table) if !already_applied && !table.filter.skips_event(&rows, &table.source)? => {
+                let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
+                if changes.origins.is_empty() {
+                    changes.origins.extend(&transaction.marker.origins);
+                }
+                changes.origins.insert(origin);
+                if table.writer.needs_offsets() {
+                    let found =
+                        Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
+                    changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
+                }
+                changes.overwrites =
+                    self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
+                let (count, skipped) =
+                    changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
+                if skipped > 0 {
+                    self.context.status.sync.count_filtered(skipped);
+                }
+                self.metrics.event_rows.observe(count as f64);
+                self.metrics.rows.count_read(table.writer.target(), rows.kind, count);
+                Ok(count)
+            }
+            table => {
+                let count = changes.skip_event(&rows);
+                if !already_applied && state.tables_mut().counts_as_filtered(&rows.table, table.as_deref()) {
+                    self.context.status.sync.count_filtered(count);
+                }
+                Ok(0)
+            }
+        }
+    }
+}
+
+/// Preserves the order of changes after a target table has switched from per-key conflict tokens to a single token:
+/// waits for the changes that carry the previous tokens, and adds the new token to `changes`.
+async fn drain_after_token_switch(
+    state: &mut ApplyState<'_>,
+    changes: &mut TransactionChanges,
+) -> Result<(), Failure> {
+    let Some(drain) = state.tables_mut().take_token_switch() else { return Ok(()) };
+    changes.add_token(drain.token);
+    state.drain_table(drain.table).await
+}
+
+/// Returns whether a test switch stops a DDL statement and the rows of its tables from waiting for each other. The
+/// switch is a negative control for the tests.
+pub fn is_ddl_ordering_disabled() -> bool {
+    #[cfg(feature = "test-switches")]
+    return dm_worker_core::test_switches::disabled_guarantees().ddl_overtakes;
+    #[cfg(not(feature = "test-switches"))]
+    false
+}
+
+/// Formats the end position of an event for an error message. `end` is the end of its transaction.
+fn describe_event_end(end: &BinlogPosition, event: &[u8]) -> String {
+    // Fall back to the end of the transaction if the header has no position.
+    let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
+    let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
+    format!("in the event that ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
+}
+
+/// Returns the offset from UTC, in minutes, in which each row must be written for its generated columns to
+/// get the source's values, or `None` for a row whose values no offset reproduces. It takes at most one round
+/// trip to the target.
+async fn row_utc_offsets(
+    rows: &RowsEvent<'_>,
+    table: &ReplicatedTable,
+    target: &TargetCatalog,
+) -> Result<Vec<Option<i16>>, Failure> {
+    const MAX_QUERY_ROWS: usize = 200;
+    let (writer, mut offsets, mut unknown) = (&table.writer, Vec::new(), Vec::new());
+    let mut cursor = rows.cursor(&table.hints);
+    while let Some(row) = cursor.advance().map_err(|error| row_write_failure(table, error.into()))? {
+        let (before, after) =
+            (row.before.as_deref().unwrap_or_default(), row.after.as_deref().unwrap_or_default());
+        // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
+        let image: Vec<_> =
+            after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
+        let offset = writer.known_offset(&image);
+        if offset.is_none() {
+            unknown.push(
+                writer
+                    .offset_query_row(offsets.len(), &image)
+                    .map_err(|error| row_write_failure(table, error))?,
+            );
+        }
+        offsets.push(offset);
+    }
+    if !unknown.is_empty() {
+        let queries: Vec<String> =
+            unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();
+        let message =
+            format!("cannot evaluate the generated columns of table {} on the target", writer.target());
+        for (number, offset) in target.query_all::<(usize, Option<i16>)>(&message, &queries).await? {
+            if let Some(slot) = offsets.get_mut(number) {
+                *slot = offset;
+            }
+        }
+    }
+    Ok(offsets)
+}

@@ -1,0 +1,318 @@
+//! Converts the row images of one transaction to SQL fragments and conflict tokens.
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_binlog::{DecodeError, RowsEvent, RowsKind, TableMap};
+use dm_proto::error::Code;
+use dm_schema::{EncodedChange, RowChange, RowImage, RowKind, SqlFragments, WriteError};
+use dm_worker_core::{
+    guards::loops::Origin,
+    tables::{table::ReplicatedTable, tracked_definition_advice, unwritable_value_error},
+    transaction::spool::ExcludedRows,
+};
+use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::replay::ReplayMode;
+
+/// One row change as SQL fragments.
+pub struct TableChange {
+    pub table: Arc<ReplicatedTable>,
+    pub change: EncodedChange,
+    /// The number of this change's conflict tokens, which follow those of the previous changes in the shared
+    /// list.
+    pub token_count: usize,
+    /// Whether the source may have run foreign key actions for this change without logging them.
+    pub cascades: bool,
+}
+
+/// The changes of one transaction, or of one part, before they are added to a batch.
+#[derive(Default)]
+pub struct TransactionChanges {
+    pub fragments: SqlFragments,
+    pub encoded: Vec<TableChange>,
+    pub tokens: Vec<u64>,
+    /// The conflict tokens of the change that is being encoded.
+    current_tokens: Vec<u64>,
+    /// Conflict tokens that apply to all of the changes.
+    pub(super) extra_tokens: Vec<u64>,
+    /// The tables from which the changes were read, here and earlier in a chain of tasks.
+    pub origins: BTreeSet<Origin>,
+    /// For each row of the next event, the offset from UTC in which it is written. Empty if the table needs none.
+    pub(super) offsets: Vec<Option<i16>>,
+    /// Tables, and their copies that write with an offset. Changes merge only within one copy.
+    zoned: Vec<(Arc<ReplicatedTable>, Arc<ReplicatedTable>)>,
+    pub rows: u64,
+    bytes: usize,
+    /// Whether the next changes may have been applied before.
+    pub(super) replay: ReplayMode,
+    /// The next event resets the columns that its after images omit to their defaults.
+    pub(super) resets_omitted: bool,
+    /// The next changes delete the target rows that they conflict with.
+    pub(super) overwrites: bool,
+    /// The number of row changes so far, before filtering. With `checksum`, it identifies the end of a part.
+    pub ordinal: u64,
+    pub checksum: u64,
+}
+
+/// Flag of a row event: the source's session had `foreign_key_checks=0`.
+pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
+/// The approximate size of the keywords and the row count check of a single-row statement.
+const STATEMENT_OVERHEAD_BYTES: usize = 160;
+
+impl TransactionChanges {
+    /// Adds a conflict token that also orders the changes encoded so far.
+    pub fn add_token(&mut self, token: u64) {
+        self.extra_tokens.push(token);
+    }
+
+    /// Returns an upper bound of the size of the changes as SQL, in bytes.
+    pub fn sql_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Resets the byte and row counts after the changes have been moved into a batch.
+    pub fn reset_size(&mut self) {
+        self.bytes = 0;
+        self.rows = 0;
+    }
+
+    /// Counts the rows of an event that is filtered out or already applied, and returns their number.
+    pub fn skip_event(&mut self, rows: &RowsEvent<'_>) -> u64 {
+        let count = rows.count();
+        self.count_event(rows, count);
+        count
+    }
+
+    /// Counts the rows of an event that the assembler has discarded.
+    pub fn count_discarded(&mut self, passed: &ExcludedRows) {
+        self.count_rows(passed.kind, &passed.table, passed.rows);
+    }
+
+    /// Encodes an event's rows as SQL. Returns the number of encoded rows and the number that an expression
+    /// filter has skipped.
+    pub fn encode_event(
+        &mut self,
+        rows: &RowsEvent<'_>,
+        table: &Arc<ReplicatedTable>,
+    ) -> Result<(u64, u64), Failure> {
+        self.replay.check_table(table)?;
+        let before = self.rows;
+        let skipped = self.encode_rows(rows, table)?;
+        let written = self.rows - before;
+        // Filtered rows count too, so that a part is still recognised after the filters have changed.
+        self.count_event(rows, written + skipped);
+        Ok((written, skipped))
+    }
+
+    /// Decodes, filters and encodes each row of an event. Returns the number of filtered rows.
+    fn encode_rows(&mut self, rows: &RowsEvent<'_>, table: &Arc<ReplicatedTable>) -> Result<u64, Failure> {
+        let mut skipped = 0;
+        let mut cursor = rows.cursor(&table.hints);
+        let mut offsets = std::mem::take(&mut self.offsets).into_iter();
+        while let Some(row) = cursor.advance().map_err(|error| row_decode_failure(table, error))? {
+            let offset = offsets.next().unwrap_or(Some(0));
+            let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else {
+                continue;
+            };
+            if table.filter.skips_row(change, &table.source)? {
+                skipped += 1;
+                continue;
+            }
+            let zoned;
+            let table = match offset {
+                Some(0) => table,
+                Some(minutes) => {
+                    zoned = self.table_with_offset(table, minutes);
+                    &zoned
+                }
+                None => {
+                    return Err(row_write_failure(
+                        table,
+                        table.writer.no_offset_error(row.after.as_deref().unwrap_or_default()),
+                    ));
+                }
+            };
+            let cascades = rows.flags & NO_FOREIGN_KEY_CHECKS == 0 && table.triggers_cascade(change);
+            let written = if table.writer.has_extracted_columns() {
+                let before = row.before.as_deref().map(|image| table.writer.extend_image(image));
+                let after = row.after.as_deref().map(|image| table.writer.extend_image(image));
+                match change_from_images(before.as_deref(), after.as_deref()) {
+                    Some(change) => self.encode_change(change, table, cascades),
+                    None => continue,
+                }
+            } else {
+                self.encode_change(change, table, cascades)
+            };
+            written.map_err(|error| row_write_failure(table, error))?;
+        }
+        Ok(skipped)
+    }
+
+    /// Returns a cached copy of a table whose rows are written in a time zone `minutes` ahead of UTC.
+    fn table_with_offset(&mut self, table: &Arc<ReplicatedTable>, minutes: i16) -> Arc<ReplicatedTable> {
+        let mut known = self.zoned.iter();
+        if let Some((_, zoned)) =
+            known.find(|(of, zoned)| Arc::ptr_eq(of, table) && zoned.writer.offset() == minutes)
+        {
+            return Arc::clone(zoned);
+        }
+        let zoned = Arc::new(ReplicatedTable {
+            writer: table.writer.with_offset(minutes),
+            ..ReplicatedTable::clone(table)
+        });
+        self.zoned.push((Arc::clone(table), Arc::clone(&zoned)));
+        zoned
+    }
+
+    /// Encodes one row change with its conflict tokens. `cascades` means that the target must run the foreign
+    /// key actions, as the source has.
+    pub fn encode_change(
+        &mut self,
+        change: RowChange<'_, '_>,
+        table: &Arc<ReplicatedTable>,
+        cascades: bool,
+    ) -> Result<(), WriteError> {
+        // Use a separate list: appending to the shared one would omit a token that the previous change also
+        // has.
+        self.current_tokens.clear();
+        table.writer.conflict_tokens(change, &mut self.current_tokens)?;
+        self.rows += 1;
+        if self.replay.is_idempotent_for(table) {
+            return self.encode_idempotent(change, table, cascades);
+        }
+        let mut encoded = match self.resets_omitted {
+            true => table.writer.encode_resetting_omitted(&mut self.fragments, change)?,
+            false => table.writer.encode(&mut self.fragments, change)?,
+        };
+        if self.overwrites {
+            let conflicts = table.writer.key_conflicts(change, self.resets_omitted)?;
+            table.writer.overwrite_conflicts(&mut self.fragments, &mut encoded, &conflicts);
+        }
+        self.push(table, encoded, cascades);
+        Ok(())
+    }
+
+    /// Encodes a row change for safe mode, so that applying it twice has the same result as applying it once.
+    /// `cascades` is true if the source may have run foreign key actions without logging them.
+    fn encode_idempotent(
+        &mut self,
+        change: RowChange<'_, '_>,
+        table: &Arc<ReplicatedTable>,
+        cascades: bool,
+    ) -> Result<(), WriteError> {
+        let (deleted, row) = match change {
+            RowChange::Insert { after } => (None, Some(after)),
+            RowChange::Delete { before } => (Some(before), None),
+            RowChange::Update { before, after }
+                if table.cascades
+                    && !table.writer.same_keys(before, after)
+                    && (!table.foreign_key_checks || table.triggers_cascade(change)) =>
+            {
+                return Err(WriteError::CascadingKey { table: table.writer.target().quoted() });
+            }
+            RowChange::Update { before, after } if table.writer.same_unique_keys(before, after) => {
+                (None, Some(after))
+            }
+            RowChange::Update { before, after } => (Some(before), Some(after)),
+        };
+        if let Some(before) = deleted {
+            let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before })?;
+            // Foreign key actions must not run if a new row replaces the deleted one.
+            self.push(table, encoded, cascades && row.is_none());
+        }
+        if let Some(after) = row {
+            let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Insert { after })?;
+            self.push(table, encoded, false);
+        }
+        Ok(())
+    }
+
+    /// Appends an encoded change with the current conflict tokens.
+    pub fn push(&mut self, table: &Arc<ReplicatedTable>, change: EncodedChange, cascades: bool) {
+        self.tokens.extend_from_slice(&self.current_tokens);
+        self.bytes += change.bytes() + STATEMENT_OVERHEAD_BYTES;
+        self.encoded.push(TableChange {
+            table: Arc::clone(table),
+            change,
+            token_count: self.current_tokens.len(),
+            cascades: cascades && change.kind != RowKind::Insert,
+        });
+    }
+
+    /// Adds `count` rows of an event to the transaction's row count and checksum.
+    fn count_event(&mut self, rows: &RowsEvent<'_>, count: u64) {
+        self.count_rows(rows.kind, &rows.table, count);
+    }
+
+    /// Advances the transaction's row count, and mixes the event's kind, table and size into the checksum.
+    fn count_rows(&mut self, kind: RowsKind, table: &TableMap, count: u64) {
+        self.ordinal += count;
+        let kind = kind as u64;
+        let seed = self.checksum ^ kind.wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ count.rotate_left(17);
+        self.checksum = xxh3_64_with_seed(&table.table, seed) ^ xxh3_64_with_seed(&table.schema, seed);
+    }
+}
+
+/// Returns an insert, update or delete, depending on which row images are present.
+pub fn change_from_images<'r, 'v>(
+    before: Option<RowImage<'r, 'v>>,
+    after: Option<RowImage<'r, 'v>>,
+) -> Option<RowChange<'r, 'v>> {
+    match (before, after) {
+        (Some(before), Some(after)) => Some(RowChange::Update { before, after }),
+        (Some(before), None) => Some(RowChange::Delete { before }),
+        (None, Some(after)) => Some(RowChange::Insert { after }),
+        (None, None) => None,
+    }
+}
+
+/// Converts an error in encoding a row of `table` to a failure of the subtask.
+pub fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure {
+    match error {
+        WriteError::Decode(error) => row_decode_failure(table, error),
+        error @ WriteError::DoesNotFit(_) => unwritable_value_error(
+            &table.source,
+            table.writer.target(),
+            error,
+            table.charset_advice.as_deref(),
+        ),
+        WriteError::ImageNotFull { .. } => Failure::new(
+            Code::RowImageIncomplete,
+            format!(
+                "cannot apply a row change of table {}: the binlog does not contain the full row image",
+                table.source
+            ),
+        )
+        .workaround(
+            "Set `binlog_row_image=FULL` on the source, including in sessions that are already open. This \
+             affects only later transactions, so skip this transaction with `binlog skip`, then run \
+             `dmctl diff --repair` to write its changes.",
+        )
+        .cause(error),
+        WriteError::TargetColumnOnly { .. } | WriteError::CascadingKey { .. } => Failure::new(
+            Code::ReplayNotPossible,
+            format!(
+                "cannot safely replay changes of table {} that may already have been applied",
+                table.source
+            ),
+        )
+        .workaround(
+            "If the task file sets `safe-mode: true`, remove it and restart the task. If the task \
+             started from a checkpoint of DM, stop it here, resume it in DM, and stop it there while \
+             it is running, so that DM writes an exact checkpoint. Otherwise reload the table, or \
+             exclude it with `block-allow-list`.",
+        )
+        .cause(error),
+        other => Failure::new(
+            Code::ColumnCountMismatch,
+            format!("a row event does not match the source or target definition of table {}", table.source),
+        )
+        .workaround(tracked_definition_advice(&table.source))
+        .cause(other),
+    }
+}
+
+/// Builds the failure for a corrupt row image of `table`.
+fn row_decode_failure(table: &ReplicatedTable, error: DecodeError) -> Failure {
+    corrupt_event_failure(format!("rows of {}", table.source), error)
+}

@@ -1,0 +1,71 @@
+//! Decides whether changes that may have been applied before can be applied idempotently.
+use std::sync::atomic::Ordering;
+
+use dm_proto::error::Code;
+use dm_worker_core::{checkpoint::reload_advice::reload_instructions, tables::table::ReplicatedTable};
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+/// Whether the changes of a transaction may have been applied before.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ReplayMode {
+    /// The changes are new.
+    #[default]
+    Off,
+    /// The user has requested safe mode. Tables without a key cannot be written idempotently, and are written
+    /// as usual.
+    Requested,
+    /// The changes may have been applied. A table that cannot be written idempotently stops the task.
+    Required,
+    /// Like `Required`, for changes that a load with several snapshots may have copied.
+    AfterLoad,
+}
+
+impl ReplayMode {
+    /// Returns whether a table's changes are rewritten so that they can be applied twice.
+    pub fn is_idempotent_for(self, table: &ReplicatedTable) -> bool {
+        self != Self::Off && !table.writer.is_keyless()
+    }
+
+    /// Fails if this mode requires idempotent writes and the table does not allow them.
+    pub fn check_table(self, table: &ReplicatedTable) -> Result<(), Failure> {
+        if self == Self::Off || table.sequence {
+            return Ok(());
+        }
+        if self == Self::AfterLoad && table.shared {
+            return Err(replay_failure(
+                self,
+                table,
+                "other sources of the task may have written to the same target table since it was loaded",
+            ));
+        }
+        if table.writer.is_keyless() {
+            return match self {
+                Self::Required | Self::AfterLoad => {
+                    Err(replay_failure(self, table, "the table has no key that identifies its rows"))
+                }
+                _ => {
+                    if !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
+                        warn!(table = %table.source, "safe mode has no effect on a table without a key: rows that were already applied \
+                         are inserted again");
+                    }
+                    Ok(())
+                }
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Builds the failure for a table whose changes cannot be applied twice.
+fn replay_failure(mode: ReplayMode, table: &ReplicatedTable, reason: &str) -> Failure {
+    let failure = Failure::new(
+        Code::ReplayNotPossible,
+        format!(
+            "cannot safely replay changes of table {} that may already have been applied: {reason}",
+            table.source
+        ),
+    );
+    // The default workaround is for a task that started from an inexact checkpoint of DM.
+    if mode == ReplayMode::AfterLoad { failure.reload_workaround(reload_instructions()) } else { failure }
+}

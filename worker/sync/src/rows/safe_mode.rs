@@ -1,0 +1,133 @@
+//! Safe mode applies changes idempotently if the target may already have them.
+//!
+//! That is the case after a start from DM's checkpoint, after a start position that the user has chosen too
+//! early, and after a load with several snapshots (see [`super::load_snapshots`]).
+use dm_binlog::{GtidSet, TableMap};
+use dm_proto::error::Code;
+use dm_worker_core::{
+    checkpoint::applied_before::{AppliedBefore, SafeModeWindow},
+    context::SubtaskContext,
+    rules::Rules,
+    transaction::assembler::{Statement, Transaction},
+};
+use dm_worker_db::failure::Failure;
+use tracing::info;
+
+use super::{load_snapshots::LoadSnapshots, replay::ReplayMode};
+
+/// Chooses the replay mode of each transaction.
+pub struct SafeMode {
+    /// Whether the task file sets `safe-mode`.
+    requested: bool,
+    /// The range of transactions that may have been applied before, with its parsed GTID set.
+    window: Option<(SafeModeWindow, Option<GtidSet>)>,
+    /// Each load, with its first snapshot that contains the current transaction.
+    loads: Vec<(LoadSnapshots, Option<usize>)>,
+    current_mode: ReplayMode,
+    server: String,
+    /// Whether safe mode was enabled for the previous transaction. Only changes are logged.
+    was_enabled: Option<bool>,
+}
+
+impl SafeMode {
+    pub fn new(
+        context: &SubtaskContext,
+        before: impl IntoIterator<Item = AppliedBefore>,
+    ) -> Result<Self, Failure> {
+        let (mut window, mut loads) = (None, Vec::new());
+        for applied in before {
+            match applied {
+                AppliedBefore::Window(found) => window = Some(found),
+                AppliedBefore::Loaded(loaded) if loaded.tables.is_empty() && loaded.added.is_none() => {}
+                AppliedBefore::Loaded(loaded) => loads.push((LoadSnapshots::new(context, loaded)?, None)),
+            }
+        }
+        let window = match window {
+            Some(window) if !window.end.is_compared_by_gtid(&context.identity) => Some((window, None)),
+            Some(window) => {
+                let gtids = GtidSet::parse(context.identity.flavor, &window.end.at.gtids).map_err(|e| {
+                    Failure::new(
+                        Code::CheckpointBroken,
+                        "cannot parse the GTID set in the checkpoint at which safe mode ends",
+                    )
+                    .cause(e)
+                })?;
+                Some((window, Some(gtids)))
+            }
+            None => None,
+        };
+        Ok(Self {
+            requested: context.subtask.syncer.safe_mode,
+            window,
+            loads,
+            current_mode: ReplayMode::Off,
+            server: context.identity.unique_id(),
+            was_enabled: None,
+        })
+    }
+
+    /// Chooses the replay mode for a transaction. The mode depends only on its GTID or position, so neither a
+    /// restart nor a different order of transactions changes it.
+    pub fn begin_transaction(&mut self, transaction: &Transaction) {
+        let replay = match &self.window {
+            Some((window, gtids)) if self.is_in_window(window, gtids.as_ref(), transaction) => {
+                match window.strict {
+                    true => ReplayMode::Required,
+                    false => ReplayMode::Requested,
+                }
+            }
+            _ if self.requested => ReplayMode::Requested,
+            _ => ReplayMode::Off,
+        };
+        let on = replay != ReplayMode::Off;
+        if self.was_enabled != Some(on) {
+            if on || self.was_enabled.is_some() {
+                info!(on, place = %transaction.start.text(), "safe mode");
+            }
+            self.was_enabled = Some(on);
+        }
+        for (loaded, snapshot) in &mut self.loads {
+            *snapshot = loaded.first_snapshot_containing(transaction);
+        }
+        self.current_mode = replay;
+    }
+
+    /// Returns the replay mode for a table's rows in the current transaction, or `None` if the load has
+    /// already copied their result.
+    pub fn replay_mode(&self, map: &TableMap) -> Option<ReplayMode> {
+        self.loads.iter().try_fold(self.current_mode, |replay, (loaded, snapshot)| match snapshot {
+            Some(snapshot) => loaded.replay_mode(map, *snapshot, replay),
+            None => Some(replay),
+        })
+    }
+
+    /// Returns whether a load has already copied the result of a DDL statement.
+    pub fn load_includes_ddl(
+        &self,
+        statement: &Statement,
+        transaction: &Transaction,
+        rules: &Rules,
+    ) -> Result<bool, Failure> {
+        for (loaded, _) in &self.loads {
+            if loaded.includes_ddl(statement, transaction, rules)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether a transaction lies in the range that may have been applied before.
+    fn is_in_window(
+        &self,
+        window: &SafeModeWindow,
+        gtids: Option<&GtidSet>,
+        transaction: &Transaction,
+    ) -> bool {
+        if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
+            return gtids.contains(gtid);
+        }
+        // Positions of different servers are not comparable, so any transaction of another server may have
+        // been applied.
+        window.end.server != self.server || transaction.start < window.end.at.position
+    }
+}

@@ -1,0 +1,130 @@
+//! Resumes a binlog stream from its checkpoint.
+use std::sync::Arc;
+
+use dm_binlog::{BinlogPosition, LAST_32_BIT_POSITION};
+use dm_proto::error::Code;
+use dm_replication::StartAt;
+use dm_target::{Attachment, DdlRecord, ExecutedSet, ResumePoint, ResumeState, TargetError, TxnId};
+use dm_worker_core::{
+    added::store_rules,
+    checkpoint::{
+        applied_before::AppliedBefore, dm_checkpoint::DmTables, source_continuity::check_source_continuity,
+    },
+    context::SubtaskContext,
+    tables::{persisted::PersistedDefinitions, registry::TableRegistry},
+    target_server::errors::target_failure,
+};
+use dm_worker_db::{failure::Failure, source::SourceFingerprint};
+use tracing::warn;
+
+use super::{
+    StreamStart,
+    begin::{start_from_dm_checkpoint, start_new_stream},
+    unfinished_ddl::{DdlRecovery, recover_unfinished_ddl, resolve_pending_definitions},
+};
+use crate::{operators::stop::with_stop_point, rows::safe_mode::SafeMode};
+
+/// Returns the pipeline's initial state from the checkpoint, after resolving any unfinished DDL and checking
+/// the source. Starts a new stream if there is no checkpoint, or if DM's checkpoint is ahead.
+pub async fn prepare_stream_start(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    resume: &ResumeState,
+) -> Result<StreamStart, Failure> {
+    let target = |e: &TargetError| target_failure(&context.process, &context.task, &context.source_id, e);
+    let dm = DmTables::read(context, resume.checkpoint.is_none()).await?;
+    let dm_table = dm.present;
+    let Some(checkpoint) = &resume.checkpoint else {
+        return start_new_stream(context, attachment, &dm).await;
+    };
+    if checkpoint.source_identity.is_empty() {
+        let message = "the tables were loaded from dump files, and no binlog position is recorded for them";
+        return Err(Failure::new(Code::MetaMissing, message).workaround(
+            "Give the task a start position: run `stop-task`, then `start-task --start-time=TIME`; or set \
+             `meta` in the task file, then run `start-task --remove-meta`.",
+        ));
+    }
+    if let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed)) {
+        warn!(ours = %resume.executed, "DM has replicated beyond this task's checkpoint, so the task starts at DM's checkpoint");
+        return start_from_dm_checkpoint(context, attachment, &dm, ahead).await;
+    }
+    store_rules(context, attachment, resume).await?;
+    let mut executed = resume.executed.clone();
+    let mut done_ddl = resume.done_ddl.clone();
+    let (stored, persisted) = PersistedDefinitions::from_checkpoint(checkpoint)?;
+    if let Some(record) = &resume.unfinished_ddl {
+        let pending = stored.pending.as_ref().filter(|p| p.transaction == record.txn_text);
+        let positions = pending
+            .map(|p| [p.statement_pos.unwrap_or(p.pos), p.pos].map(|pos| BinlogPosition::new(&p.file, pos)));
+        let positions = positions.unwrap_or_default();
+        let gtid = match &record.txn {
+            Some(TxnId::Gtid(gtid)) => Some(gtid),
+            _ => None,
+        };
+        let settled = recover_unfinished_ddl(context, attachment, record, &positions, gtid).await;
+        match (settled.map_err(|f| with_stop_point(f, context, &positions[0], gtid))?, &record.txn) {
+            (DdlRecovery::Discarded, _) => {}
+            (DdlRecovery::Executed, Some(txn)) if record.last => {
+                executed.insert(txn).map_err(|e| target(&e))?
+            }
+            (DdlRecovery::Executed, _) => done_ddl.push(DdlRecord { done: true, ..record.clone() }),
+        }
+    }
+    let was_pending = stored.pending.is_some();
+    let (mut stored, _) = resolve_pending_definitions(stored, &executed);
+    let (server, by_position) = (context.identity.unique_id(), matches!(executed, ExecutedSet::Position(_)));
+    for table in stored.tables.iter_mut().filter(|table| !table.known_server.is_empty()) {
+        Arc::make_mut(table).set_current_server(&server, by_position);
+    }
+    let mut tables = TableRegistry::new(context, stored)?;
+    tables.tracker.publish_lookalikes();
+    if was_pending {
+        // Clear the pending DDL in the checkpoint, because other sources wait for a statement that removes
+        // tables.
+        tables.tracker.mark_changed();
+    }
+    let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
+    let gtids = check_source_continuity(context, checkpoint, &executed).await?;
+    // A MariaDB stream starts at its `ResumeLocation` instead, which also has the GTIDs at that position.
+    let sure = matches!(executed, ExecutedSet::MySql(_))
+        && gtids.is_some_and(|source| !source.has_purged_unapplied(&executed));
+    let applied_up_to =
+        fingerprint.as_ref().and_then(|p| contiguous_applied_position(context, p)).filter(|_| sure);
+    let at = match executed.resume_point() {
+        ResumePoint::Gtid(set) => StartAt::Gtid(set),
+        ResumePoint::Position(Some(at)) => StartAt::at_or_before(at),
+        ResumePoint::Position(None) => {
+            return Err(Failure::new(Code::CheckpointBroken, "the checkpoint has no position to start from"));
+        }
+    };
+    let position = match &at {
+        StartAt::Position(position) => Some(position.clone()),
+        StartAt::Gtid(_) => None,
+    };
+    let safe_mode = SafeMode::new(context, AppliedBefore::parse(&checkpoint.windows)?)?;
+    Ok(StreamStart {
+        at,
+        gtids_at_start: None,
+        executed,
+        done_ddl,
+        tables,
+        persisted,
+        fingerprint,
+        applied_up_to,
+        safe_mode,
+        position,
+        fresh: false,
+        dm_table,
+    })
+}
+
+/// Returns the position up to which the current server's binlog is applied without a gap, if the fingerprint
+/// shows it.
+fn contiguous_applied_position(
+    context: &SubtaskContext,
+    fingerprint: &SourceFingerprint,
+) -> Option<BinlogPosition> {
+    let applied = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)?;
+    (fingerprint.server == context.identity.unique_id())
+        .then(|| BinlogPosition { file: fingerprint.file.clone(), pos: applied.end })
+}

@@ -1,0 +1,147 @@
+//! Recovers from a DDL statement that the previous attempt started without recording its outcome.
+use std::sync::Arc;
+
+use dm_binlog::{BinlogPosition, Gtid};
+use dm_proto::{error::Code, worker::OperatorKind};
+use dm_schema::TableName;
+use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError};
+use dm_worker_core::{
+    checkpoint::stored::StoredTables, context::SubtaskContext, tables::registry::TableRegistry,
+    target_server::errors::target_failure, transaction::operators::find_operator,
+};
+use dm_worker_db::failure::Failure;
+use tracing::{info, warn};
+
+use crate::operators::pending::{PendingOperators, is_step_of_operator};
+
+/// The result of recovering an unfinished DDL statement.
+pub enum DdlRecovery {
+    /// The statement counts as executed.
+    Executed,
+    /// The record was discarded, so the stream processes the transaction again.
+    Discarded,
+}
+
+/// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
+/// operator. May execute the statement, or its remainder, on the target. `start` and `head` are the positions
+/// of the statement and of its transaction. Fails if the user has to decide.
+pub async fn recover_unfinished_ddl(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    record: &DdlRecord,
+    [start, head]: &[BinlogPosition; 2],
+    gtid: Option<&Gtid>,
+) -> Result<DdlRecovery, Failure> {
+    let target = |e: TargetError| target_failure(&context.process, &context.task, &context.source_id, &e);
+    let sql = String::from_utf8_lossy(&record.sql).into_owned();
+    let pending = PendingOperators::new(context);
+    let operator = find_operator(pending.list(), start, gtid)
+        .or_else(|| find_operator(pending.list(), head, gtid))
+        .cloned();
+    let kind = operator.as_ref().map(|o| o.kind());
+    if kind == Some(OperatorKind::OperatorSkip) {
+        warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
+         executed");
+        attachment.resolve_ddl(record, DdlDecision::Skip).await.map_err(target)?;
+        if record.last
+            && let Some(operator) = &operator
+        {
+            // The source may not send the event again.
+            context.status.operator_done(operator.id);
+        }
+        return Ok(DdlRecovery::Executed);
+    }
+    // A partly executed ALTER cannot be planned again from scratch.
+    let partly_executed = record.is_partly_executed();
+    if record.txn.is_none() && record.class == DdlClass::Neither {
+        // The statement builds indexes for an abandoned load of added tables. A resumed load checks which are
+        // missing.
+        attachment.forget_ddl(record).await.map_err(target)?;
+        return Ok(DdlRecovery::Discarded);
+    }
+    if record.txn.is_some() && kind.is_none() && !partly_executed && affects_merged_table(context, record)? {
+        // Other shards may have changed the table since, and the statement is planned again anyway.
+        warn!(ddl = %sql, "the outcome of a shard's DDL statement is not recorded; planning it again");
+        attachment.forget_ddl(record).await.map_err(target)?;
+        return Ok(DdlRecovery::Discarded);
+    }
+    warn!(ddl = %sql, "the outcome of a DDL statement is not recorded; checking the target's table definitions");
+    let rejected = context.retry_hints.take_rejected_ddl(context.epoch) && record.jobs.is_none();
+    let decision = match rejected {
+        true => Some(DdlDecision::Run),
+        false => attachment.decide_ddl(record).await.map_err(target)?,
+    };
+    // The record is of the event's own statement, for which a binlog operator has since supplied other
+    // statements.
+    let superseded = operator.as_ref().is_some_and(|o| !is_step_of_operator(o, record.ordinal));
+    let replaced = kind == Some(OperatorKind::OperatorReplace);
+    let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
+    if superseded && partly_executed && !replaced {
+        let message = format!(
+            "cannot inject statements before a DDL statement that is partly executed on the target: {sql}"
+        );
+        return Err(Failure::new(Code::DdlUndecided, message).workaround(
+            "Use binlog replace to replace the statement with your own statements, followed by its \
+             remaining parts.",
+        ));
+    }
+    if superseded && (run || (replaced && decision.is_none())) {
+        warn!(transaction = %record.txn_text, ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator's statements replace it");
+        attachment.forget_ddl(record).await.map_err(target)?;
+        return Ok(DdlRecovery::Discarded);
+    }
+    let Some(decision) = decision else {
+        return Err(Failure::new(
+            Code::DdlUndecided,
+            format!(
+                "cannot determine whether this interrupted DDL statement was executed on the target: {sql}"
+            ),
+        )
+        .workaround(
+            "Check the table on the target. If the statement was executed, or is not wanted, skip it with \
+             `binlog skip`. Otherwise use binlog replace to replace it with the same statement, or with \
+             one that does the remaining work.",
+        ));
+    };
+    info!(?decision, "decided how to recover the unfinished DDL statement");
+    if decision == DdlDecision::Run && record.txn.is_some() && !partly_executed {
+        // Let the stream run the statement again, so that rows of other tables need not wait for it.
+        attachment.forget_ddl(record).await.map_err(target)?;
+        return Ok(DdlRecovery::Discarded);
+    }
+    let resolved = attachment.resolve_ddl(record, decision).await;
+    resolved.map_err(|e| {
+        let mut failure = target(e);
+        failure.error.message = format!("{}, execute SQL: [{sql}]", failure.error.message);
+        failure
+    })?;
+    if let Some(operator) = operator.filter(|_| record.last) {
+        context.status.operator_done(operator.id);
+    }
+    Ok(DdlRecovery::Executed)
+}
+
+fn affects_merged_table(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failure> {
+    let [(object, _)] = record.before.as_slice() else { return Ok(false) };
+    let Some(table) = &object.table else { return Ok(false) };
+    Ok(TableRegistry::new(context, StoredTables::default())?
+        .tracker
+        .is_merged(&TableName::new(&object.schema, table)))
+}
+
+/// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`. The
+/// flag says whether they were applied.
+pub fn resolve_pending_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> (StoredTables, bool) {
+    let Some(pending) = stored.pending.take() else { return (stored, false) };
+    if !executed.contains_text(&pending.transaction) {
+        return (stored, false);
+    }
+    stored.tables.retain(|t| {
+        !pending.gone.iter().any(|(s, n)| *s == t.schema && *n == t.table)
+            && !pending.after.iter().any(|a| a.name() == t.name())
+    });
+    stored.tables.extend(pending.after.into_iter().map(Arc::new));
+    stored.online = pending.online.unwrap_or(stored.online);
+    stored.charsets.extend(pending.charsets);
+    (stored, true)
+}

@@ -1,0 +1,409 @@
+//! Determines which tables are validated, which key identifies their rows, and how the rows are compared.
+use std::{
+    collections::HashMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use dm_binlog::TableMap;
+use dm_proto::worker::{RowError, ValidatedTable};
+use dm_schema::{
+    Incomparable, RowComparer, RowFinder, SqlMode, TableDefaults, TableModel, TableName,
+    create_table_from_map,
+};
+use dm_worker_core::{
+    context::SubtaskContext, rules::Rules, target_server::TargetCatalog,
+    transaction::text::charset_of_collation,
+};
+use dm_worker_db::{failure::Failure, source::SourceCatalog};
+
+use super::connections::Server;
+
+/// Mismatching definitions are read again after this delay, because the sync unit may not have applied a DDL
+/// yet.
+const DEFINITION_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Rows that cannot be compared for this long are abandoned.
+const INCOMPARABLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Tables with a message are reported first.
+const MAX_REPORTED_TABLES: usize = 1000;
+/// The cache is cleared when it reaches this size.
+const MAX_CACHED_TABLE_MAPS: usize = 4096;
+
+/// How rows of one table are compared.
+#[derive(Debug)]
+pub struct TableComparer {
+    pub comparer: RowComparer,
+    /// Whether other tables also write to the target table, so that an extra row there may be theirs.
+    pub shared: bool,
+    pub compares_all_columns: bool,
+    pub source: TableName,
+    pub target: TableName,
+}
+
+impl TableComparer {
+    /// Returns one query for each condition, separated by `;`.
+    pub fn row_queries<'c>(&self, server: Server, conditions: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
+        let mut sql = Vec::new();
+        for condition in conditions {
+            if !sql.is_empty() {
+                sql.push(b';');
+            }
+            match server {
+                Server::Source => self.comparer.push_source_query(&mut sql, condition),
+                Server::Target => self.comparer.push_target_query(&mut sql, condition),
+            }
+        }
+        sql
+    }
+}
+
+/// The validation state of one table.
+#[derive(Debug)]
+struct TableState {
+    source: TableName,
+    target: TableName,
+    /// Why the table was not validated when its rows last arrived.
+    stopped: Option<String>,
+    comparable: Option<Arc<TableComparer>>,
+    /// A temporary obstacle to comparing: when it was first seen, its reason, and when it was last seen.
+    obstacle: Option<(Instant, String, Instant)>,
+    /// The number of changes that were not compared, and the latest reason.
+    skipped: (u64, String),
+}
+
+/// How the validator handles the row events of a table.
+#[derive(Debug, Clone)]
+pub enum RowEventHandling {
+    /// The rows are tracked, under this table number and key.
+    Track(u32, Arc<RowFinder>),
+    /// The rows are not compared. If the table is otherwise validated, they are counted under this table
+    /// number and reason.
+    Skip(Option<(u32, &'static str)>),
+}
+
+/// Whether the rows of a table can be compared.
+#[derive(Debug, Clone)]
+pub enum TableReadiness {
+    Ready(Arc<TableComparer>),
+    RetryLater,
+    Abandon,
+}
+
+/// All tables of one subtask whose rows have changed.
+pub struct ValidatedTables {
+    rules: Rules,
+    others: Vec<Rules>,
+    source: SourceCatalog,
+    target: TargetCatalog,
+    compares_all_columns: bool,
+    states: Vec<TableState>,
+    numbers: HashMap<TableName, u32>,
+    by_map: HashMap<u64, (Arc<TableMap>, RowEventHandling)>,
+    /// The cached list of the source's tables, for finding those that share a target.
+    listed: Option<Vec<TableName>>,
+}
+
+fn parse_definition(name: &TableName, create: &str) -> Result<TableModel, String> {
+    TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default())
+        .map(|model| model.renamed(name.clone()))
+        .map_err(|error| format!("cannot parse the table's definition: {error}"))
+}
+
+impl ValidatedTables {
+    pub fn new(context: &SubtaskContext, compares_all_columns: bool) -> Result<Self, Failure> {
+        Ok(Self {
+            rules: Rules::for_attempt(context)?,
+            others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?,
+            source: SourceCatalog::new(Arc::clone(&context.source)),
+            target: TargetCatalog::new(context),
+            compares_all_columns,
+            states: Vec::new(),
+            numbers: HashMap::new(),
+            by_map: HashMap::new(),
+            listed: None,
+        })
+    }
+
+    /// Discards all cached definitions, because any table may have changed.
+    pub fn invalidate_all(&mut self) {
+        self.by_map.clear();
+        self.listed = None;
+        for state in &mut self.states {
+            state.comparable = None;
+        }
+    }
+
+    /// Discards the cached definitions of the named tables, and returns their table numbers.
+    pub fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
+        let lower = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
+        let altered: Vec<_> = names.iter().map(lower).collect();
+        // One of the tables may be new, and share its target with other tables.
+        self.listed = None;
+        self.by_map.clear();
+        let mut numbers = Vec::new();
+        for (number, state) in self.states.iter_mut().enumerate() {
+            if altered.contains(&lower(&state.source)) {
+                state.comparable = None;
+                numbers.push(u32::try_from(number).unwrap_or(u32::MAX));
+            }
+        }
+        numbers
+    }
+
+    /// Returns whether the rows of a table map are tracked, and by which key. The result is cached.
+    pub async fn handling_for(&mut self, map: &Arc<TableMap>) -> Result<RowEventHandling, Failure> {
+        if let Some((cached, handling)) = self.by_map.get(&map.table_id)
+            && cached == map
+        {
+            return Ok(handling.clone());
+        }
+        let handling = self.resolve(map).await?;
+        if self.by_map.len() >= MAX_CACHED_TABLE_MAPS {
+            self.by_map.clear();
+        }
+        self.by_map.insert(map.table_id, (Arc::clone(map), handling.clone()));
+        Ok(handling)
+    }
+
+    /// Determines the handling of a table map from the rules and the source's current definition.
+    async fn resolve(&mut self, map: &TableMap) -> Result<RowEventHandling, Failure> {
+        let name = TableName::new(map.schema_lossy(), map.table_lossy());
+        let Some(target) = self.rules.target_of(&name)? else { return Ok(RowEventHandling::Skip(None)) };
+        let number = self.register_table(&name, target);
+        let stop = |tables: &mut Self, reason: &str| {
+            tables.states[number as usize].stopped = Some(reason.to_owned());
+            Ok(RowEventHandling::Skip(None))
+        };
+        if !self.rules.keeps_all_rows(&name) {
+            return stop(
+                self,
+                "filters exclude some of the table's rows, so the expected contents of the target are unknown",
+            );
+        }
+        let Some(definition) = self.source.read_definition(&name).await? else {
+            return Ok(RowEventHandling::Skip(Some((number, "the table no longer exists on the source"))));
+        };
+        let model = match parse_definition(&name, &definition.create) {
+            Ok(model) => model,
+            Err(reason) => return stop(self, &reason),
+        };
+        if model.sequence {
+            // The single row of a sequence on the target is the source's current or a slightly older one.
+            return Ok(RowEventHandling::Skip(None));
+        }
+        let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
+            return stop(self, "no primary key, and no unique key of NOT NULL columns");
+        };
+        // The table may have gained a key, or lost a filter, since.
+        self.states[number as usize].stopped = None;
+        let finder = Arc::new(finder);
+        if finder.key_matches_map(&model, map) {
+            return Ok(RowEventHandling::Track(number, finder));
+        }
+        if map.columns_error.is_some() {
+            return Ok(RowEventHandling::Skip(Some((number, "their row events cannot be decoded"))));
+        }
+        // The rows predate an ALTER, but the event's metadata may identify the key.
+        let then = create_table_from_map(map, charset_of_collation)
+            .and_then(|create| parse_definition(&name, &create).ok());
+        match then.and_then(|model| RowFinder::new(&self.target.with_server_defaults(model.clone()))) {
+            Some(then) if then.key_columns().eq(finder.key_columns()) => {
+                Ok(RowEventHandling::Track(number, Arc::new(then)))
+            }
+            _ => Ok(RowEventHandling::Skip(Some((
+                number,
+                "they were logged before the table's key was altered",
+            )))),
+        }
+    }
+
+    /// Returns the number of a source table, and assigns one if the table is new.
+    fn register_table(&mut self, source: &TableName, target: TableName) -> u32 {
+        if let Some(number) = self.numbers.get(source) {
+            self.states[*number as usize].target = target;
+            return *number;
+        }
+        let number = u32::try_from(self.states.len()).unwrap_or(u32::MAX);
+        self.states.push(TableState {
+            source: source.clone(),
+            target,
+            stopped: None,
+            comparable: None,
+            obstacle: None,
+            skipped: (0, String::new()),
+        });
+        self.numbers.insert(source.clone(), number);
+        number
+    }
+
+    /// Returns the comparer of a table, building it if necessary, or else whether to retry or to abandon its
+    /// rows.
+    pub async fn readiness(&mut self, number: u32) -> Result<TableReadiness, Failure> {
+        let Some(state) = self.states.get(number as usize) else { return Ok(TableReadiness::Abandon) };
+        if state.stopped.is_some() {
+            return Ok(TableReadiness::Abandon);
+        }
+        if let Some(comparable) = &state.comparable {
+            return Ok(TableReadiness::Ready(Arc::clone(comparable)));
+        }
+        if state.obstacle.as_ref().is_some_and(|(_, _, last)| last.elapsed() < DEFINITION_RETRY_DELAY) {
+            return Ok(self.retry_or_abandon(number));
+        }
+        let (source, target) = (state.source.clone(), state.target.clone());
+        match self.build_comparer(&source, &target).await? {
+            Ok(comparable) => {
+                let comparable = Arc::new(comparable);
+                let state = &mut self.states[number as usize];
+                state.comparable = Some(Arc::clone(&comparable));
+                Ok(TableReadiness::Ready(comparable))
+            }
+            Err(Incomparable::NoCommonKey { table, key }) => {
+                self.states[number as usize].stopped =
+                    Some(Incomparable::NoCommonKey { table, key }.to_string());
+                Ok(TableReadiness::Abandon)
+            }
+            Err(error) => {
+                self.record_obstacle(number, error.to_string());
+                Ok(self.retry_or_abandon(number))
+            }
+        }
+    }
+
+    /// Returns `Abandon` if a table could not be compared for [`INCOMPARABLE_TIMEOUT`], and otherwise
+    /// `RetryLater`.
+    fn retry_or_abandon(&self, number: u32) -> TableReadiness {
+        let since = self.states[number as usize].obstacle.as_ref().map(|(since, ..)| since.elapsed());
+        if since.is_some_and(|since| since >= INCOMPARABLE_TIMEOUT) {
+            TableReadiness::Abandon
+        } else {
+            TableReadiness::RetryLater
+        }
+    }
+
+    /// Builds the comparer of a source table whose rows need not have changed.
+    pub async fn comparer_of(
+        &mut self,
+        name: &TableName,
+    ) -> Result<Result<TableComparer, Incomparable>, Failure> {
+        match self.rules.target_of(name)? {
+            Some(target) => self.build_comparer(name, &target).await,
+            None => Ok(Err(Incomparable::Definitions("the table is no longer migrated".to_owned()))),
+        }
+    }
+
+    /// Builds a comparer from the current definitions on both servers. The inner error says why they cannot
+    /// be compared.
+    async fn build_comparer(
+        &mut self,
+        name: &TableName,
+        target: &TableName,
+    ) -> Result<Result<TableComparer, Incomparable>, Failure> {
+        let later = |reason: &str| Ok(Err(Incomparable::Definitions(reason.to_owned())));
+        let Some(definition) = self.source.read_definition(name).await? else {
+            return later("the table no longer exists on the source");
+        };
+        let model = match parse_definition(name, &definition.create) {
+            Ok(model) => model,
+            Err(reason) => return later(&reason),
+        };
+        let Some(on_target) = self.target.read_definition(target).await? else {
+            return later("the table does not exist on the target");
+        };
+        let on_target = match parse_definition(target, &on_target) {
+            Ok(model) => self.target.with_server_defaults(model),
+            Err(reason) => return later(&reason),
+        };
+        let Some(finder) = RowFinder::new(&self.target.with_server_defaults(model.clone())) else {
+            return later("the table no longer has a usable key");
+        };
+        let extracted = self.rules.extracted_columns(name)?;
+        let shared = extracted.is_empty() && self.is_shared(name, target).await?;
+        Ok(RowComparer::new(&model, &on_target, &extracted, &finder, self.compares_all_columns).map(
+            |comparer| TableComparer {
+                comparer,
+                shared,
+                compares_all_columns: self.compares_all_columns,
+                source: name.clone(),
+                target: target.clone(),
+            },
+        ))
+    }
+
+    /// Returns whether tables other than `name`, of any source, may write to `target`.
+    async fn is_shared(&mut self, name: &TableName, target: &TableName) -> Result<bool, Failure> {
+        if self.others.iter().any(|rules| rules.may_write_to(target)) {
+            return Ok(true);
+        }
+        let listed = match self.listed.take() {
+            Some(listed) => listed,
+            None => self.source.list_tables().await?,
+        };
+        let feeds = |other: &TableName| matches!(self.rules.target_of(other), Ok(Some(t)) if t == *target);
+        let shared = listed.iter().any(|other| other != name && feeds(other));
+        self.listed = Some(listed);
+        Ok(shared)
+    }
+
+    /// Records why a table cannot be compared at present. Its definitions are read again before the next
+    /// query.
+    pub fn record_obstacle(&mut self, number: u32, reason: String) {
+        if let Some(state) = self.states.get_mut(number as usize) {
+            state.comparable = None;
+            let since = state.obstacle.as_ref().map_or_else(Instant::now, |(since, ..)| *since);
+            state.obstacle = Some((since, reason, Instant::now()));
+        }
+    }
+
+    /// Records that the rows of a table could be read.
+    pub fn clear_obstacle(&mut self, number: u32) {
+        if let Some(state) = self.states.get_mut(number as usize) {
+            state.obstacle = None;
+        }
+    }
+
+    /// Counts `changes` changes of a table as not compared, for `reason`.
+    pub fn record_skipped(&mut self, number: u32, changes: u64, reason: &str) {
+        if let Some(state) = self.states.get_mut(number as usize).filter(|_| changes > 0) {
+            state.skipped.0 += changes;
+            if state.skipped.1 != reason {
+                state.skipped.1 = reason.to_owned();
+            }
+        }
+    }
+
+    /// Returns the state of up to [`MAX_REPORTED_TABLES`] tables for the validation report, with stopped
+    /// tables first. Tables that occur in `errors` include their column names.
+    pub fn to_report(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
+        let mut tables: Vec<ValidatedTable> =
+            self.states.iter().map(|state| state.to_report(errors)).collect();
+        tables.sort_by_key(|table| (!table.stopped, table.message.is_empty()));
+        tables.truncate(MAX_REPORTED_TABLES);
+        tables
+    }
+}
+
+impl TableState {
+    fn to_report(&self, errors: &[RowError]) -> ValidatedTable {
+        let mut messages = Vec::new();
+        messages.extend(self.stopped.clone());
+        messages.extend(
+            self.obstacle.as_ref().map(|(_, reason, _)| format!("the comparison is postponed: {reason}")),
+        );
+        if self.skipped.0 > 0 {
+            messages.push(format!("{} changes were not compared: {}", self.skipped.0, self.skipped.1));
+        }
+        if self.comparable.as_ref().is_some_and(|c| c.shared) {
+            messages.push("deletes are not validated, because a remaining row may belong to other tables with the same \
+             target".to_owned());
+        }
+        let source = self.source.quoted();
+        let differs = self.comparable.as_ref().filter(|_| errors.iter().any(|error| error.source == source));
+        ValidatedTable {
+            columns: differs.map(|table| table.comparer.column_names().to_vec()).unwrap_or_default(),
+            source,
+            target: self.target.quoted(),
+            stopped: self.stopped.is_some(),
+            message: messages.join("; "),
+        }
+    }
+}
