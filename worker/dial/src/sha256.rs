@@ -17,12 +17,15 @@ const REQUEST_PUBLIC_KEY: u8 = 0x01;
 /// an impersonated server.
 ///
 /// # Errors
-/// Fails if `key` is not a usable public key.
+/// Fails if `key` is not a public key, or is too short for the password.
 pub fn encrypt_password(password: &[u8], nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, String> {
     let zeroed = password.iter().chain(&[0]);
     let mixed: Vec<u8> = zeroed.zip(nonce.iter().cycle()).map(|(byte, mask)| byte ^ mask).collect();
-    mysql_common::crypto::encrypt(&mixed, key)
-        .map_err(|e| format!("cannot encrypt the password with the server's RSA public key: {e}"))
+    // The library reports both faults by panicking.
+    std::panic::catch_unwind(|| mysql_common::crypto::encrypt(&mixed, key)).map_err(|_| {
+        "cannot encrypt the password with the server's RSA public key: the key is malformed, or too short for the \
+         password".to_owned()
+    })
 }
 
 /// Returns the nonce if `packet`, which includes its header, is a request to switch to `sha256_password`.
@@ -47,4 +50,18 @@ pub(crate) async fn log_in(
     let ciphertext = encrypt_password(password, nonce, key).map_err(io::Error::other)?;
     send_payload(server, reply[3].wrapping_add(1), &ciphertext).await?;
     read_packet(server).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_public_key_is_an_error() {
+        let truncated = "-----BEGIN PUBLIC KEY-----\nMIIBIjAN\n-----END PUBLIC KEY-----\n";
+        for key in ["", "not a key", truncated] {
+            let error = encrypt_password(b"secret", &[1; NONCE_BYTES], key.as_bytes()).unwrap_err();
+            assert!(error.contains("RSA public key"), "{error}");
+        }
+    }
 }

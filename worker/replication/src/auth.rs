@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use driver_auth::packets::parse_parsec_salt;
-use driver_auth::scramble::{create_response_for_ed25519, create_response_for_parsec};
-use mysql_common::auth::plugins::caching_sha2_password::scramble_sha256;
-use mysql_common::auth::plugins::mysql_native_password::scramble_native;
+use mysql_common::packets::parse_parsec_salt;
+use mysql_common::scramble::{
+    create_response_for_ed25519, create_response_for_parsec, scramble_native, scramble_sha256,
+};
 
 use crate::{
     config::Password,

@@ -29,9 +29,9 @@ impl Reply {
 }
 
 fn row(values: Vec<Value>) -> Row {
-    let column = driver_rows::packets::Column::new(mysql_async::consts::ColumnType::MYSQL_TYPE_VAR_STRING);
+    let column = mysql_common::packets::Column::new(mysql_async::consts::ColumnType::MYSQL_TYPE_VAR_STRING);
     let columns = vec![column; values.len()];
-    driver_rows::row::new_row(values, columns.into())
+    mysql_common::row::new_row(values, columns.into())
 }
 
 /// One connection to a simulated target; dropping it closes it.
