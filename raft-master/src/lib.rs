@@ -18,6 +18,7 @@ pub mod metrics;
 pub mod node;
 pub mod options;
 pub mod overview;
+mod program;
 pub mod recover;
 pub mod server;
 pub mod settings;
@@ -25,3 +26,5 @@ pub mod status;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;
 pub mod vault;
+
+pub use program::main;

@@ -180,7 +180,7 @@ impl Server {
             () = stop => Ok(()),
             never = self.node.settings.security.watch_certificates() => match never {},
             // The simulation checks nothing that depends on the history.
-            never = history_recorder::maintain_history(&self.node), if !cfg!(feature = "simulation") => match never {},
+            never = history_recorder::maintain_history(&self.node), if !dm_net::is_simulated() => match never {},
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the server on the client port stopped unexpectedly: {ended:?}")))
             }

@@ -4,6 +4,8 @@ mod advice;
 mod binding;
 mod locks;
 mod relay;
-pub mod runtime;
+mod runtime;
 mod server;
 mod subtask;
+
+pub use runtime::{Args, main, run_on};

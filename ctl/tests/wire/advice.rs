@@ -43,7 +43,7 @@ fn every_command_recommended_by_an_error_parses() {
 fn collect_rust_files(dir: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() {
+        if path.is_dir() && !path.ends_with("tests") {
             collect_rust_files(&path, files);
         } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("advice.rs") {
             files.push(path);

@@ -43,3 +43,11 @@ pub use requests::track_request;
 pub use security::{CertificateStatus, Security};
 pub use serve::serve;
 pub use unknown_path::unknown_path;
+
+/// Returns whether this process runs in a simulated network, which is possible only in a build for tests.
+pub fn is_simulated() -> bool {
+    #[cfg(feature = "simulation")]
+    return simulation::installed().is_some();
+    #[cfg(not(feature = "simulation"))]
+    false
+}

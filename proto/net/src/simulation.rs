@@ -27,11 +27,6 @@ pub fn install(dial: fn(String) -> Connecting) {
     let _ = DIAL.set(dial);
 }
 
-/// Returns whether a simulated network is installed.
-pub fn active() -> bool {
-    DIAL.get().is_some()
-}
-
 /// Returns the connector of the simulated network, if one is installed.
 pub(crate) fn installed() -> Option<Dial> {
     DIAL.get().copied().map(Dial)

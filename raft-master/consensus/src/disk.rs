@@ -14,8 +14,7 @@ const OWNER_ONLY_MODE: u32 = 0o700;
 /// Runs disk operations on a thread that may block.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     // A simulation is single-threaded, and its file operations complete immediately.
-    #[cfg(feature = "simulation")]
-    if dm_net::simulation::active() {
+    if dm_net::is_simulated() {
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)

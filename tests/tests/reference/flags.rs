@@ -13,11 +13,8 @@ Every program and command prints this information with `--help`. As in DM, a lon
 #[test]
 fn flags_page_is_up_to_date() {
     let mut text = HEAD.to_owned();
-    let programs = [
-        dm_master::options::Options::command(),
-        dm_worker::runtime::Args::command(),
-        dmctl::args::Root::command(),
-    ];
+    let programs =
+        [dm_master::options::Options::command(), dm_worker::Args::command(), dmctl::args::Root::command()];
     programs.iter().for_each(|program| describe_command(program, &[], &mut text));
     assert_page_up_to_date("flags.md", &text);
 }

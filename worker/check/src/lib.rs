@@ -39,6 +39,7 @@ use dm_worker_core::{
     context::{ProfileCache, lane_count},
 };
 use dm_worker_db::failure::Failure;
+use futures::future::BoxFuture;
 
 use definition_cache::DefinitionCache;
 pub use items::CheckItems;
@@ -46,28 +47,33 @@ use items::PRE_CHECK_TIMEOUT;
 
 /// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
 /// Stores the target's profile in `checked_target`.
-pub async fn run_pre_check(request: &CheckRequest, checked_target: &ProfileCache) -> CheckResponse {
-    let mut items = CheckItems::default();
-    if tokio::time::timeout(PRE_CHECK_TIMEOUT, run_all_checks(request, checked_target, &mut items))
-        .await
-        .is_err()
-    {
-        items.fail(
-            "deadline",
-            &Failure::new(
-                Code::CheckOpenDatabase,
-                format!(
-                    "the pre-check timed out after {PRE_CHECK_TIMEOUT:?} for source {}",
-                    request.source_id
+pub fn run_pre_check<'a>(
+    request: &'a CheckRequest,
+    checked_target: &'a ProfileCache,
+) -> BoxFuture<'a, CheckResponse> {
+    Box::pin(async move {
+        let mut items = CheckItems::default();
+        if tokio::time::timeout(PRE_CHECK_TIMEOUT, run_all_checks(request, checked_target, &mut items))
+            .await
+            .is_err()
+        {
+            items.fail(
+                "deadline",
+                &Failure::new(
+                    Code::CheckOpenDatabase,
+                    format!(
+                        "the pre-check timed out after {PRE_CHECK_TIMEOUT:?} for source {}",
+                        request.source_id
+                    ),
+                )
+                .workaround(
+                    "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
+                     both to find slow or blocked queries. Then retry.",
                 ),
-            )
-            .workaround(
-                "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
-                 both to find slow or blocked queries. Then retry.",
-            ),
-        );
-    }
-    items.into_response()
+            );
+        }
+        items.into_response()
+    })
 }
 
 /// Runs every check that applies to the request, and adds the results to `items`.

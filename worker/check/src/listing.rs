@@ -11,24 +11,29 @@ use dm_worker_db::{
     failure::{Failure, from_mysql},
     source,
 };
+use futures::future::BoxFuture;
 
 use super::{items::PRE_CHECK_TIMEOUT, parse_subtasks};
 
 /// Handles a request to list a source's tables, with a timeout. An error is returned inside the response.
-pub async fn list_source_tables(request: &TablesRequest) -> TablesResponse {
-    let listed = match tokio::time::timeout(PRE_CHECK_TIMEOUT, query_table_routes(request)).await {
-        Ok(listed) => listed,
-        Err(_) => {
-            let message = format!(
-                "cannot list the tables of source {}: timed out after {PRE_CHECK_TIMEOUT:?}",
-                request.source_id
-            );
-            Err(Failure::new(Code::CheckOpenDatabase, message)
-                .workaround("Check that the source is reachable and not overloaded, then retry."))
-        }
-    };
-    listed
-        .unwrap_or_else(|failure| TablesResponse { error: Some(failure.error.into()), ..Default::default() })
+pub fn list_source_tables(request: &TablesRequest) -> BoxFuture<'_, TablesResponse> {
+    Box::pin(async move {
+        let listed = match tokio::time::timeout(PRE_CHECK_TIMEOUT, query_table_routes(request)).await {
+            Ok(listed) => listed,
+            Err(_) => {
+                let message = format!(
+                    "cannot list the tables of source {}: timed out after {PRE_CHECK_TIMEOUT:?}",
+                    request.source_id
+                );
+                Err(Failure::new(Code::CheckOpenDatabase, message)
+                    .workaround("Check that the source is reachable and not overloaded, then retry."))
+            }
+        };
+        listed.unwrap_or_else(|failure| TablesResponse {
+            error: Some(failure.error.into()),
+            ..Default::default()
+        })
+    })
 }
 
 /// Lists the source's databases and tables. If the request has a task, returns only the migrated tables, with

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use dm_proto::worker::AssignedCutover;
 use dm_worker_core::context::Process;
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 
 use super::{journal::Journal, protocol::Coordinator, steps::Steps};
@@ -30,35 +31,39 @@ impl DesiredCutover {
 }
 
 /// Coordinates a task's cutover until it is withdrawn or the process shuts down.
-pub async fn supervise_cutover(
+pub fn supervise_cutover(
     process: Arc<Process>,
     source_id: String,
     mut desired: watch::Receiver<Option<DesiredCutover>>,
-) {
-    while !process.stopping() {
-        let Some(first) = desired.borrow_and_update().clone() else { return };
-        let (records, record) = watch::channel(first.assigned.record.clone().unwrap_or_default());
-        let (assignments, assigned) = watch::channel(first.assigned.clone());
-        let (reporter, reported_source, epoch) = (Arc::clone(&process), source_id.clone(), first.epoch);
-        let journal = Journal::new(record, move |report| {
-            reporter.statuses.set_cutover(&reported_source, epoch, report)
-        });
-        let stop = process.shutdown.child_token();
-        let forward_assignments = async {
-            while let Some(Ok(())) = stop.run_until_cancelled(desired.changed()).await {
-                let next =
-                    desired.borrow().clone().filter(|next| next.coordinator_key() == first.coordinator_key());
-                let Some(DesiredCutover { assigned, .. }) = next else { break };
-                records.send_replace(assigned.record.clone().unwrap_or_default());
-                assignments.send_replace(assigned);
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        while !process.stopping() {
+            let Some(first) = desired.borrow_and_update().clone() else { return };
+            let (records, record) = watch::channel(first.assigned.record.clone().unwrap_or_default());
+            let (assignments, assigned) = watch::channel(first.assigned.clone());
+            let (reporter, reported_source, epoch) = (Arc::clone(&process), source_id.clone(), first.epoch);
+            let journal = Journal::new(record, move |report| {
+                reporter.statuses.set_cutover(&reported_source, epoch, report)
+            });
+            let stop = process.shutdown.child_token();
+            let forward_assignments = async {
+                while let Some(Ok(())) = stop.run_until_cancelled(desired.changed()).await {
+                    let next = desired
+                        .borrow()
+                        .clone()
+                        .filter(|next| next.coordinator_key() == first.coordinator_key());
+                    let Some(DesiredCutover { assigned, .. }) = next else { break };
+                    records.send_replace(assigned.record.clone().unwrap_or_default());
+                    assignments.send_replace(assigned);
+                }
+                stop.cancel();
+            };
+            let coordinator = Coordinator::new(journal, Steps::new(Arc::clone(&process), assigned));
+            tokio::join!(Box::pin(coordinator.run(stop.clone())), forward_assignments);
+            process.statuses.remove_cutover(&source_id, first.task());
+            if desired.has_changed().is_err() {
+                return;
             }
-            stop.cancel();
-        };
-        let coordinator = Coordinator::new(journal, Steps::new(Arc::clone(&process), assigned));
-        tokio::join!(Box::pin(coordinator.run(stop.clone())), forward_assignments);
-        process.statuses.remove_cutover(&source_id, first.task());
-        if desired.has_changed().is_err() {
-            return;
         }
-    }
+    })
 }

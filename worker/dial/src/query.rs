@@ -1,5 +1,6 @@
 //! Queries that return an error where the driver's own methods panic.
 
+use futures::future::BoxFuture;
 use mysql_async::prelude::{AsQuery, FromRow, Queryable};
 use mysql_async::{Conn, Error, Params, QueryResult, Result, Row, TextProtocol};
 
@@ -49,17 +50,17 @@ impl Query for Conn {
         Queryable::query_iter(self, sql)
     }
 
-    fn query_drop<'a, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> impl Future<Output = Result<()>> + Send {
-        Queryable::query_drop(self, sql)
+    async fn query_drop<'a, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> Result<()> {
+        discard_rows(self, &sql.as_query()).await
     }
 
     async fn query<'a, T: FromRow, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> Result<Vec<T>> {
-        let rows: Vec<Row> = Queryable::query(self, sql).await?;
+        let rows = all_rows(self, &sql.as_query()).await?;
         rows.into_iter().map(convert_row).collect()
     }
 
     async fn query_first<'a, T: FromRow, Q: AsQuery + 'a>(&'a mut self, sql: Q) -> Result<Option<T>> {
-        let row: Option<Row> = Queryable::query_first(self, sql).await?;
+        let row = first_row(self, &sql.as_query()).await?;
         row.map(convert_row).transpose()
     }
 
@@ -75,6 +76,21 @@ impl Query for Conn {
     fn ping(&mut self) -> impl Future<Output = Result<()>> + Send {
         Queryable::ping(self)
     }
+}
+
+// The next three functions are not generic, so the driver's code is compiled once instead of for each type of
+// statement in each calling crate.
+
+fn discard_rows<'a>(conn: &'a mut Conn, sql: &'a [u8]) -> BoxFuture<'a, Result<()>> {
+    Queryable::query_drop(conn, sql)
+}
+
+fn all_rows<'a>(conn: &'a mut Conn, sql: &'a [u8]) -> BoxFuture<'a, Result<Vec<Row>>> {
+    Queryable::query(conn, sql)
+}
+
+fn first_row<'a>(conn: &'a mut Conn, sql: &'a [u8]) -> BoxFuture<'a, Result<Option<Row>>> {
+    Queryable::query_first(conn, sql)
 }
 
 /// Converts a result row to `T`. The error names the columns and not their values, which may be user data.

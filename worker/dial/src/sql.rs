@@ -4,6 +4,7 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
 use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -39,26 +40,28 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
 
 /// Connects and authenticates. Uses the in-process proxy for TLS, and for the authentication plugins that the
 /// driver mishandles.
-async fn log_in(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
-    // Without these options the driver queries the server for them, which costs a round trip. Only the
-    // driver's pools use `wait_timeout`.
-    let builder =
-        OptsBuilder::from_opts(opts).max_allowed_packet(Some(MAX_ALLOWED_PACKET)).wait_timeout(Some(0));
-    let opts = Opts::from(builder);
-    let Some(tls) = tls else {
-        return match Conn::new(opts.clone()).await {
-            Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
-                connect_through_proxy(opts, None).await
-            }
-            // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
-            // original error.
-            Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
-                connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
-            }
-            connected => connected,
+fn log_in(opts: Opts, tls: Option<&Tls>) -> BoxFuture<'_, Result<Conn, Error>> {
+    Box::pin(async move {
+        // Without these options the driver queries the server for them, which costs a round trip. Only the
+        // driver's pools use `wait_timeout`.
+        let builder =
+            OptsBuilder::from_opts(opts).max_allowed_packet(Some(MAX_ALLOWED_PACKET)).wait_timeout(Some(0));
+        let opts = Opts::from(builder);
+        let Some(tls) = tls else {
+            return match Conn::new(opts.clone()).await {
+                Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
+                    connect_through_proxy(opts, None).await
+                }
+                // The driver may have truncated the nonce (see `signature`). If the retry fails too, return the
+                // original error.
+                Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
+                    connect_through_proxy(opts, None).await.map_err(|_| Error::Server(refusal))
+                }
+                connected => connected,
+            };
         };
-    };
-    connect_through_proxy(opts, Some(tls)).await
+        connect_through_proxy(opts, Some(tls)).await
+    })
 }
 
 /// Opens a connection through an in-process proxy, which performs the TLS upgrade, assists in authentication

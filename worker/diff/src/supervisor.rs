@@ -16,6 +16,7 @@ use dm_worker_core::{
     status::SubtaskStatus,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -46,45 +47,48 @@ impl LoadedSubtask {
 }
 
 /// Runs the diffs that the leader assigns to a subtask. Returns when the subtask's desired state is no longer published.
-pub async fn supervise_diffs(
+pub fn supervise_diffs(
     source_id: String,
     status: Arc<SubtaskStatus>,
     mut desired: watch::Receiver<Option<DesiredSubtask>>,
     loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>,
-) {
-    let diff_of =
-        |desired: &Option<DesiredSubtask>| desired.as_ref().and_then(|desired| desired.diff.clone());
-    let mut supervisor = Supervisor { status, desired: desired.clone(), loaded };
-    loop {
-        let diff = diff_of(&desired.borrow_and_update());
-        let id = diff.as_ref().map(|diff| diff.id);
-        let running = |id| DiffProgress {
-            id,
-            source: source_id.clone(),
-            stage: DiffStage::DiffRunning.into(),
-            ..DiffProgress::default()
-        };
-        supervisor.status.diff.reset(id.map(running));
-        if let Some(diff) = &diff {
-            let changed = async {
-                drop(
-                    desired
-                        .wait_for(|now| {
-                            diff_of(now).is_none_or(|now| (now.id, now.stopped) != (diff.id, diff.stopped))
-                        })
-                        .await,
-                )
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let diff_of =
+            |desired: &Option<DesiredSubtask>| desired.as_ref().and_then(|desired| desired.diff.clone());
+        let mut supervisor = Supervisor { status, desired: desired.clone(), loaded };
+        loop {
+            let diff = diff_of(&desired.borrow_and_update());
+            let id = diff.as_ref().map(|diff| diff.id);
+            let running = |id| DiffProgress {
+                id,
+                source: source_id.clone(),
+                stage: DiffStage::DiffRunning.into(),
+                ..DiffProgress::default()
             };
-            let outcome = tokio::select! {
-                outcome = Box::pin(supervisor.run_with_retries(diff)) => outcome,
-                () = changed => Ok(None),
-            };
-            supervisor.report_end(outcome);
+            supervisor.status.diff.reset(id.map(running));
+            if let Some(diff) = &diff {
+                let changed = async {
+                    drop(
+                        desired
+                            .wait_for(|now| {
+                                diff_of(now)
+                                    .is_none_or(|now| (now.id, now.stopped) != (diff.id, diff.stopped))
+                            })
+                            .await,
+                    )
+                };
+                let outcome = tokio::select! {
+                    outcome = Box::pin(supervisor.run_with_retries(diff)) => outcome,
+                    () = changed => Ok(None),
+                };
+                supervisor.report_end(outcome);
+            }
+            if desired.wait_for(|now| diff_of(now).map(|now| now.id) != id).await.is_err() {
+                return;
+            }
         }
-        if desired.wait_for(|now| diff_of(now).map(|now| now.id) != id).await.is_err() {
-            return;
-        }
-    }
+    })
 }
 
 struct Supervisor {

@@ -4,6 +4,7 @@ use dm_proto::{
     pb::{CutoverCheck, DiffObject, DiffObjectState},
 };
 use dm_worker_db::{failure::Failure, source};
+use futures::future::BoxFuture;
 
 use super::{
     compare::{ComparedObject, Comparison, Need, SourceObjects},
@@ -15,38 +16,41 @@ use crate::accounts::diff_accounts;
 
 /// Returns the number of objects that the task selects, and those that are not known to be equal. Triggers and
 /// events count only if the task has `switched`.
-pub async fn diff_objects(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
+pub fn diff_objects<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
     switched: bool,
-) -> Result<(u64, Vec<DiffObject>), Failure> {
-    let mut groups = subtask.objects.clone();
-    groups.retain(|group| switched || !matches!(group, ObjectGroup::Triggers | ObjectGroup::Events));
-    let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
-    let comparison = Box::pin(Comparison::read(&mut conn, &mut target, subtask, &groups)).await?;
-    let mut differences: Vec<DiffObject> = comparison.objects.iter().filter_map(difference).collect();
-    for key in &comparison.obsolete {
-        differences.push(entry(
-            key,
-            DiffObjectState::DiffObjectExtra,
-            "the source no longer has it".to_owned(),
-        ));
-    }
-    differences.extend(comparison.hidden.iter().map(|(group, problem)| DiffObject {
-        kind: group.as_str().trim_end_matches('s').to_owned(),
-        name: "*".to_owned(),
-        state: DiffObjectState::DiffObjectNotCompared.into(),
-        reason: with_advice(problem),
-    }));
-    let mut count = (comparison.objects.len() + comparison.obsolete.len() + comparison.hidden.len()) as u64;
-    if groups.contains(&ObjectGroup::Accounts) {
-        let definers = SourceObjects::definers(&mut conn, subtask).await?;
-        let (accounts, different) = Box::pin(diff_accounts(source, subtask, &definers)).await?;
-        count += accounts;
-        // A missing definer is the cause of other differences.
-        differences.splice(..0, different);
-    }
-    Ok((count, differences))
+) -> BoxFuture<'a, Result<(u64, Vec<DiffObject>), Failure>> {
+    Box::pin(async move {
+        let mut groups = subtask.objects.clone();
+        groups.retain(|group| switched || !matches!(group, ObjectGroup::Triggers | ObjectGroup::Events));
+        let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
+        let comparison = Box::pin(Comparison::read(&mut conn, &mut target, subtask, &groups)).await?;
+        let mut differences: Vec<DiffObject> = comparison.objects.iter().filter_map(difference).collect();
+        for key in &comparison.obsolete {
+            differences.push(entry(
+                key,
+                DiffObjectState::DiffObjectExtra,
+                "the source no longer has it".to_owned(),
+            ));
+        }
+        differences.extend(comparison.hidden.iter().map(|(group, problem)| DiffObject {
+            kind: group.as_str().trim_end_matches('s').to_owned(),
+            name: "*".to_owned(),
+            state: DiffObjectState::DiffObjectNotCompared.into(),
+            reason: with_advice(problem),
+        }));
+        let mut count =
+            (comparison.objects.len() + comparison.obsolete.len() + comparison.hidden.len()) as u64;
+        if groups.contains(&ObjectGroup::Accounts) {
+            let definers = SourceObjects::definers(&mut conn, subtask).await?;
+            let (accounts, different) = Box::pin(diff_accounts(source, subtask, &definers)).await?;
+            count += accounts;
+            // A missing definer is the cause of other differences.
+            differences.splice(..0, different);
+        }
+        Ok((count, differences))
+    })
 }
 
 fn difference(object: &ComparedObject) -> Option<DiffObject> {

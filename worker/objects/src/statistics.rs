@@ -5,6 +5,7 @@ use dm_dial::Query as _;
 use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{context::SubtaskContext, guards::MigratedTables, rules::Rules};
 use dm_worker_db::{connection::QueryTimeout, failure::Failure, source};
+use futures::future::BoxFuture;
 use mysql_async::{Conn, Error};
 use tracing::{info, warn};
 
@@ -27,12 +28,14 @@ type Histograms = BTreeMap<String, u32>;
 
 /// Analyses the tables that `rules` load, and builds the histograms that they have on the source. Errors are
 /// only logged, because statistics do not affect the data.
-pub async fn refresh_statistics(context: &SubtaskContext, rules: &Rules) {
-    if !context.subtask.objects.is_empty()
-        && let Err(failure) = Box::pin(analyze_tables(context, rules)).await
-    {
-        warn!(%failure, "run ANALYZE TABLE on the target before the switch");
-    }
+pub fn refresh_statistics<'a>(context: &'a SubtaskContext, rules: &'a Rules) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        if !context.subtask.objects.is_empty()
+            && let Err(failure) = Box::pin(analyze_tables(context, rules)).await
+        {
+            warn!(%failure, "run ANALYZE TABLE on the target before the switch");
+        }
+    })
 }
 
 async fn analyze_tables(context: &SubtaskContext, rules: &Rules) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ use dm_proto::{
 };
 use dm_worker_core::guards::{format_name_list, is_ignored};
 use dm_worker_db::{failure::Failure, source};
+use futures::future::BoxFuture;
 use mysql_async::Conn;
 use tracing::warn;
 
@@ -23,37 +24,45 @@ use super::{
 use crate::accounts::review_accounts;
 
 /// Returns the checklist's lines about objects and accounts. Changes nothing.
-pub async fn review_objects(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-) -> Result<Vec<CutoverCheck>, Failure> {
-    let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
-    let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
-    let (count, problems) = Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
-    lines.extend(problems);
-    if lines.is_empty() {
-        let message = match count {
-            0 => "the target lacks no view or stored program".to_owned(),
-            _ => format!("views and stored programs that are current or will be created: {count}"),
-        };
-        lines.push(CutoverCheck::passed(OBJECTS, message));
-    }
-    if subtask.objects.contains(&ObjectGroup::Accounts) {
-        let definers = SourceObjects::definers(&mut conn, subtask).await?;
-        lines.extend(Box::pin(review_accounts(source, subtask, &definers)).await?);
-    }
-    for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
-        line.set_state(CutoverCheckState::CutoverCheckWarning);
-    }
-    Ok(lines)
+pub fn review_objects<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+) -> BoxFuture<'a, Result<Vec<CutoverCheck>, Failure>> {
+    Box::pin(async move {
+        let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
+        let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
+        let (count, problems) = Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
+        lines.extend(problems);
+        if lines.is_empty() {
+            let message = match count {
+                0 => "the target lacks no view or stored program".to_owned(),
+                _ => format!("views and stored programs that are current or will be created: {count}"),
+            };
+            lines.push(CutoverCheck::passed(OBJECTS, message));
+        }
+        if subtask.objects.contains(&ObjectGroup::Accounts) {
+            let definers = SourceObjects::definers(&mut conn, subtask).await?;
+            lines.extend(Box::pin(review_accounts(source, subtask, &definers)).await?);
+        }
+        for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
+            line.set_state(CutoverCheckState::CutoverCheckWarning);
+        }
+        Ok(lines)
+    })
 }
 
 /// Returns what would keep the objects that a task selects from being migrated. Changes nothing.
-pub async fn preview_objects(source: &mut Conn, target: &mut Conn, subtask: &SubtaskConfig) -> Vec<Failure> {
-    match Box::pin(review_selected(source, target, subtask)).await {
-        Ok((_, problems)) => problems.iter().map(to_failure).collect(),
-        Err(failure) => vec![failure],
-    }
+pub fn preview_objects<'a>(
+    source: &'a mut Conn,
+    target: &'a mut Conn,
+    subtask: &'a SubtaskConfig,
+) -> BoxFuture<'a, Vec<Failure>> {
+    Box::pin(async move {
+        match Box::pin(review_selected(source, target, subtask)).await {
+            Ok((_, problems)) => problems.iter().map(to_failure).collect(),
+            Err(failure) => vec![failure],
+        }
+    })
 }
 
 /// Returns what would keep the selected accounts from being migrated. Changes nothing.
@@ -72,25 +81,30 @@ pub async fn preview_accounts(
 
 /// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
 /// triggers that the target lacks, in the order of their creation, after it has accepted each on a scratch table.
-pub async fn prepare_switch(source: &SourceConfig, subtask: &SubtaskConfig) -> Result<Vec<Trigger>, Failure> {
-    if subtask.objects.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut writer = Box::pin(ObjectWriter::open(source, subtask)).await?;
-    let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
-    let mut triggers: Vec<Trigger> =
-        comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
-    if is_ignored(subtask, ITEM) || !problems.iter().any(CutoverCheck::is_blocker) {
-        let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
-        problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
-    }
-    for problem in problems.iter().filter(|problem| problem.is_blocker()) {
-        if !is_ignored(subtask, ITEM) {
-            return Err(to_failure(problem));
+pub fn prepare_switch<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+) -> BoxFuture<'a, Result<Vec<Trigger>, Failure>> {
+    Box::pin(async move {
+        if subtask.objects.is_empty() {
+            return Ok(Vec::new());
         }
-        warn!(problem = problem.message, "ignoring an object that is not migrated");
-    }
-    Ok(triggers)
+        let mut writer = Box::pin(ObjectWriter::open(source, subtask)).await?;
+        let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
+        let mut triggers: Vec<Trigger> =
+            comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
+        if is_ignored(subtask, ITEM) || !problems.iter().any(CutoverCheck::is_blocker) {
+            let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
+            problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
+        }
+        for problem in problems.iter().filter(|problem| problem.is_blocker()) {
+            if !is_ignored(subtask, ITEM) {
+                return Err(to_failure(problem));
+            }
+            warn!(problem = problem.message, "ignoring an object that is not migrated");
+        }
+        Ok(triggers)
+    })
 }
 
 /// Returns the number of objects in the groups that the task selects, and their problems.

@@ -25,6 +25,7 @@ use dm_worker_db::{
     failure::{Failure, RetryPolicy},
     source::{self, read_binlog_status},
 };
+use futures::future::BoxFuture;
 use tokio::{
     sync::MutexGuard,
     time::{sleep, timeout},
@@ -54,45 +55,49 @@ fn live_groups(context: &SubtaskContext) -> BTreeSet<ObjectGroup> {
 }
 
 /// Copies the objects once, for a task that does not replicate the binlog. Fails only if a server is unreachable.
-pub async fn copy_objects(context: &SubtaskContext) -> Result<(), Failure> {
-    if !live_groups(context).is_empty() {
-        report(context, &Box::pin(update_target(context)).await?);
-    }
-    Ok(())
+pub fn copy_objects(context: &SubtaskContext) -> BoxFuture<'_, Result<(), Failure>> {
+    Box::pin(async move {
+        if !live_groups(context).is_empty() {
+            report(context, &Box::pin(update_target(context)).await?);
+        }
+        Ok(())
+    })
 }
 
 /// Updates the target whenever the stream has read a change. From its first poll on, `synced` waits for these
 /// updates. Returns only if the task selects no such objects.
-pub async fn keep_objects_current(context: &SubtaskContext) {
-    let (guards, mut known) = (&context.status.guards, Vec::new());
-    if live_groups(context).is_empty() {
-        guards.objects.set_applied(guards.objects.changes());
-        return report(context, &[]);
-    }
-    guards.objects.count_change();
-    loop {
-        let (changes, began) = (guards.objects.changes(), Instant::now());
-        match Box::pin(update_and_confirm(context, &known)).await {
-            Ok(problems) => {
-                known = problems;
-                report(context, &known);
-                guards.objects.set_applied(changes);
-                guards.request_check();
+pub fn keep_objects_current(context: &SubtaskContext) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let (guards, mut known) = (&context.status.guards, Vec::new());
+        if live_groups(context).is_empty() {
+            guards.objects.set_applied(guards.objects.changes());
+            return report(context, &[]);
+        }
+        guards.objects.count_change();
+        loop {
+            let (changes, began) = (guards.objects.changes(), Instant::now());
+            match Box::pin(update_and_confirm(context, &known)).await {
+                Ok(problems) => {
+                    known = problems;
+                    report(context, &known);
+                    guards.objects.set_applied(changes);
+                    guards.request_check();
+                }
+                Err(failure) => {
+                    known = vec![from_failure(&failure)];
+                    report(context, &known);
+                }
             }
-            Err(failure) => {
-                known = vec![from_failure(&failure)];
-                report(context, &known);
+            let interval = match (known.iter().any(CutoverCheck::is_blocker), known.is_empty()) {
+                (true, _) => (began.elapsed() * RETRY_BACKOFF).clamp(RETRY_INTERVAL, MAX_RETRY_INTERVAL),
+                (false, false) => MAX_RETRY_INTERVAL,
+                (false, true) => REFRESH_INTERVAL,
+            };
+            if timeout(interval, guards.objects.changed_since(changes)).await.is_ok() {
+                sleep(SETTLE_TIME).await;
             }
         }
-        let interval = match (known.iter().any(CutoverCheck::is_blocker), known.is_empty()) {
-            (true, _) => (began.elapsed() * RETRY_BACKOFF).clamp(RETRY_INTERVAL, MAX_RETRY_INTERVAL),
-            (false, false) => MAX_RETRY_INTERVAL,
-            (false, true) => REFRESH_INTERVAL,
-        };
-        if timeout(interval, guards.objects.changed_since(changes)).await.is_ok() {
-            sleep(SETTLE_TIME).await;
-        }
-    }
+    })
 }
 
 /// Updates the target. The source's catalog is ahead of the stream, so a new problem counts only if it is still
@@ -175,37 +180,39 @@ fn changes_accounts(sql: &str) -> bool {
 
 /// Drops the migrated objects that would obstruct a DDL event: a view whose name a table takes, and the objects of
 /// a dropped database. The returned lock keeps them from being created again before the event is applied.
-pub async fn release_names<'a>(
-    context: &'a SubtaskContext,
-    rules: &Rules,
-    statement: &Statement,
-) -> Result<Option<MutexGuard<'a, ()>>, Failure> {
-    let (subtask, objects) = (&context.subtask, &context.status.guards.objects);
-    let names = if subtask.objects.is_empty() { Vec::new() } else { needed_names(rules, statement)? };
-    if names.is_empty() {
-        return Ok(None);
-    }
-    let lock = objects.names.lock().await;
-    let mut shared = context.target_connection.clone();
-    let records = TARGET_TIMEOUT.query(WRITE_ERROR, read_records(&mut shared, subtask)).await?;
-    if obstacles(&records, &subtask.source_id, &names, str::to_lowercase).is_empty() {
-        return Ok(Some(lock));
-    }
-    let mut target = connect_target(subtask).await?;
-    let dropping = async {
-        let facts = ServerFacts::read(&mut target).await?;
-        for key in obstacles(&records, &subtask.source_id, &names, |name| facts.stored_name(name)) {
-            drop_object(&mut target, key).await?;
-            delete_record(&mut target, subtask, key).await?;
+pub fn release_names<'context: 'a, 'a>(
+    context: &'context SubtaskContext,
+    rules: &'a Rules,
+    statement: &'a Statement,
+) -> BoxFuture<'a, Result<Option<MutexGuard<'context, ()>>, Failure>> {
+    Box::pin(async move {
+        let (subtask, objects) = (&context.subtask, &context.status.guards.objects);
+        let names = if subtask.objects.is_empty() { Vec::new() } else { needed_names(rules, statement)? };
+        if names.is_empty() {
+            return Ok(None);
         }
-        Ok(())
-    };
-    TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(dropping)).await?;
-    if !live_groups(context).is_empty() {
-        // The source may have the objects again by now.
-        objects.count_change();
-    }
-    Ok(Some(lock))
+        let lock = objects.names.lock().await;
+        let mut shared = context.target_connection.clone();
+        let records = TARGET_TIMEOUT.query(WRITE_ERROR, read_records(&mut shared, subtask)).await?;
+        if obstacles(&records, &subtask.source_id, &names, str::to_lowercase).is_empty() {
+            return Ok(Some(lock));
+        }
+        let mut target = connect_target(subtask).await?;
+        let dropping = async {
+            let facts = ServerFacts::read(&mut target).await?;
+            for key in obstacles(&records, &subtask.source_id, &names, |name| facts.stored_name(name)) {
+                drop_object(&mut target, key).await?;
+                delete_record(&mut target, subtask, key).await?;
+            }
+            Ok(())
+        };
+        TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(dropping)).await?;
+        if !live_groups(context).is_empty() {
+            // The source may have the objects again by now.
+            objects.count_change();
+        }
+        Ok(Some(lock))
+    })
 }
 
 /// Returns the target's names of the tables that a statement creates, and of the databases that it drops.

@@ -2,8 +2,9 @@
 mod app;
 mod args;
 mod driver_memory;
+mod program;
 mod registration;
 
-pub use app::{SHUTDOWN_TIMEOUT, run, run_on};
+pub use app::run_on;
 pub use args::Args;
-pub use driver_memory::limit_driver_memory;
+pub use program::main;

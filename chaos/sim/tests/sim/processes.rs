@@ -14,7 +14,7 @@ use dm_proto::{
     raft::{PutSource, SetStage, StartTask, command::Body},
     worker::Stage,
 };
-use dm_worker::runtime::run_on;
+use dm_worker::run_on;
 use dm_worker_core::context::AuthorityStore;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;

@@ -11,7 +11,7 @@ use dm_proto::{
 };
 use dm_worker_core::context::Process;
 use dm_worker_db::failure::Failure;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future::BoxFuture, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{findings::Findings, hazards, retention, source, target};
@@ -25,29 +25,32 @@ const MAX_CONCURRENT_TARGETS: usize = 4;
 
 /// Runs the `doctor` checks for a source and its tasks. If the request names no source, checks no database
 /// and only describes this worker process.
-pub async fn run_doctor(process: &Process, request: &ExamineRequest) -> ExamineResponse {
-    let facts = process_facts(&process.security, &process.settings.worker_addr);
-    let mut response = ExamineResponse { process: Some(facts), ..Default::default() };
-    if request.source_id.is_empty() {
-        return response;
-    }
-    let mut source_findings = Findings::new(format!("source {}", request.source_id));
-    let target_findings = diagnose_databases(request, &mut source_findings).await.unwrap_or_else(|failure| {
-        source_findings.record_outcome(Some(Err(failure)), SERVER_CHECK_TIMEOUT);
-        Vec::new()
-    });
-    response.examined.extend(source_findings.description);
-    response.findings.extend(
-        source_findings
-            .list
-            .into_iter()
-            .map(|finding| Finding { source: request.source_id.clone(), ..finding }),
-    );
-    for findings in target_findings {
-        response.examined.extend(findings.description);
-        response.findings.extend(findings.list);
-    }
-    response
+pub fn run_doctor<'a>(process: &'a Process, request: &'a ExamineRequest) -> BoxFuture<'a, ExamineResponse> {
+    Box::pin(async move {
+        let facts = process_facts(&process.security, &process.settings.worker_addr);
+        let mut response = ExamineResponse { process: Some(facts), ..Default::default() };
+        if request.source_id.is_empty() {
+            return response;
+        }
+        let mut source_findings = Findings::new(format!("source {}", request.source_id));
+        let target_findings =
+            diagnose_databases(request, &mut source_findings).await.unwrap_or_else(|failure| {
+                source_findings.record_outcome(Some(Err(failure)), SERVER_CHECK_TIMEOUT);
+                Vec::new()
+            });
+        response.examined.extend(source_findings.description);
+        response.findings.extend(
+            source_findings
+                .list
+                .into_iter()
+                .map(|finding| Finding { source: request.source_id.clone(), ..finding }),
+        );
+        for findings in target_findings {
+            response.examined.extend(findings.description);
+            response.findings.extend(findings.list);
+        }
+        response
+    })
 }
 
 /// Checks the source and all targets. Adds to `source_findings`, and returns the findings for each task's

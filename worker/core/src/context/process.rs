@@ -92,9 +92,14 @@ impl Process {
     /// Returns the capacity and free space of the data or relay disk, whichever has less free. Ignores
     /// missing directories, and returns `None` in a simulation, which must be deterministic.
     pub fn disk_space(&self) -> Option<Disk> {
+        // A real disk would make two simulations of one seed differ.
+        if dm_net::is_simulated() {
+            return None;
+        }
         let directories = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
-        let directories = directories.into_iter().flatten().filter(|_| !cfg!(feature = "simulation"));
         let space = directories
+            .into_iter()
+            .flatten()
             .filter_map(|directory| DiskSpace::for_path(directory).ok())
             .min_by_key(|space| space.available)?;
         Some(Disk { bytes: space.capacity, free_bytes: space.available })

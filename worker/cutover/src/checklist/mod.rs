@@ -15,6 +15,7 @@ use dm_proto::{
 use dm_worker_core::context::Process;
 use dm_worker_db::{connection::QueryTimeout, failure::Failure};
 use dm_worker_objects::review_objects;
+use futures::future::BoxFuture;
 
 pub use self::{
     closing::plan_opening,
@@ -37,25 +38,30 @@ pub struct Checklist {
 }
 
 /// Runs the checklist of `--dry-run`. A check that cannot be completed is a blocker.
-pub async fn check_cutover(process: &Process, assigned: &AssignedCutover) -> CheckCutoverResponse {
-    let record = assigned.record.clone().unwrap_or_default();
-    let checked = TIMEOUT.run("cannot check the servers", async {
-        let topology = Topology::parse(assigned)?;
-        let Checklist { checks, plan, .. } =
-            Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, true)).await?;
-        Ok(CheckCutoverResponse {
-            checks,
-            servers: plan.to_wire(&topology),
-            plan_digest: plan.digest(&topology),
-        })
-    });
-    let mut response = checked.await.unwrap_or_else(|failure| CheckCutoverResponse {
-        checks: vec![blocker("servers", &failure)],
-        ..Default::default()
-    });
-    let task = record.cutover.unwrap_or_default().task;
-    response.checks.iter_mut().for_each(|check| check.advice = with_task(&check.advice, &task));
-    response
+pub fn check_cutover<'a>(
+    process: &'a Process,
+    assigned: &'a AssignedCutover,
+) -> BoxFuture<'a, CheckCutoverResponse> {
+    Box::pin(async move {
+        let record = assigned.record.clone().unwrap_or_default();
+        let checked = TIMEOUT.run("cannot check the servers", async {
+            let topology = Topology::parse(assigned)?;
+            let Checklist { checks, plan, .. } =
+                Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, true)).await?;
+            Ok(CheckCutoverResponse {
+                checks,
+                servers: plan.to_wire(&topology),
+                plan_digest: plan.digest(&topology),
+            })
+        });
+        let mut response = checked.await.unwrap_or_else(|failure| CheckCutoverResponse {
+            checks: vec![blocker("servers", &failure)],
+            ..Default::default()
+        });
+        let task = record.cutover.unwrap_or_default().task;
+        response.checks.iter_mut().for_each(|check| check.advice = with_task(&check.advice, &task));
+        response
+    })
 }
 
 impl Checklist {

@@ -10,6 +10,7 @@ use dm_proto::{
     config::{DatabaseTls, Endpoint},
     error::{Code, Scope},
 };
+use futures::future::BoxFuture;
 use mysql_async::{Conn, OptsBuilder};
 
 pub use self::{
@@ -53,18 +54,20 @@ pub async fn connect_for_scan(server: &Endpoint, scope: Scope, description: &str
     connect_with(server, scope, description, &settings).await
 }
 
-async fn connect_with(
-    server: &Endpoint,
+fn connect_with<'a>(
+    server: &'a Endpoint,
     scope: Scope,
-    description: &str,
-    settings: &[&str],
-) -> Result<Conn, Failure> {
-    let message = format!("cannot connect to {description} at {}:{}", server.host, server.port);
-    QueryTimeout::new(scope, CONNECT_TIMEOUT)
-        .with_code(Code::DatabaseOpen)
-        .query(&message, open_with(server, settings))
-        .await
-        .map(|session| session.conn)
+    description: &'a str,
+    settings: &'a [&'a str],
+) -> BoxFuture<'a, Result<Conn, Failure>> {
+    Box::pin(async move {
+        let message = format!("cannot connect to {description} at {}:{}", server.host, server.port);
+        QueryTimeout::new(scope, CONNECT_TIMEOUT)
+            .with_code(Code::DatabaseOpen)
+            .query(&message, open_with(server, settings))
+            .await
+            .map(|session| session.conn)
+    })
 }
 
 /// Opens a connection like [`open`], and also returns the session variables that the account may not set.
@@ -72,17 +75,22 @@ pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Ses
     open_with(server, &[SESSION_SETTINGS]).await
 }
 
-async fn open_with(server: &Endpoint, settings: &[&str]) -> mysql_async::Result<dm_dial::Session> {
-    let settings: Vec<String> = settings.iter().copied().map(str::to_owned).collect();
-    let opts = OptsBuilder::default()
-        .ip_or_hostname(server.host.clone())
-        .tcp_port(server.port)
-        .user(Some(server.user.clone()))
-        .pass(Some(server.password.expose().to_owned()))
-        .prefer_socket(false)
-        .tcp_keepalive(Some(Duration::from_secs(5)))
-        .stmt_cache_size(0);
-    Box::pin(dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &settings)).await
+fn open_with<'a>(
+    server: &'a Endpoint,
+    settings: &'a [&'a str],
+) -> BoxFuture<'a, mysql_async::Result<dm_dial::Session>> {
+    Box::pin(async move {
+        let settings: Vec<String> = settings.iter().copied().map(str::to_owned).collect();
+        let opts = OptsBuilder::default()
+            .ip_or_hostname(server.host.clone())
+            .tcp_port(server.port)
+            .user(Some(server.user.clone()))
+            .pass(Some(server.password.expose().to_owned()))
+            .prefer_socket(false)
+            .tcp_keepalive(Some(Duration::from_secs(5)))
+            .stmt_cache_size(0);
+        dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &settings).await
+    })
 }
 
 /// MySQL's `ER_BAD_DB_ERROR`.

@@ -22,6 +22,7 @@ use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, RetryPolicy},
 };
+use futures::future::BoxFuture;
 use tracing::info;
 
 use self::{directory::DumpWriter, table::TableFileWriter};
@@ -43,24 +44,26 @@ struct DumpTable {
 
 /// Dumps the source's tables and reports the progress. An interrupted dump starts from scratch, because its
 /// snapshot is gone.
-pub async fn dump(context: &SubtaskContext) -> Result<UnitEnd, Failure> {
-    context.status.set_stage(Stage::Running);
-    context.status.set_failure(None);
-    let progress = Progress::new();
-    let reporter = async {
-        loop {
-            context.status.set_load(progress.report(u64::MAX));
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
-        }
-    };
-    let end = tokio::select! {
-        biased;
-        () = context.drain.cancelled() => Ok(UnitEnd::Drained),
-        end = write_dump(context, &progress) => end.map(|()| UnitEnd::Finished),
-        () = reporter => Ok(UnitEnd::Drained),
-    };
-    context.status.set_load(progress.report(u64::MAX));
-    end
+pub fn dump(context: &SubtaskContext) -> BoxFuture<'_, Result<UnitEnd, Failure>> {
+    Box::pin(async move {
+        context.status.set_stage(Stage::Running);
+        context.status.set_failure(None);
+        let progress = Progress::new();
+        let reporter = async {
+            loop {
+                context.status.set_load(progress.report(u64::MAX));
+                tokio::time::sleep(PROGRESS_INTERVAL).await;
+            }
+        };
+        let end = tokio::select! {
+            biased;
+            () = context.drain.cancelled() => Ok(UnitEnd::Drained),
+            end = write_dump(context, &progress) => end.map(|()| UnitEnd::Finished),
+            () = reporter => Ok(UnitEnd::Drained),
+        };
+        context.status.set_load(progress.report(u64::MAX));
+        end
+    })
 }
 
 /// Opens a snapshot, and writes all definitions and rows to the dump directory.

@@ -27,6 +27,7 @@ use dm_proto::{
     pb,
 };
 use dm_worker_db::failure::Failure;
+use futures::future::BoxFuture;
 
 pub use self::{
     account::Account,
@@ -39,12 +40,12 @@ use self::{report::Progress, snapshot::Connections};
 /// the task has created and that are still locked. Returns the checklist lines for whatever still differs.
 ///
 /// Users are created locked. Concurrent calls for one task wait for each other, also across workers.
-pub async fn copy_accounts(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-    definers: &BTreeSet<Account>,
-) -> Result<Vec<pb::CutoverCheck>, Failure> {
-    Box::pin(async {
+pub fn copy_accounts<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+    definers: &'a BTreeSet<Account>,
+) -> BoxFuture<'a, Result<Vec<pb::CutoverCheck>, Failure>> {
+    Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         // Lock before reading the source, so that an older state never overwrites a newer state.
         ledger::lock(&mut servers.target, subtask).await?;
@@ -55,32 +56,30 @@ pub async fn copy_accounts(
         let refusals = apply::converge(&mut servers.target, &mut snapshot).await?;
         servers.checklist(&snapshot, Progress::Applied(&refusals)).await
     })
-    .await
 }
 
 /// Returns the checklist lines that [`copy_accounts`] is expected to leave, and changes nothing.
-pub async fn review_accounts(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-    definers: &BTreeSet<Account>,
-) -> Result<Vec<pb::CutoverCheck>, Failure> {
-    Box::pin(async {
+pub fn review_accounts<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+    definers: &'a BTreeSet<Account>,
+) -> BoxFuture<'a, Result<Vec<pb::CutoverCheck>, Failure>> {
+    Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         match servers.read(subtask, definers).await? {
             Ok(snapshot) => servers.checklist(&snapshot, Progress::Planned).await,
             Err(blockers) => Ok(blockers),
         }
     })
-    .await
 }
 
 /// Returns the number of compared accounts, and those that are not known to be equal. Locks are not compared.
-pub async fn diff_accounts(
-    source: &SourceConfig,
-    subtask: &SubtaskConfig,
-    definers: &BTreeSet<Account>,
-) -> Result<(u64, Vec<pb::DiffObject>), Failure> {
-    Box::pin(async {
+pub fn diff_accounts<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+    definers: &'a BTreeSet<Account>,
+) -> BoxFuture<'a, Result<(u64, Vec<pb::DiffObject>), Failure>> {
+    Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         Ok(match servers.read(subtask, definers).await? {
             Ok(snapshot) => {
@@ -90,5 +89,4 @@ pub async fn diff_accounts(
             Err(blockers) => (0, blockers.iter().map(report::not_compared).collect()),
         })
     })
-    .await
 }

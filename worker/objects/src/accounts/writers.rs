@@ -2,6 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
+use futures::future::BoxFuture;
 use mysql_async::{Conn, Result};
 
 use super::{
@@ -32,22 +33,24 @@ pub struct Login {
 /// without a table name stands for every table of a database.
 ///
 /// Fails with the server's error unless the account has SELECT on `mysql.*`. The caller must apply a timeout.
-pub async fn read_logins(conn: &mut Conn, tables: &[TableName]) -> Result<Vec<Login>> {
-    let catalog = Box::pin(AccountCatalog::read(conn)).await?;
-    let writers = Box::pin(find_writers(conn, &catalog, tables)).await?;
-    let users = catalog.accounts.iter().filter(|(account, _)| !catalog.is_mariadb_role(account));
-    let logins = users.map(|(account, definition)| {
-        let mut rights =
-            catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
-        Login {
-            account: account.clone(),
-            locked: definition.locked,
-            can_write: writers.contains(account),
-            is_system: account.is_system(),
-            has_system_user: rights.any(|right| right.global_name() == Some("SYSTEM_USER")),
-        }
-    });
-    Ok(logins.collect())
+pub fn read_logins<'a>(conn: &'a mut Conn, tables: &'a [TableName]) -> BoxFuture<'a, Result<Vec<Login>>> {
+    Box::pin(async move {
+        let catalog = Box::pin(AccountCatalog::read(conn)).await?;
+        let writers = Box::pin(find_writers(conn, &catalog, tables)).await?;
+        let users = catalog.accounts.iter().filter(|(account, _)| !catalog.is_mariadb_role(account));
+        let logins = users.map(|(account, definition)| {
+            let mut rights =
+                catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
+            Login {
+                account: account.clone(),
+                locked: definition.locked,
+                can_write: writers.contains(account),
+                is_system: account.is_system(),
+                has_system_user: rights.any(|right| right.global_name() == Some("SYSTEM_USER")),
+            }
+        });
+        Ok(logins.collect())
+    })
 }
 
 /// Returns the users and roles that can change one of `tables`.

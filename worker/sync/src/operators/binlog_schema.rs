@@ -19,67 +19,73 @@ use dm_worker_core::{
     target_server::{TargetCatalog, errors::target_failure},
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
+use futures::future::BoxFuture;
 
 use super::given_definition::GivenDefinition;
 use crate::start::unfinished_ddl::resolve_pending_definitions;
 
 /// Shows, sets or removes a table definition in the checkpoint, and returns the resulting definition. The
 /// subtask must not be running, and `attachment` must be newly opened.
-pub async fn edit_definition(
-    context: &SubtaskContext,
-    attachment: &Attachment,
-    resume: &ResumeState,
-    request: &DefinitionRequest,
-) -> Result<String, Failure> {
-    let Some(checkpoint) = &resume.checkpoint else {
-        return Err(Failure::new(
-            Code::WorkerStage,
-            "cannot access the stored table definitions: the task has not started to replicate the binlog",
-        )
-        .workaround("Retry the command after the task has started to replicate the binlog."));
-    };
-    let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
-    let pending = before.pending.clone();
-    let (mut stored, ran) = resolve_pending_definitions(before, &resume.executed);
-    stored.pending = pending.filter(|_| !ran);
-    let name = TableName::new(&request.schema, &request.table);
-    let text = match request.op() {
-        DefinitionOp::DefinitionShow => return format_stored_definition(&stored, &name),
-        DefinitionOp::DefinitionSet => {
-            let create = requested_definition(context, request, &name).await?;
-            let mut given = StoredTable::from_create(&name, create);
-            if !request.from_source {
-                let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
-                let (executed, is_from_target) = (&resume.executed, request.from_target);
-                given =
-                    Box::pin(GivenDefinition { context, executed, tracked, given, is_from_target }.check())
-                        .await?;
-            }
-            stored.tables.retain(|t| t.name() != name);
-            stored.tables.push(Arc::new(given));
-            format_stored_definition(&stored, &name)?
-        }
-        DefinitionOp::DefinitionRemove => {
-            // A missing definition is not an error: in both cases it is read from the source when the next
-            // row arrives.
-            stored.tables.retain(|t| t.name() != name);
-            String::new()
-        }
-        DefinitionOp::DefinitionInvalid => {
+pub fn edit_definition<'a>(
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
+    resume: &'a ResumeState,
+    request: &'a DefinitionRequest,
+) -> BoxFuture<'a, Result<String, Failure>> {
+    Box::pin(async move {
+        let Some(checkpoint) = &resume.checkpoint else {
             return Err(Failure::new(
-                Code::InvalidOperation,
-                "the binlog-schema request does not specify an operation",
+                Code::WorkerStage,
+                "cannot access the stored table definitions: the task has not started to replicate the binlog",
             )
-            .workaround("Use the same version of dmctl, dm-master and dm-worker, then retry the command."));
-        }
-    };
-    let mut update = CheckpointUpdate::default();
-    at_target.changes_to(Some(&stored), attachment.max_packet()).add_to(&mut update);
-    attachment
-        .checkpoint(update)
-        .await
-        .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
-    Ok(text)
+            .workaround("Retry the command after the task has started to replicate the binlog."));
+        };
+        let (before, at_target) = PersistedDefinitions::from_checkpoint(checkpoint)?;
+        let pending = before.pending.clone();
+        let (mut stored, ran) = resolve_pending_definitions(before, &resume.executed);
+        stored.pending = pending.filter(|_| !ran);
+        let name = TableName::new(&request.schema, &request.table);
+        let text = match request.op() {
+            DefinitionOp::DefinitionShow => return format_stored_definition(&stored, &name),
+            DefinitionOp::DefinitionSet => {
+                let create = requested_definition(context, request, &name).await?;
+                let mut given = StoredTable::from_create(&name, create);
+                if !request.from_source {
+                    let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
+                    let (executed, is_from_target) = (&resume.executed, request.from_target);
+                    given = Box::pin(
+                        GivenDefinition { context, executed, tracked, given, is_from_target }.check(),
+                    )
+                    .await?;
+                }
+                stored.tables.retain(|t| t.name() != name);
+                stored.tables.push(Arc::new(given));
+                format_stored_definition(&stored, &name)?
+            }
+            DefinitionOp::DefinitionRemove => {
+                // A missing definition is not an error: in both cases it is read from the source when the next
+                // row arrives.
+                stored.tables.retain(|t| t.name() != name);
+                String::new()
+            }
+            DefinitionOp::DefinitionInvalid => {
+                return Err(Failure::new(
+                    Code::InvalidOperation,
+                    "the binlog-schema request does not specify an operation",
+                )
+                .workaround(
+                    "Use the same version of dmctl, dm-master and dm-worker, then retry the command.",
+                ));
+            }
+        };
+        let mut update = CheckpointUpdate::default();
+        at_target.changes_to(Some(&stored), attachment.max_packet()).add_to(&mut update);
+        attachment
+            .checkpoint(update)
+            .await
+            .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
+        Ok(text)
+    })
 }
 
 /// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used
