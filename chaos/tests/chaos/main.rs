@@ -1,12 +1,10 @@
 //! Injects faults into real servers and processes under continuous writes. Afterwards all tables must match,
 //! including one without a key. Negative controls show that the checks detect damage.
-//!
-//! The programs must be built with their test switches, as `tests/run.sh` does: `cargo build --bins
-//! --workspace --features dm-worker/test-switches,dm-master/test-switches`.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod attack;
 mod controls;
+mod cutover_faults;
 mod demo;
 mod diff;
 mod failpoints;

@@ -5,7 +5,7 @@ use encoding_rs::Encoding;
 
 use crate::charset::normalise_charset;
 
-/// Decodes one character set exactly as the servers do. `tests/oracle` compares every character.
+/// Decodes one character set exactly as the servers do. `tests/schema/oracle` compares every character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transcoder {
     /// The text is already UTF-8.

@@ -5,7 +5,7 @@
 //! retries; the target protocol, including its SQL; and gRPC and HTTP/2.
 //!
 //! These parts are simulated: the network (`net/`), clocks and randomness (`machine.rs`, `hosts.rs`), the
-//! Raft log's disk (`dm_consensus::MemoryLog` instead of sled), the target server (`target/`), and the source
+//! Raft log's disk (`dm_consensus::MemoryLog` instead of sled), the target server (`target_server/`), and the source
 //! with the sync unit that reads it (`source.rs`). The members' small files (snapshots, stamp, authority) are
 //! real. The product syncs them before it continues, so a crash cannot lose them.
 //!
@@ -21,7 +21,7 @@ mod processes;
 mod runner;
 mod source;
 mod switch;
-mod target;
+mod target_server;
 mod world;
 
 use runner::{Outcome, replay_line, run_all, run_one};

@@ -10,7 +10,7 @@ use dm_target::ExecutedSet;
 use crate::{
     processes::MasterHandle,
     source::sources,
-    target::{Row, Value, database, number},
+    target_server::{Row, Value, database, number},
 };
 
 #[derive(Default)]

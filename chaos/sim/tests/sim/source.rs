@@ -253,7 +253,7 @@ fn append_transaction(source: &str, [n, key, before]: [u64; 3], batch: &mut Batc
 
 /// Creates the data tables on the simulated target.
 pub fn create_tables() {
-    let mut database = crate::target::database();
+    let mut database = crate::target_server::database();
     database.tables.create("db.ledger", Vec::new());
     database.tables.create("db.hot", vec!["source".to_owned(), "k".to_owned()]);
 }

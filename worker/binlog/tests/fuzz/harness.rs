@@ -35,7 +35,7 @@ pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut
         ran += 1;
         if outcome.is_err() || used > bound {
             eprintln!(
-                "repeat it with: RAFT_DM_FUZZ_SEED={seed} cargo test -p {package} --test fuzz {target}"
+                "repeat it with: RAFT_DM_FUZZ_SEED={seed} ./tests/run.sh -p {package} {target}"
             );
         }
         if let Err(panic) = outcome {

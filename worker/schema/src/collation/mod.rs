@@ -4,7 +4,7 @@
 //! Folding keeps ideographs and the characters that have the weight of an ASCII letter or digit ('á' becomes
 //! `a`, 'ß' `ss`, '٣' `3`), and drops all others. The weights of a string are the concatenated weights of its
 //! characters, so equal strings keep the same parts. `folds.tsv` is generated from real servers, and
-//! `tests/oracle/collations.rs` verifies every character under every listed collation.
+//! `tests/schema/oracle/collations.rs` verifies every character under every listed collation.
 
 mod known;
 mod text;

@@ -7,7 +7,7 @@ use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 use corpus::corpus;
 
-#[path = "../../tests/oracle/corpus.rs"]
+#[path = "../../tests/schema/corpus.rs"]
 mod corpus;
 
 fn kind_text(statement: &DdlStatement) -> String {

@@ -1,6 +1,6 @@
 //! Injects seeded random faults into the simulation.
 use super::{Undo, WORKERS, World};
-use crate::{net, switch::Switch, target::database};
+use crate::{net, switch::Switch, target_server::database};
 
 impl World {
     /// Kills the process on host `at`, and schedules its restart after `downtime_ms`.

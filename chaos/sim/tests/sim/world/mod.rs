@@ -14,7 +14,7 @@ use crate::{
     processes::{self, Master, MasterHandle, OperatorState, SOURCES},
     source,
     switch::Switch,
-    target::{self, database},
+    target_server::{self, database},
 };
 
 const FAULT_PHASE_DURATION: Duration = Duration::from_secs(14);
@@ -81,7 +81,10 @@ impl World {
             Switch::PositionFirst => |spec: &mut dm_target::TargetSpec| spec.broken.position_first = true,
             _ => |_: &mut dm_target::TargetSpec| {},
         };
-        dm_target::simulation::install(dm_target::simulation::Target { connect: target::connect, adjust });
+        dm_target::simulation::install(dm_target::simulation::Target {
+            connect: target_server::connect,
+            adjust,
+        });
         if switch == Switch::StaleLeaderObeyed {
             dm_worker_core::simulation::obey_stale_leaders();
         }
@@ -125,11 +128,11 @@ impl World {
             self.start(host);
         }
         let begun = self.now + 30_000;
-        while self.now < begun && target::database().commits < 20 {
+        while self.now < begun && target_server::database().commits < 20 {
             self.step()?;
             self.maybe_commit_on_source();
         }
-        if target::database().commits < 20 {
+        if target_server::database().commits < 20 {
             return Err("nothing is applied within 30 s of the start".to_owned());
         }
         let until = self.now + u64::try_from(FAULT_PHASE_DURATION.as_millis()).unwrap_or(0);
@@ -223,7 +226,7 @@ impl World {
             return self.hosts[at].start(main.run());
         }
         match name.as_str() {
-            "target" => self.hosts[at].start(target::serve(TARGET)),
+            "target" => self.hosts[at].start(target_server::serve(TARGET)),
             "source" => self.hosts[at].start(source::serve()),
             _ => self.hosts[at].start(processes::run_worker(name, dir, masters)),
         }

@@ -1,1 +1,0 @@
-//! The simulation lives in `tests/`: see `tests/sim/main.rs`.

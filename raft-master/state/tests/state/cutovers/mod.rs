@@ -1,0 +1,6 @@
+//! The life cycle of cutovers, with the commands that the leader derives from reports.
+
+mod cluster;
+mod golden;
+mod properties;
+mod scenarios;

@@ -1,0 +1,10 @@
+//! Generates the pages of `docs/reference` from the configuration types, flags, error codes and metrics, and
+//! tests that the committed pages are up to date.
+
+mod configuration;
+mod defaults;
+mod errors;
+mod flags;
+mod logs;
+mod metrics;
+mod page;

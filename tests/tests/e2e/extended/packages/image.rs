@@ -1,0 +1,52 @@
+//! The container image, loaded into a temporary image store.
+use std::path::PathBuf;
+
+use anyhow::Result;
+use dm_tests::Scratch;
+use tokio::process::Command;
+
+use super::dist::Dist;
+use crate::install::{VERSION, command::run_command};
+
+pub struct Image {
+    store: Scratch,
+}
+
+impl Image {
+    /// Returns the name and tag of the image.
+    pub fn name() -> String {
+        format!("localhost/raft-dm:{VERSION}")
+    }
+
+    /// Loads the image, and creates one container from it.
+    pub async fn load(dist: &Dist) -> Result<Self> {
+        let image = Self { store: Scratch::new("image")? };
+        image.buildah(&["pull", "--quiet", &format!("docker-archive:{}", dist.image().display())]).await?;
+        image.buildah(&["from", "--pull-never", "--name", "it", &Self::name()]).await?;
+        Ok(image)
+    }
+
+    /// Runs a command in the container with the image's settings, and returns its output.
+    pub async fn run(&self, command: &[&str]) -> Result<String> {
+        self.buildah(&[&["run", "--isolation", "chroot", "it", "--"], command].concat()).await
+    }
+
+    /// Mounts the container's root file system, and returns its path.
+    pub async fn mount_root(&self) -> Result<PathBuf> {
+        Ok(self.buildah(&["mount", "it"]).await?.trim().into())
+    }
+
+    /// Returns the field `name` of the image's OCI configuration.
+    pub async fn setting(&self, name: &str) -> Result<String> {
+        let output =
+            self.buildah(&["inspect", "--format", &format!("{{{{.OCIv1.Config.{name}}}}}"), "it"]).await?;
+        Ok(output.trim().to_owned())
+    }
+
+    async fn buildah(&self, args: &[&str]) -> Result<String> {
+        let mut command = Command::new("buildah");
+        command.arg("--root").arg(self.store.path().join("root"));
+        command.arg("--runroot").arg(self.store.path().join("run"));
+        run_command(command.args(["--storage-driver", "vfs"]).args(args)).await
+    }
+}

@@ -1,0 +1,15 @@
+//! Tests the release files that `deploy/release.sh` wrote to `RAFT_DM_DIST`.
+
+mod databases;
+mod dist;
+mod host;
+mod image;
+mod kubernetes;
+mod migrate;
+mod package;
+mod page;
+mod pod;
+mod quickstart;
+mod readme;
+mod release;
+mod tarball;

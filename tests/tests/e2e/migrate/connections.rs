@@ -1,0 +1,58 @@
+//! The sources of passwords, IPv6 and `ssl-mode`.
+
+use anyhow::Result;
+use dm_tests::{Authority, DatabaseOptions, Server};
+
+use super::user::{PASSWORD, User, url};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn passwords_come_from_the_environment_or_an_option_file_and_may_change() -> Result<()> {
+    let user = User::new().await?;
+    let source = format!("mysql://mover@127.0.0.1:{}/shop", user.source.port());
+    // This form of an IPv6 address reaches a server that listens only on IPv4.
+    let target = format!("mysql://mover@[::ffff:127.0.0.1]:{}", user.target.port());
+    let migrate = |variables: &[&str]| user.dmctl(variables, &["migrate", &source, &target, "--once"]);
+    migrate(&[])?.expect(2, &["cannot connect to the source", "Access denied", "DM_SOURCE_PASSWORD"]).await?;
+    let both = format!("MYSQL_PWD={PASSWORD}");
+    migrate(&[&both, "DM_TARGET_PASSWORD=hunter2-wrong"])?
+        .expect(2, &["cannot connect to the target"])
+        .await?;
+    migrate(&[&both])?.expect(0, &["[::ffff:127.0.0.1]", "not encrypted", "all equal"]).await?;
+
+    user.source.run(&["ALTER USER mover IDENTIFIED BY 'hunter2 #a'", "CALL shop.place()"]).await?;
+    user.target.run(&["ALTER USER mover IDENTIFIED BY '0123'"]).await?;
+    let file = "\u{feff}[client]\r\npassword = \"hunter2 #a\" # old\r\n[client_target]\r\npassword=0123\r\n";
+    std::fs::write(user.path(".my.cnf"), file)?;
+    migrate(&[])?.expect(0, &["Resumed", "4 rows", "all equal"]).await?;
+    let mut printed = user.dmctl(&[], &["migrate", "--print-config", &source, &target])?;
+    printed.expect(0, &[&format!("port: {}", user.source.port()), "# task.yaml"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ssl_modes_have_the_meaning_of_mysql() -> Result<()> {
+    let authority = Authority::new("company")?;
+    let secure = DatabaseOptions { certificate: Some(authority.issue("localhost")?), ..Default::default() };
+    let user =
+        User::between([(Server::MariaDb, secure), (Server::MariaDb, DatabaseOptions::default())]).await?;
+    user.grant_everything().await?;
+    let (ca, other) = (user.path("ca.pem"), user.path("other.pem"));
+    std::fs::write(&ca, &authority.pem)?;
+    std::fs::write(&other, Authority::new("other")?.pem)?;
+    let identity = format!("shop?ssl-mode=VERIFY_IDENTITY&ssl-ca={ca}");
+    for (paths, code, expected) in [
+        (["shop", ""], 0, ", TLS"),
+        (["shop?ssl-mode=DISABLED", ""], 2, "cannot connect to the source"),
+        (["shop", "?ssl-mode=REQUIRED"], 2, "cannot connect to the target"),
+        ([&format!("shop?ssl-ca={ca}"), ""], 0, ", TLS"),
+        ([&format!("shop?ssl-ca={other}"), ""], 2, "not issued by a CA"),
+        ([&identity, ""], 2, "not valid for name"),
+    ] {
+        user.migrate_with(&[], paths, &["--dry-run"])?.expect(code, &[expected]).await?;
+    }
+    let (source, target) =
+        (url(&user.source, &identity).replace("127.0.0.1", "localhost"), url(&user.target, ""));
+    for start in ["Checked", "Resumed   task shop\n"] {
+        user.dmctl(&[], &["migrate", &source, &target, "--once"])?.expect(0, &[start, "all equal"]).await?;
+    }
+    Ok(())
+}

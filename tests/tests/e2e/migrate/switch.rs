@@ -1,0 +1,101 @@
+//! Cutovers of a migration that has no cluster to complete them.
+
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::{Context, Result};
+use dm_tests::{Database, wait_until};
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use rustix::process::Signal;
+
+use super::user::{TIMEOUT, User, value};
+
+const CUTOVER: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root"];
+
+async fn with_application() -> Result<User> {
+    let user = User::new().await?;
+    let trigger = "CREATE DEFINER = owner TRIGGER shop.mark BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.note = 'trigger'";
+    user.source
+        .run(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT INSERT ON shop.* TO app", trigger])
+        .await?;
+    Ok(user)
+}
+
+async fn place_order(server: &Database) -> mysql_async::Result<()> {
+    Conn::new(server.opts_for("app", "app")).await?.query_drop("INSERT INTO shop.orders VALUES ()").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_command_switches_and_never_copies_over_the_new_data() -> Result<()> {
+    let user = with_application().await?;
+    let hook = user.path("hook");
+    std::fs::write(&hook, "#!/bin/sh\necho \"$1 [$DM_SOURCE_PASSWORD]\" >> \"$0.log\"\n")?;
+    std::fs::set_permissions(&hook, PermissionsExt::from_mode(0o700))?;
+    let flags = [&CUTOVER[..], &["--overwrite", "--cutover-hook", &hook]].concat();
+    let mut run = user.migrate(&flags)?;
+    run.expect(0, &["all equal", "has switched"]).await?;
+    assert!(std::fs::read_to_string(format!("{hook}.log"))?.ends_with(" []\n"));
+    assert!(place_order(&user.source).await.is_err());
+    place_order(&user.target).await?;
+    user.target.run(&["UPDATE shop.orders SET note = 'new' WHERE id = 1"]).await?;
+
+    user.migrate(&flags)?.expect(0, &["has switched"]).await?;
+    user.migrate(&["--once"])?.expect(2, &["nothing was copied or verified"]).await?;
+    user.beside(&run, "cutover shop --finish")?.expect(0, &["finished"]).await?;
+    user.migrate(&flags)?.expect(2, &["nothing was copied", "is finished"]).await?;
+    assert_eq!(
+        value::<String>(&user.target, "SELECT GROUP_CONCAT(note ORDER BY id) FROM shop.orders").await?,
+        "new,b,trigger"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way_back() -> Result<()> {
+    let user = with_application().await?;
+    let mut run = user.migrate(&["--objects", "all"])?;
+    run.wait_for(&["ready to switch", "--dry-run"]).await?;
+    let dry_run = format!("cutover {}", run.after("dmctl cutover ")?);
+    user.beside(&run, &dry_run)?.expect(0, &[]).await?;
+    user.beside(&run, &dry_run.replace("--dry-run", "--yes --admin root"))?.expect(0, &[]).await?;
+    run.wait_for(&["has switched"]).await?;
+    run.interrupt(0).await?;
+
+    place_order(&user.target).await?;
+    let mut run = user.migrate(&[&CUTOVER[..], &["--reverse"]].concat())?;
+    run.wait_for(&["has switched", "Way back", "task shop_reverse, 0 s behind"]).await?;
+    user.wait_until_equal(&["shop"]).await?;
+    user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
+    place_order(&user.source).await?;
+    user.wait_until_equal(&["shop"]).await?;
+    user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
+    run.expect(0, &["switched back", "is finished"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_switch_leaves_one_side_writable() -> Result<()> {
+    let user = with_application().await?;
+    let hold = user.home.path().join("private/cutover_drained");
+    std::fs::create_dir(hold.parent().context("no directory")?)?;
+    let start_held = async || {
+        std::fs::write(&hold, "")?;
+        let run =
+            user.migrate_with(&[&format!("RAFT_DM_HOLD_DIR={}", user.path(""))], ["shop", ""], &CUTOVER)?;
+        let is_held = async || Ok(hold.with_extension("held").exists());
+        wait_until(TIMEOUT, "the pause of writes", is_held).await.context(run.output()?)?;
+        std::fs::remove_file(hold.with_extension("held"))?;
+        assert!(place_order(&user.source).await.is_err());
+        anyhow::Ok(run)
+    };
+    let mut run = start_held().await?;
+    run.process.signal(Signal::TERM)?;
+    run.wait_for(&["a switch is running", "undoing"]).await?;
+    std::fs::remove_file(&hold)?;
+    run.expect(2, &["was undone"]).await?;
+    place_order(&user.source).await?;
+
+    start_held().await?.process.kill9()?;
+    user.migrate(&CUTOVER)?.expect(0, &["was undone", "all equal", "has switched"]).await?;
+    user.assert_equal(&["shop"]).await?;
+    Ok(place_order(&user.target).await?)
+}

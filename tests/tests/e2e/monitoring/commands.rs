@@ -1,0 +1,48 @@
+//! Tests that dmctl accepts the commands that the manual and the alerts mention.
+
+use anyhow::{Result, anyhow};
+use clap::Parser as _;
+use dmctl::args::Root;
+
+use super::read_repo_file;
+
+/// Returns the dmctl commands that `text` has in backticks.
+pub fn quoted_commands(text: &str) -> Vec<String> {
+    let quoted = text.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
+    quoted.filter(|span| span.starts_with("dmctl ")).collect()
+}
+
+/// Returns the non-empty lines of the document's `sh` code blocks.
+pub fn shell_lines(document: &str) -> Vec<&str> {
+    let blocks = document.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n"));
+    blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()).collect()
+}
+
+/// Splits a command line into words, as a POSIX shell does.
+pub fn split_words(command: &str) -> Result<Vec<String>> {
+    shlex::split(command).ok_or_else(|| anyhow!("{command}: invalid quoting"))
+}
+
+/// Fails if dmctl's argument parser rejects `command`.
+pub fn check_syntax(command: &str) -> Result<()> {
+    Root::try_parse_from(split_words(command)?)
+        .map(drop)
+        .map_err(|error| anyhow!("{command}: {}", error.kind()))
+}
+
+#[test]
+fn documents_name_commands_that_dmctl_accepts() {
+    let mut rejected = Vec::new();
+    for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
+        let document = read_repo_file(&format!("docs/{name}.md"));
+        let prose: String = document.split("```").step_by(2).collect();
+        let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
+        let commands: Vec<String> = lines.map(str::to_owned).chain(quoted_commands(&prose)).collect();
+        assert!(!commands.is_empty(), "{name} has no command");
+        rejected.extend(
+            commands.iter().filter_map(|c| check_syntax(c).err()).map(|error| format!("{name}: {error}")),
+        );
+    }
+    assert!(rejected.is_empty(), "{rejected:#?}");
+    assert!(check_syntax("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
+}
