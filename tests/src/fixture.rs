@@ -10,6 +10,7 @@ use crate::{
     cluster::{Cluster, ClusterOptions, SourceFile, TaskFile},
     compare::compare_databases,
     database::{Database, DatabaseOptions, Server},
+    pairs::Pair,
     wait::wait_until,
 };
 
@@ -39,6 +40,15 @@ impl FixtureOptions {
     pub fn new(cluster: ClusterOptions) -> Self {
         let mariadb = (Server::MariaDb, DatabaseOptions::default());
         Self { cluster, source: mariadb.clone(), extra_sources: Vec::new(), target: mariadb }
+    }
+
+    /// Returns options for one master and `workers` workers between two servers with default settings.
+    pub fn between((source, target): Pair, workers: usize) -> Self {
+        Self {
+            source: (source, DatabaseOptions::default()),
+            target: (target, DatabaseOptions::default()),
+            ..Self::new(ClusterOptions { masters: 1, workers, ..ClusterOptions::default() })
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Starts real databases and real clusters for tests, and compares databases.
 //!
-//! Cluster-level tests start from a [`Fixture`]. All processes listen on free ports of 127.0.0.1, or in the
+//! Cluster-level tests start from a [`Fixture`], or from a [`Migration`] if they have one task.
+//! All processes listen on free ports of 127.0.0.1, or in the
 //! namespaces of a [`Network`]. They run in scratch directories, which are kept when a test fails. The
 //! harness waits by polling with a timeout, never by sleeping for a guessed time.
 
@@ -12,6 +13,7 @@ mod database;
 mod disk;
 mod earlier_release;
 mod fixture;
+mod migration;
 mod network;
 pub mod pairs;
 mod ports;
@@ -21,11 +23,12 @@ mod scratch;
 mod stand_in;
 mod wait;
 mod workload;
+mod writers;
 
 pub use api::{call_api, call_http, send_http};
 pub use certificates::{Authority, Certificate, replace_file};
 pub use cluster::{
-    Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
+    Cluster, ClusterOptions, DmctlOutput, Hold, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
 };
 pub use compare::{Diff, TableDiff, compare, compare_databases};
 pub use database::{
@@ -35,6 +38,7 @@ pub use database::{
 pub use disk::Disk;
 pub use earlier_release::{InstalledPrograms, earlier_programs};
 pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
+pub use migration::Migration;
 pub use network::{HOST, Link, Network};
 pub use pairs::Pair;
 pub use ports::free_port;
@@ -44,3 +48,4 @@ pub use scratch::{Scratch, cache_dir};
 pub use stand_in::{Job, StandIn, Switch};
 pub use wait::{wait_until, wait_until_value, within};
 pub use workload::{Workload, WorkloadCounts, WorkloadOptions, check_workload, is_interruption};
+pub use writers::{WriteId, Writer, Writers};

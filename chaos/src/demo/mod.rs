@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Result, anyhow, bail, ensure};
-use dm_tests::{TaskFile, pairs, wait_until, within};
+use dm_tests::{TaskFile, Writers, pairs, within};
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value;
 
@@ -20,7 +20,7 @@ use self::{
     screen::Screen,
     shutdown::Signals,
     text::{print_detail, print_step},
-    writer::{EntryKey, Writers},
+    writer::start_writers,
 };
 use crate::{
     deployment::{Deployment, SOURCE, TASK},
@@ -99,7 +99,7 @@ async fn start_application(deployment: &Deployment, rows: u32) -> Result<Writers
     .await?;
     let source = data::create_accounts(&deployment.source, false).await?;
     let target = data::create_accounts(&deployment.target, true).await?;
-    Ok(Writers::start(&[source, target], WRITES_PER_SECOND))
+    start_writers(&[source, target], WRITES_PER_SECOND).await
 }
 
 async fn start_task(deployment: &Deployment, rows: u32) -> Result<()> {
@@ -150,20 +150,17 @@ async fn run_dmctl(deployment: &Deployment, words: &[&str]) -> Result<()> {
 }
 
 /// Lets the application write to the target, stops it, and checks both servers independently of raft-dm.
-async fn check_result(deployment: &Deployment, writers: Writers) -> Result<bool> {
+async fn check_result(deployment: &Deployment, mut writers: Writers) -> Result<bool> {
     print_step("the application writes to the target; stopping it for an independent check");
-    let goal = writers.committed() + u64::from(WRITES_PER_SECOND);
-    let resumed =
-        wait_until(FAILOVER_TIMEOUT, "writes on the target", || async { Ok(writers.committed() >= goal) })
-            .await;
+    let resumed = writers.wait_for_write(writers.count() + WRITES_PER_SECOND as usize).await;
     // A writer's own error explains more than the timeout does.
     let acknowledged = writers.stop().await?;
     resumed?;
     let mut conn = deployment.target.conn().await?;
-    let entries = conn.query::<EntryKey, _>("SELECT writer, serial FROM audit.entry");
-    let stored: HashSet<EntryKey> =
+    let entries = conn.query::<(u64, u64), _>("SELECT writer, serial FROM audit.entry");
+    let stored: HashSet<(u64, u64)> =
         within(FILL_TIMEOUT, "read audit.entry", entries).await?.into_iter().collect();
-    let lost = acknowledged.iter().filter(|key| !stored.contains(key)).count();
+    let lost = acknowledged.iter().filter(|id| !stored.contains(&(id.writer, id.serial))).count();
     print_detail(&format!("{} transactions committed, {lost} lost", acknowledged.len()));
     let diff = deployment.wait_equal(&data::SCHEMAS).await?;
     print_detail(&diff.to_string());
@@ -204,7 +201,7 @@ async fn show_status_for(
 async fn refresh(deployment: &Deployment, screen: &mut Screen, writers: &Writers) -> Result<Value> {
     let members = deployment.cluster.list_member().await?;
     let status = deployment.cluster.dmctl(&["query-status", TASK]).await?.json()?;
-    screen.show(&members, &status, writers.committed());
+    screen.show(&members, &status, writers.count() as u64);
     Ok(status)
 }
 

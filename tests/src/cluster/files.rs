@@ -54,7 +54,9 @@ pub struct TaskFile {
     pub name: String,
     /// `task-mode`: `all`, `full`, `incremental`.
     pub mode: String,
-    /// Port of the target on 127.0.0.1.
+    /// Host of the target.
+    pub target_host: String,
+    /// Port of the target.
     pub target_port: u16,
     /// User and password on the target.
     pub target_user: (String, String),
@@ -75,6 +77,7 @@ impl TaskFile {
         Self {
             name: name.to_owned(),
             mode: "all".to_owned(),
+            target_host: "127.0.0.1".to_owned(),
             target_port: target.port(),
             target_user: (TARGET_USER.to_owned(), target.password().to_owned()),
             sources: vec![source.to_owned()],
@@ -86,7 +89,9 @@ impl TaskFile {
 
     /// Renders the file as YAML.
     pub fn yaml(&self) -> String {
-        let (user, password) = &self.target_user;
+        // A JSON string is a valid YAML scalar, whatever characters a user's own password has.
+        let [host, user, password] =
+            [&self.target_host, &self.target_user.0, &self.target_user.1].map(|text| serde_json::json!(text));
         let settings: String = self.instance.iter().map(|setting| format!("    {setting}\n")).collect();
         let sources: String = self
             .sources
@@ -95,8 +100,8 @@ impl TaskFile {
             .collect();
         let quoted: Vec<String> = self.schemas.iter().map(|s| format!("\"{s}\"")).collect();
         format!(
-            "name: \"{}\"\ntask-mode: \"{}\"\ntarget-database:\n  host: \"127.0.0.1\"\n  port: {}\n  \
-             user: \"{user}\"\n  password: \"{password}\"\nmysql-instances:\n{sources}block-allow-list:\n  ours:\n    \
+            "name: \"{}\"\ntask-mode: \"{}\"\ntarget-database:\n  host: {host}\n  port: {}\n  \
+             user: {user}\n  password: {password}\nmysql-instances:\n{sources}block-allow-list:\n  ours:\n    \
              do-dbs: [{}]\n{}",
             self.name,
             self.mode,

@@ -2,6 +2,7 @@
 
 mod dmctl;
 mod files;
+mod hold;
 mod member;
 
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use serde_json::Value as Json;
 
 pub use dmctl::DmctlOutput;
 pub use files::{SourceFile, TaskFile};
+pub use hold::Hold;
 pub use member::Member;
 
 use crate::{Disk, Network, Scratch, free_port, wait_until_value};
@@ -40,6 +42,8 @@ pub struct ClusterOptions {
     pub worker_args: Vec<String>,
     /// Environment of every process (failpoints, for instance).
     pub env: Vec<(String, String)>,
+    /// Enables [`Cluster::hold_at`].
+    pub holds: bool,
     /// If set, each member's data directory is a separate file system of this many MiB.
     pub disks: Option<u64>,
     /// The delay added to each `fsync` and `fdatasync` of a master or worker. Requires strace.
@@ -85,8 +89,12 @@ impl Cluster {
     }
 
     /// Starts a cluster and waits until there is a leader and every worker is registered.
-    pub async fn start_with(options: ClusterOptions) -> Result<Self> {
+    pub async fn start_with(mut options: ClusterOptions) -> Result<Self> {
         let scratch = Scratch::new("cluster")?;
+        if options.holds {
+            let dir = scratch.path().join(hold::HOLD_DIR);
+            options.env.push(("RAFT_DM_HOLD_DIR".to_owned(), dir.display().to_string()));
+        }
         let bin_dir = options.programs.clone().map_or_else(bin_dir, Ok)?;
         let mut cluster = Self { bin_dir, members: Vec::new(), disks: Vec::new(), scratch, options };
         let given = cluster.options.master_ports.iter().copied();

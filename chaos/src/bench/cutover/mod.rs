@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::value_parser;
 use dm_proto::{cutover::DEFAULT_TIMEOUT, pb::CutoverStage};
-use dm_tests::{wait_until, wait_until_value};
+use dm_tests::{Writers, wait_until, wait_until_value};
 use mysql_async::prelude::Queryable as _;
 
 use self::{
     figures::Figures,
-    writers::{IDLE_TABLE, SCHEMA, Writers},
+    writers::{IDLE_TABLE, SCHEMA},
 };
 use super::{Servers, server_options};
 use crate::{
@@ -58,7 +58,7 @@ pub async fn run(options: Options) -> Result<()> {
     let deployment = Deployment::start_with(options.servers.pair(), 3, 2, server_options()).await?;
     writers::install(&deployment.source, &options).await?;
     let operator = deployment.cluster.attach_logs(Operator::start_task(&deployment, SCHEMA).await)?;
-    let writers = Writers::start(&deployment, &options);
+    let writers = writers::start(&deployment, &options).await?;
     let mut bench = Bench {
         options,
         writers,
@@ -97,7 +97,8 @@ impl Bench {
             self.figures.after_failure.push(failed);
             self.figures.after_kill.push(killed);
         }
-        self.writers.stop_and_verify(self.in_charge.server(&self.deployment)).await?;
+        let acknowledged = self.writers.stop().await?;
+        writers::verify(self.in_charge.server(&self.deployment), &self.options, &acknowledged).await?;
         let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
         ensure!(diff.is_equal(), "the two sides differ: {diff}");
         Ok(())

@@ -1,16 +1,11 @@
 //! An application that inserts rows at a fixed rate, and changes to the other server after any error.
-use std::{
-    collections::HashSet,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashSet, time::Duration};
 
 use anyhow::{Result, ensure};
-use dm_tests::{Database, wait_until_value};
+use dm_tests::{Database, WriteId, Writer, Writers, within};
 use mysql_async::{Conn, Opts, prelude::Queryable as _};
-use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
-use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 
 use super::Options;
 use crate::{
@@ -41,80 +36,61 @@ pub async fn install(server: &Database, options: &Options) -> Result<()> {
     server.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
-/// The time and the token of each acknowledged write, in order of time.
-type Acknowledged = Arc<Mutex<Vec<(Instant, u64)>>>;
+/// Starts the application on the source.
+pub async fn start(deployment: &Deployment, options: &Options) -> Result<Writers> {
+    let servers = Side::BOTH.map(|side| side.server(deployment)).map(|s| s.opts_for("app", s.password()));
+    let mut writers = Vec::new();
+    for number in 0..CONNECTIONS {
+        writers.push(RowWriter {
+            conn: within(STEP_TIMEOUT, "connect to the source", Conn::new(servers[0].clone())).await?,
+            servers: servers.clone(),
+            random: StdRng::seed_from_u64(number.into()),
+            tables: options.tables,
+        });
+    }
+    Ok(Writers::start(Duration::from_secs(CONNECTIONS.into()) / options.tps, writers))
+}
 
-pub struct Writers {
-    acknowledged: Acknowledged,
-    tasks: JoinSet<()>,
+/// Fails unless `server` has every acknowledged write.
+pub async fn verify(server: &Database, options: &Options, acknowledged: &[WriteId]) -> Result<()> {
+    let (mut conn, mut found) = (server.conn().await?, HashSet::new());
+    for table in 0..options.tables {
+        found.extend(conn.query::<u64, _>(format!("SELECT token FROM {SCHEMA}.t{table}")).await?);
+    }
+    let lost = acknowledged.iter().filter(|id| !found.contains(&token(**id))).count();
+    ensure!(lost == 0, "{lost} acknowledged writes are missing on the side in charge");
+    Ok(())
+}
+
+fn token(id: WriteId) -> u64 {
+    id.serial * u64::from(CONNECTIONS) + id.writer
+}
+
+struct RowWriter {
+    conn: Conn,
+    /// Both servers, beginning with the server of `conn`.
+    servers: [Opts; 2],
+    random: StdRng,
     tables: u32,
 }
 
-impl Writers {
-    pub fn start(deployment: &Deployment, options: &Options) -> Self {
-        let (acknowledged, mut tasks) = (Acknowledged::default(), JoinSet::new());
-        let servers = Side::BOTH.map(|side| side.server(deployment)).map(|s| s.opts_for("app", s.password()));
-        for number in 0..CONNECTIONS {
-            tasks.spawn(write_rows(servers.clone(), *options, number, Arc::clone(&acknowledged)));
+impl Writer for RowWriter {
+    // The benchmark's results hold for a stated rate.
+    const MISSED_WRITES: MissedTickBehavior = MissedTickBehavior::Burst;
+
+    async fn write(&mut self, id: WriteId) -> Result<bool> {
+        let table = self.random.random_range(0..self.tables);
+        let insert = format!("INSERT INTO {SCHEMA}.t{table} (token) VALUES ({})", token(id));
+        if self.conn.query_drop(insert).await.is_ok() {
+            return Ok(true);
         }
-        Self { acknowledged, tasks, tables: options.tables }
-    }
-
-    /// Returns the number of acknowledged writes.
-    pub fn count(&self) -> usize {
-        self.acknowledged.lock().len()
-    }
-
-    /// Waits for the write with this index, and returns when it was acknowledged.
-    pub async fn wait_for_write(&self, index: usize) -> Result<Instant> {
-        wait_until_value(STEP_TIMEOUT, "the application's writes", || {
-            std::future::ready(Ok(self.acknowledged.lock().get(index).map(|(at, _)| *at)))
-        })
-        .await
-    }
-
-    /// Returns the longest time between two writes, starting with the gap before the write with the index `first`.
-    pub fn longest_gap(&self, first: usize) -> Duration {
-        let writes = self.acknowledged.lock();
-        writes[first.saturating_sub(1)..]
-            .windows(2)
-            .map(|pair| pair[1].0 - pair[0].0)
-            .max()
-            .unwrap_or_default()
-    }
-
-    /// Stops the writers, and fails unless `server` has every acknowledged write.
-    pub async fn stop_and_verify(&mut self, server: &Database) -> Result<()> {
-        self.tasks.shutdown().await;
-        let (mut conn, mut found) = (server.conn().await?, HashSet::new());
-        for table in 0..self.tables {
-            found.extend(conn.query::<u64, _>(format!("SELECT token FROM {SCHEMA}.t{table}")).await?);
-        }
-        let lost = self.acknowledged.lock().iter().filter(|(_, token)| !found.contains(token)).count();
-        ensure!(lost == 0, "{lost} acknowledged writes are missing on the side in charge");
-        Ok(())
-    }
-}
-
-async fn write_rows(servers: [Opts; 2], options: Options, number: u32, acknowledged: Acknowledged) {
-    let (mut random, mut token) = (StdRng::seed_from_u64(number.into()), u64::from(number));
-    for server in servers.iter().cycle() {
-        tokio::time::sleep(RECONNECT_DELAY).await;
-        let Ok(mut conn) = Conn::new(server.clone()).await else { continue };
-        // Each connection has a new schedule, so the writes that the pause has prevented do not follow as a burst.
-        let mut schedule = tokio::time::interval(Duration::from_secs(CONNECTIONS.into()) / options.tps);
         loop {
-            schedule.tick().await;
-            token += u64::from(CONNECTIONS);
-            let table = random.random_range(0..options.tables);
-            if conn
-                .query_drop(format!("INSERT INTO {SCHEMA}.t{table} (token) VALUES ({token})"))
-                .await
-                .is_err()
-            {
-                break;
+            self.servers.reverse();
+            tokio::time::sleep(RECONNECT_DELAY).await;
+            if let Ok(conn) = Conn::new(self.servers[0].clone()).await {
+                self.conn = conn;
+                return Ok(false);
             }
-            acknowledged.lock().push((Instant::now(), token));
         }
     }
 }

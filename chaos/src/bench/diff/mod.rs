@@ -1,5 +1,5 @@
 //! Compares the duration of `dmctl diff` with `SELECT *` of the same tables, and measures the worker's memory.
-mod migration;
+mod loaded_task;
 mod options;
 mod select;
 
@@ -10,7 +10,7 @@ use dm_tests::Proxy;
 
 pub use self::options::{Case, Options};
 use self::{
-    migration::{DiffMeasurement, Keys, Migration, NO_DAMAGE},
+    loaded_task::{DiffMeasurement, Keys, LoadedTask, NO_DAMAGE},
     select::CONNECTIONS,
 };
 use super::{
@@ -45,7 +45,7 @@ impl Series {
         Self { label: label.into(), diffs: Vec::new(), selects: Vec::new() }
     }
 
-    async fn add_repetition(&mut self, migration: &Migration) -> Result<()> {
+    async fn add_repetition(&mut self, migration: &LoadedTask) -> Result<()> {
         self.diffs.push(migration.measure_diff(&self.label, NO_DAMAGE).await?);
         self.selects.push(migration.measure_select(&self.label).await?);
         Ok(())
@@ -98,8 +98,8 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn load(&self, tables: u32, rows: u32, keys: Keys) -> Result<Migration> {
-        Box::pin(Migration::load(self.options, tables, rows, keys)).await
+    async fn load(&self, tables: u32, rows: u32, keys: Keys) -> Result<LoadedTask> {
+        Box::pin(LoadedTask::load(self.options, tables, rows, keys)).await
     }
 
     /// Measures the cases that share one load. Those with direct connections come first.
@@ -132,7 +132,7 @@ impl Bench<'_> {
         Ok(())
     }
 
-    async fn measure_series(&self, label: &str, migration: &Migration) -> Result<Series> {
+    async fn measure_series(&self, label: &str, migration: &LoadedTask) -> Result<Series> {
         migration.warm_up().await?;
         let mut series = Series::new(label);
         for _ in 0..self.options.repetitions {
@@ -142,7 +142,7 @@ impl Bench<'_> {
     }
 
     /// The nearby diffs also use the proxy, so that both distances pay its CPU cost.
-    async fn measure_distant(&mut self, migration: &Migration, proxy: &Proxy) -> Result<()> {
+    async fn measure_distant(&mut self, migration: &LoadedTask, proxy: &Proxy) -> Result<()> {
         let away = format!("{} ms round trip", DISTANT_ROUND_TRIP.as_millis());
         let (mut near, mut far) = (Series::new("proxy without a delay"), Series::new(&away));
         proxy.set_round_trip(DISTANT_ROUND_TRIP);
@@ -165,7 +165,7 @@ impl Bench<'_> {
     }
 
     /// Compares a migration with a tenth of `size` rows or tables and a migration with all of them.
-    async fn measure_growth(&mut self, size: u32, unit: &str, migrations: [&Migration; 2]) -> Result<()> {
+    async fn measure_growth(&mut self, size: u32, unit: &str, migrations: [&LoadedTask; 2]) -> Result<()> {
         let mut series = [size / 10, size].map(|size| Series::new(format!("{size} {unit}")));
         for migration in migrations {
             migration.warm_up().await?;

@@ -1,11 +1,13 @@
 //! Errors that stop a task.
 use anyhow::{Context, Result, ensure};
 use dm_proto::FindingKind;
-use dm_tests::{DatabaseOptions, SOURCE_USER, pairs, wait_until};
+use dm_tests::{DatabaseOptions, Migration, SOURCE_USER, pairs, wait_until};
+use easy_ext::ext;
 use mysql_async::{Row, prelude::Queryable};
 
-use super::migration::{ACCOUNT, DATABASE, Migration, SOURCE, TABLE, TASK, TIMEOUT, run};
+use super::commands::{ACCOUNT, AdviceCommands as _, TABLE, TIMEOUT, prepare, run, start};
 
+#[ext(Incidents)]
 impl Migration {
     /// Runs SQL on the target and then on the source, and returns the workaround of the resulting error.
     async fn provoke(&self, on_target: &str, on_source: &str) -> Result<String> {
@@ -128,8 +130,8 @@ async fn purged_binlog(m: &Migration) -> Result<()> {
 
 #[tokio::test]
 async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Result<()> {
-    let m = Migration::prepare(pairs::MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
-    let mut task = m.task_file(TASK, SOURCE, &[DATABASE]);
+    let m = prepare(pairs::MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
+    let mut task = m.task.clone();
     task.instance.push("syncer: {safe-mode: true}".to_owned());
     m.cluster.start_task(&task).await?;
     m.wait_recovered().await?;
@@ -141,17 +143,17 @@ async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Re
 
 #[tokio::test]
 async fn advice_fixes_the_definitions_of_tables() -> Result<()> {
-    Box::pin(table_defects(&Migration::start(pairs::MYSQL_57_TO_84).await?)).await
+    Box::pin(table_defects(&start(pairs::MYSQL_57_TO_84).await?)).await
 }
 
 #[tokio::test]
 async fn advice_fixes_revoked_privileges_and_a_purged_binlog() -> Result<()> {
-    let migration = Migration::start(pairs::MYSQL_80_TO_57).await?;
+    let migration = start(pairs::MYSQL_80_TO_57).await?;
     revoked_privileges(&migration).await?;
     purged_binlog(&migration).await
 }
 
 #[tokio::test]
 async fn advice_fixes_conflicts_on_the_target() -> Result<()> {
-    Box::pin(target_conflicts(&Migration::start(pairs::MARIADB_TO_MARIADB).await?)).await
+    Box::pin(target_conflicts(&start(pairs::MARIADB_TO_MARIADB).await?)).await
 }

@@ -4,13 +4,13 @@ use dm_proto::{
     FindingKind,
     pb::{SourceHealth, SubtaskState},
 };
-use dm_tests::{DatabaseOptions, pairs::MARIADB_TO_MARIADB, wait_until, within};
+use dm_tests::{DatabaseOptions, Migration, pairs::MARIADB_TO_MARIADB, wait_until, within};
 
-use super::migration::{Migration, TABLE, TIMEOUT, run};
+use super::commands::{AdviceCommands as _, TABLE, TIMEOUT, prepare, run, start};
 
 #[tokio::test]
 async fn missed_rows_are_named() -> Result<()> {
-    let m = Migration::start(MARIADB_TO_MARIADB).await?;
+    let m = start(MARIADB_TO_MARIADB).await?;
     run(&m.target, "DELETE FROM $t WHERE id = 2").await?;
     run(&m.source, "UPDATE $t SET `resume-task` = 'confidential' WHERE id = 2").await?;
     let finding = m.wait_finding(FindingKind::RowsMissed, &format!("{TABLE}: 1")).await?;
@@ -22,7 +22,7 @@ async fn missed_rows_are_named() -> Result<()> {
 
 #[tokio::test]
 async fn a_resume_without_a_repair_keeps_the_incident() -> Result<()> {
-    let m = Migration::start(MARIADB_TO_MARIADB).await?;
+    let m = start(MARIADB_TO_MARIADB).await?;
     run(&m.target, "INSERT INTO $t (id, n) VALUES (3, 0)").await?;
     run(&m.source, "INSERT INTO $t (id, n) VALUES (3, 3)").await?;
     let first = m.wait_finding(FindingKind::TaskError, "1062").await?;
@@ -70,7 +70,7 @@ async fn wait_health(m: &Migration, health: SourceHealth) -> Result<()> {
 
 #[tokio::test]
 async fn the_health_of_a_source_follows_its_server() -> Result<()> {
-    let mut m = Migration::prepare(MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
+    let mut m = prepare(MARIADB_TO_MARIADB, DatabaseOptions::default()).await?;
     wait_health(&m, SourceHealth::HealthUnknown).await?;
     m.begin().await?;
     m.wait_recovered().await?;
@@ -78,11 +78,11 @@ async fn the_health_of_a_source_follows_its_server() -> Result<()> {
     for command in ["query-status", "pause-task"] {
         wait_health(&m, SourceHealth::Healthy).await?;
         m.operate(command).await?;
-        m.0.source.stop().await?;
+        m.source.stop().await?;
         m.operate("query-status").await?;
         wait_health(&m, SourceHealth::Unhealthy).await?;
         m.follow(&m.wait_finding(FindingKind::SourceUnhealthy, "cannot connect").await?.advice).await?;
-        m.0.source.restart().await?;
+        m.source.restart().await?;
     }
     wait_health(&m, SourceHealth::Healthy).await?;
     m.operate("stop-task").await?;

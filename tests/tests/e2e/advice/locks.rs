@@ -4,14 +4,16 @@ use dm_proto::{
     FindingKind::TargetLock,
     pb::{Finding, SubtaskState},
 };
-use dm_tests::{DatabaseOptions, Server, wait_until, wait_until_value};
+use dm_tests::{DatabaseOptions, Migration, Server, wait_until, wait_until_value};
+use easy_ext::ext;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::migration::{ACCOUNT, Migration, SOURCE, TABLE, TASK, TIMEOUT, run};
+use super::commands::{ACCOUNT, AdviceCommands as _, SOURCE, TABLE, TASK, TIMEOUT, prepare, run};
 
 const UPDATE: &str = "UPDATE $t SET n = n + 1 WHERE id = 1";
 const LOCK_ROW: &str = "BEGIN; SELECT * FROM $t WHERE id = 1 FOR UPDATE";
 
+#[ext(LockFindings)]
 impl Migration {
     /// Waits until the finding names `holder`, and no other session, as holding the lock.
     async fn wait_blocked_by(&self, holder: &Conn) -> Result<Finding> {
@@ -88,7 +90,7 @@ async fn locks_are_reported(target: Server) -> Result<()> {
     // These are the servers' defaults.
     let schema = if target == Server::MariaDb { "OFF" } else { "ON" };
     let options = DatabaseOptions::default().line(format!("performance-schema={schema}"));
-    let m = Migration::prepare((Server::MariaDb, target), options).await?;
+    let m = prepare((Server::MariaDb, target), options).await?;
     let mut bystander = m.target.conn().await?;
     blocked_load(&m).await?;
     blocked_ddl(&m).await?;

@@ -11,7 +11,7 @@ use mysql_async::{Conn, Opts};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-use super::migration::TIMEOUT;
+use super::commands::TIMEOUT;
 
 pub const PASSWORD: &str = "application-secret";
 const WRITE_INTERVAL: Duration = Duration::from_millis(10);

@@ -4,8 +4,11 @@ use anyhow::{Result, ensure};
 use dm_tests::{Database, StandIn, Switch, TARGET_PRIVILEGES, pairs};
 use mysql_async::prelude::Queryable;
 
-use super::application::{PASSWORD, is_writable, value};
-use super::migration::{TASK, between, strings, with_migration};
+use super::commands::{TASK, between, strings, with_migration};
+use super::{
+    application::{PASSWORD, is_writable, value},
+    commands::CutoverCommands as _,
+};
 
 async fn count_changes(server: &Database) -> Result<Vec<(String, u64)>> {
     let sql = "SHOW GLOBAL STATUS WHERE Variable_name REGEXP '^Com_(create|alter|drop|grant|revoke|lock)'";
@@ -69,7 +72,7 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Resul
         ensure!(locked == ["app@%", "caller@%", "dm_target@%", "owner@%"], "{locked:?}");
         m.switch(&["--reverse"]).await?;
         ensure!(is_writable(&m.target).await && !is_writable(&m.source).await);
-        m.wait_synced("shop_reverse").await?;
+        m.wait_task_synced("shop_reverse").await?;
         m.grant_as_advised(&["--back"]).await?;
         m.switch(&["--back"]).await?;
         ensure!(!is_writable(&m.target).await && is_writable(&m.source).await);

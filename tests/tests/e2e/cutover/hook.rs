@@ -7,8 +7,11 @@ use anyhow::{Result, ensure};
 use dm_tests::{Scratch, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
-use super::application::{is_writable, login, value};
-use super::migration::{TASK, TIMEOUT, between, with_migration};
+use super::commands::{TASK, TIMEOUT, between, with_migration};
+use super::{
+    application::{is_writable, login, value},
+    commands::CutoverCommands as _,
+};
 
 /// Records each call, and fails while a file has the name of the event.
 const HOOK: &str = r#"#!/bin/sh
@@ -31,7 +34,7 @@ async fn hook_stops_resumes_and_repoints_the_application() -> Result<()> {
         let args = ["--stop-writes", "hook", "--reverse"];
         fs::write(file("stop-writes"), "")?;
         m.try_switch(&args).await?.expect_undone("51126")?;
-        m.wait_synced(TASK).await?;
+        m.wait_task_synced(TASK).await?;
 
         // After the point of no return, a failing hook is retried.
         fs::rename(file("stop-writes"), file("switched"))?;
@@ -43,7 +46,7 @@ async fn hook_stops_resumes_and_repoints_the_application() -> Result<()> {
         fs::remove_file(file("switched"))?;
         m.wait_status("the switch", |status| status["stage"] == "switched").await?;
         ensure!(is_writable(&m.target).await && is_writable(&m.source).await, "this mode locks no account");
-        m.wait_synced("shop_reverse").await?;
+        m.wait_task_synced("shop_reverse").await?;
 
         // A transaction that is open when the operator has stopped the application is waited for.
         let mut application = login(&m.target, "app").await?;

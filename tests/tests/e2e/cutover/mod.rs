@@ -2,8 +2,8 @@
 
 mod application;
 mod checklist;
+mod commands;
 mod hook;
-mod migration;
 mod sources;
 mod switch;
 mod undo;

@@ -3,8 +3,11 @@
 use anyhow::{Result, ensure};
 use dm_tests::{FixtureOptions, pairs, wait_until};
 
-use super::application::{self, PASSWORD, is_writable, login, value};
-use super::migration::{TASK, TIMEOUT, between, strings, with_migration};
+use super::commands::{TASK, TIMEOUT, between, strings, with_migration};
+use super::{
+    application::{self, PASSWORD, is_writable, login, value},
+    commands::CutoverCommands as _,
+};
 
 fn two_sources() -> FixtureOptions {
     let options = between(pairs::MARIADB_TO_MARIADB);
@@ -42,7 +45,7 @@ async fn two_sources_switch_together_and_routes_are_inverted() -> Result<()> {
         wait_until(TIMEOUT, "the first source to reopen", async || Ok(is_writable(&m.source).await)).await?;
         m.extra_sources[0].restart().await?;
         m.wait_status("the undo", |status| status["stage"] == "undone").await?;
-        m.wait_synced(TASK).await?;
+        m.wait_task_synced(TASK).await?;
 
         let crm = &m.extra_sources[0];
         login(crm, "o'brien").await?;
@@ -53,14 +56,16 @@ async fn two_sources_switch_together_and_routes_are_inverted() -> Result<()> {
         let inserts = ["`Größe 'x'`", "leads", "only_here", "later"].map(|table| format!("INSERT INTO crm.{table} VALUES (1)"));
         m.target.run(&["CREATE TABLE crm.later (id INT PRIMARY KEY)", &inserts.join(";"), "CALL shop.place(1)"]).await?;
         for task in strings(&report.json["reverseTasks"]) {
-            m.wait_synced(task).await?;
+            m.wait_task_synced(task).await?;
         }
         m.switch(&["--back"]).await?;
         ensure!(value::<u32>(crm, "SELECT COUNT(*) FROM `crm-2019`.`Größe 'x'`, `crm-2019`.tbl_leads, `crm-2019`.later").await? == 1);
         ensure!(is_writable(&m.source).await && login(crm, "o'brien").await.is_ok() && login(&m.target, "o'brien").await.is_err());
         crm.run(&["INSERT INTO `crm-2019`.tbl_leads VALUES ()"]).await?;
-        m.wait_synced(TASK).await?;
+        m.wait_task_synced(TASK).await?;
         ensure!(value::<u32>(&m.target, "SELECT MAX(id) FROM crm.leads").await? == 2);
+        // Only `shop` has the same name on both sides.
+        m.task.schemas.truncate(1);
         m.wait_same_data().await
     })
     .await

@@ -1,11 +1,14 @@
 //! Switches that succeed: there, back, and to the end.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Cluster, Database, SourceFile, pairs, wait_until};
+use dm_tests::{Cluster, Database, Migration, SourceFile, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
-use super::application::{Client, PASSWORD, automation, is_writable, login, value};
-use super::migration::{Migration, SOURCES, TASK, TIMEOUT, between, strings, with_migration};
+use super::commands::{SOURCES, TASK, TIMEOUT, between, strings, with_migration};
+use super::{
+    application::{Client, PASSWORD, automation, is_writable, login, value},
+    commands::CutoverCommands as _,
+};
 
 /// Uses an invoice number that no row keeps, so that replication does not raise the other side's counter.
 async fn use_invoice_number(server: &Database) -> Result<u64> {
@@ -54,7 +57,7 @@ async fn there_and_back(m: &Migration) -> Result<()> {
             &format!("INSERT INTO shop.t{number} VALUES (1)"),
         ])
         .await?;
-        m.wait_synced(task).await?;
+        m.wait_task_synced(task).await?;
         (old, new) = (new, old);
     }
     client.stop_and_verify(&m.target).await?;
@@ -153,7 +156,7 @@ async fn switched_task_never_runs_again() -> Result<()> {
         m.target.run(&["SET GLOBAL read_only = ON"]).await?;
         m.start_task().await?;
         let issued: u64 = value(&m.source, "SELECT NEXTVAL(shop.numbers)").await?;
-        m.wait_synced(TASK).await?;
+        m.wait_task_synced(TASK).await?;
         m.target.run(&["ALTER SEQUENCE shop.numbers RESTART"]).await?;
         let report = m.switch(&[]).await?;
         ensure!(

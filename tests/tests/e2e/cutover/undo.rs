@@ -1,17 +1,20 @@
 //! Switches that fail before the point of no return, and one whose coordinator is lost after it.
 
 use anyhow::{Result, ensure};
-use dm_tests::{pairs, wait_until};
+use dm_tests::{Migration, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
-use super::application::{Client, automation, is_writable, login, value};
-use super::migration::{Migration, TASK, TIMEOUT, between, with_migration};
+use super::commands::{TASK, TIMEOUT, between, with_migration};
+use super::{
+    application::{Client, automation, is_writable, login, value},
+    commands::CutoverCommands as _,
+};
 
 async fn assert_undone(m: &Migration) -> Result<()> {
     m.wait_status("the undo", |status| status["stage"] == "undone").await?;
     ensure!(is_writable(&m.source).await && !is_writable(&m.target).await);
     ensure!((automation(&m.source).await?, automation(&m.target).await?) == ((1, 1), (0, 0)));
-    m.wait_synced(TASK).await?;
+    m.wait_task_synced(TASK).await?;
     m.dry_run(&[]).await?.assert_check("errors", "passed", "")
 }
 
@@ -79,7 +82,7 @@ async fn successor_undoes_before_the_point_of_no_return_and_completes_after_it()
         m.cluster.kill9(&hold.worker)?;
         m.wait_status("the switch", |status| status["stage"] == "switched").await?;
         client.wait_for_orders_on(&m.target).await?;
-        m.wait_synced("shop_reverse").await?;
+        m.wait_task_synced("shop_reverse").await?;
 
         // An undone switch back leaves the target in charge, and the reverse task running.
         let operator_undoes = async || m.cutover(&["--undo"]).await.map(drop);

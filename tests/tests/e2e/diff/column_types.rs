@@ -1,12 +1,12 @@
 //! Compares and repairs every column type between versions and families, with both methods.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Pair, pairs};
+use dm_tests::{Migration, Pair, pairs};
 
-use super::column_type_tables::supported_tables;
-use super::migration::{METHODS, Migration, between, with_migration};
+use super::commands::{METHODS, between, with_migration};
 use super::report::{Counts, Report, items};
 use super::sql::execute;
+use super::{column_type_tables::supported_tables, commands::DiffCommands as _};
 
 const NON_STRICT: &str = "SET sql_mode = 'NO_ENGINE_SUBSTITUTION', time_zone = '+05:30';";
 

@@ -5,9 +5,9 @@ use dm_tests::{StandIn, Switch, pairs};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::migration::{any_servers, between, with_migration};
+use super::commands::{DiffCommands as _, any_servers, between, with_migration};
 use super::sql::{count, execute, fill, keyed, keyless, logged_requests, start_general_log};
-use super::writers::{Script, Writers};
+use super::writers::{Script, finish_writers, start_writers};
 
 /// The binlog has no event for the child rows that these statements change.
 fn cascade(random: &mut StdRng, _: u64) -> String {
@@ -45,7 +45,7 @@ async fn cascades_xa_and_minimal_images_are_compared_without_locks() -> Result<(
                      FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE ON UPDATE CASCADE);";
         execute(&m.source, &[child, &fill("child", 200, "n, n, n")].concat()).await?;
         m.start_task().await?;
-        let writers = Writers::start(m, 1, &[cascade, xa, minimal_image]).await?;
+        let writers = start_writers(m, 1, &[cascade, xa, minimal_image]).await?;
         for _ in 0..5 {
             m.diff(&[]).await?.assert_equal()?;
         }
@@ -59,7 +59,7 @@ async fn cascades_xa_and_minimal_images_are_compared_without_locks() -> Result<(
             .await?;
         }
         m.find_and_repair(&tables.map(|table| (table, [1, 0, 1]))).await?;
-        writers.finish(m).await?;
+        finish_writers(m, writers).await?;
 
         for (server, forbidden) in [
             (&m.source, r"\b(LOCK (TABLE|INSTANCE|IN SHARE)|FLUSH\s|FOR (UPDATE|SHARE))"),
@@ -89,7 +89,7 @@ async fn a_row_that_never_stops_changing_is_compared_and_repaired() -> Result<()
             |_, _| "UPDATE hot SET v = v + 1 WHERE id = 7".to_owned(),
             |_, _| "SET binlog_row_image = MINIMAL; UPDATE hot_minimal SET v = v + 1 WHERE id = 7".to_owned(),
         ];
-        let writers = Writers::start(m, 1, &scripts).await?;
+        let writers = start_writers(m, 1, &scripts).await?;
         for _ in 0..3 {
             m.diff(&[]).await?.assert_equal()?;
         }
@@ -106,7 +106,7 @@ async fn a_row_that_never_stops_changing_is_compared_and_repaired() -> Result<()
 
         execute(&m.target, "DELETE FROM hot WHERE id = 7; DELETE FROM hot_minimal WHERE id = 7").await?;
         m.find_and_repair(&[("hot", [1, 0, 0]), ("hot_minimal", [1, 0, 0])]).await?;
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }
@@ -123,13 +123,13 @@ async fn check_stand_in(switches: &[Switch], method: &str) -> Result<()> {
         m.start_task_with(&format!("method: {method}")).await?;
         let update: Script =
             |random, _| format!("UPDATE busy SET v = v + 1 WHERE id = {}", random.random_range(2..500));
-        let writers = Writers::start(m, 1, &[update]).await?;
+        let writers = start_writers(m, 1, &[update]).await?;
         m.diff(&[]).await?.assert_equal().context("before the damage")?;
         let script = "UPDATE texts SET e = '2' WHERE id = 'a3'; UPDATE texts SET id = 'b1' WHERE id = 'B1';
                       DELETE FROM busy WHERE id = 1; INSERT INTO heap VALUES (1, 1)";
         execute(&m.target, script).await?;
         m.find_and_repair(&[("texts", [1, 1, 1]), ("busy", [1, 0, 0]), ("heap", [0, 1, 0])]).await?;
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::migration::{TASK, any_servers, with_migration};
+use super::commands::{DiffCommands as _, TASK, any_servers, with_migration};
 use super::report::Counts;
 use super::sql::{count, execute, keyed, keyless, sorted_rows};
 

@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{TARGET_USER, wait_until};
+use dm_tests::{Migration, TARGET_USER, wait_until};
 use mysql_async::prelude::Queryable as _;
 
-use super::migration::{Migration, SOURCES, TASK, TIMEOUT, any_servers, with_migration};
+use super::commands::{DiffCommands as _, SOURCES, TASK, TIMEOUT, any_servers, with_migration};
 use super::sql::{count, execute, keyed, keyless, logged_requests, start_general_log};
 
 const LATER_CHANGES: &str =

@@ -3,10 +3,10 @@
 #[path = "../../../../worker/tests/sync/column_type_tables.rs"]
 mod column_type_tables;
 mod column_types;
+mod commands;
 mod concurrent_writes;
 mod fix_sql;
 mod lifecycle;
-mod migration;
 mod random_damage;
 mod repair;
 mod report;

@@ -9,15 +9,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{FixtureOptions, pairs};
+use dm_tests::{FixtureOptions, Migration, pairs};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::migration::{Migration, between, with_migration};
+use super::commands::{DiffCommands as _, between, with_migration};
 use super::report::{Counts, Report};
 use super::sql::{execute, fill, sorted_rows};
-use super::writers::{Script, Writers, commit, connect};
+use super::writers::{Script, commit, connect, finish_writers, start_writers};
 
 const DEFAULT_ROUNDS: u64 = 6;
 const ROWS: i64 = 1_500;
@@ -235,7 +235,7 @@ async fn check_random_damage(options: FixtureOptions, method: &str, seed: u64) -
         create_tables(m).await?;
         m.start_task_with(&format!("method: {method}")).await?;
         let intact = reserved_rows(m).await?;
-        let mut writers = Writers::start(m, seed, &[random_transaction as Script; 2]).await?;
+        let mut writers = start_writers(m, seed, &[random_transaction as Script; 2]).await?;
         let random = StdRng::seed_from_u64(seed);
         let mut rounds = Rounds { random, added: Default::default(), damaged_rows: 0, ddl: 0, kills: 0 };
         let started = Instant::now();
@@ -245,7 +245,7 @@ async fn check_random_damage(options: FixtureOptions, method: &str, seed: u64) -
             ensure!(reserved_rows(m).await? == intact, "{label}: the repair did not restore the damaged rows");
             writers.check()?;
         }
-        let (elapsed, transactions) = (started.elapsed(), writers.finish(m).await?);
+        let (elapsed, transactions) = (started.elapsed(), finish_writers(m, writers).await?);
         let Rounds { damaged_rows, ddl, kills, .. } = rounds;
         println!(
             "seed {seed}: {count} rounds in {elapsed:.1?}, {damaged_rows} damaged rows, {transactions} transactions, \

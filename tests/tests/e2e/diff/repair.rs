@@ -5,9 +5,9 @@ use dm_tests::pairs;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::migration::{TASK, any_servers, between, with_migration};
+use super::commands::{DiffCommands as _, TASK, any_servers, between, with_migration};
 use super::sql::{count, execute, fill, keyed, sorted_rows};
-use super::writers::{Writers, commit, connect};
+use super::writers::{commit, connect, finish_writers, start_writers};
 
 #[tokio::test]
 async fn a_repair_needs_consent_and_changes_only_the_differing_rows() -> Result<()> {
@@ -78,7 +78,7 @@ async fn a_repair_neither_overwrites_newer_changes_nor_revives_deleted_rows() ->
     with_migration(between(pairs::MYSQL_80_TO_MARIADB), async |m| {
         execute(&m.source, &keyed("t", 10_000)).await?;
         m.start_task().await?;
-        let writers = Writers::start(m, 1, &[update_and_delete, update_and_delete]).await?;
+        let writers = start_writers(m, 1, &[update_and_delete, update_and_delete]).await?;
         let mut target = connect(&m.target).await?;
         for round in 0..3 {
             commit(&mut target, &format!("DELETE FROM t WHERE id % 3 = {round}")).await?;
@@ -89,7 +89,7 @@ async fn a_repair_neither_overwrites_newer_changes_nor_revives_deleted_rows() ->
             ensure!(count(&m.target, "t WHERE v = -1").await? == 0, "damaged rows remain: {report}");
             m.diff(&[]).await?.assert_equal()?;
         }
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }

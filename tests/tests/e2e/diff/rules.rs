@@ -1,10 +1,10 @@
 //! Tests tasks with routes, filters and merged shards.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::FixtureOptions;
+use dm_tests::{FixtureOptions, Migration};
 use serde_json::json;
 
-use super::migration::{METHODS, Migration, SOURCES, TASK, any_servers, with_migration};
+use super::commands::{DiffCommands as _, METHODS, SOURCES, TASK, any_servers, with_migration};
 use super::sql::{count, execute, fill, keyed, sorted_rows};
 
 #[tokio::test]

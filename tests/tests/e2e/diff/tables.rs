@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{SOURCE_USER, TARGET_USER, pairs};
 
-use super::migration::{METHODS, any_servers, between, with_migration};
+use super::commands::{DiffCommands as _, METHODS, any_servers, between, with_migration};
 use super::report::{Counts, items};
 use super::sql::{execute, fill, keyed, keyless, sorted_rows};
 

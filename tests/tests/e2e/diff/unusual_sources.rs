@@ -1,13 +1,13 @@
 //! Tests sources whose snapshots are hard to place in the binlog.
 
 use anyhow::{Result, ensure};
-use dm_tests::{FixtureOptions, pairs};
+use dm_tests::{FixtureOptions, Migration, Writers, pairs};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
-use super::migration::{Migration, SOURCES, TASK, any_servers, between, with_migration};
+use super::commands::{DiffCommands as _, SOURCES, TASK, any_servers, between, with_migration};
 use super::sql::{count, execute, keyed, keyless};
-use super::writers::{Script, Writers};
+use super::writers::{Script, finish_writers, start_writers};
 
 const HEAP_ROWS: u64 = 200;
 
@@ -32,7 +32,7 @@ async fn start_busy_writers(m: &Migration, has_hot_row: bool) -> Result<Writers>
     };
     execute(&m.source, &[keyed("t", rows), keyless("heap", HEAP_ROWS)].concat()).await?;
     m.start_task().await?;
-    Writers::start(m, 1, &scripts).await
+    start_writers(m, 1, &scripts).await
 }
 
 async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
@@ -45,7 +45,7 @@ async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
             execute(&m.target, "DELETE FROM t WHERE id IN (1, 7); INSERT INTO heap VALUES (2, 2)").await?;
             m.find_and_repair(&[("t", [2, 0, 0]), ("heap", [0, 1, 0])]).await?;
         }
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }
@@ -70,7 +70,7 @@ async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log(
         execute(&m.source, "ALTER TABLE t ENGINE = MyISAM; ALTER TABLE heap ENGINE = MyISAM").await?;
         execute(&m.target, "DELETE FROM t WHERE id = 1; INSERT INTO heap VALUES (2, 2)").await?;
         m.find_and_repair(&[("t", [1, 0, 0]), ("heap", [0, 1, 0])]).await?;
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }
@@ -85,12 +85,12 @@ async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<(
         // MyISAM has no snapshots, so the diff reads changes that the target lacks. An InnoDB table differs only
         // if a transaction commits while the diff opens its snapshot, which is too rare for a test.
         execute(&m.source, "ALTER TABLE t ENGINE = MyISAM").await?;
-        dm_tests::wait_until(super::migration::TIMEOUT, "a false difference", async || {
+        dm_tests::wait_until(super::commands::TIMEOUT, "a false difference", async || {
             let report = m.diff(&[]).await?;
             Ok(report.code == 1 && report.table("t")?["different"].as_u64() > Some(0))
         })
         .await?;
-        writers.finish(m).await.map(drop)
+        finish_writers(m, writers).await.map(drop)
     })
     .await
 }

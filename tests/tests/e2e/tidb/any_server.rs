@@ -2,7 +2,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Workload, WorkloadOptions, wait_until};
 
-use super::migration::{Migration, TIMEOUT, with_each_target};
+use super::commands::{Migration, TIMEOUT, TargetCommands as _, with_each_target};
 
 const TEXT_COLUMNS: &str = "k VARCHAR(20) CHARACTER SET latin1 NOT NULL, g VARCHAR(20) CHARACTER SET gbk, r TEXT CHARACTER SET cp1251, \
      w VARCHAR(20) CHARACTER SET utf16, u VARCHAR(20) CHARACTER SET utf8mb3, m VARCHAR(20), e ENUM('é', 'b') CHARACTER SET latin1";
@@ -10,7 +10,7 @@ const TEXT_VALUES: &str = "'你好', 'привет', 'wide 😀', 'Ä', 'it''s \
 pub const WORKLOAD_TABLES: [&str; 4] = ["accounts", "ledger", "items", "heap"];
 
 pub async fn start_workload(m: &Migration) -> Result<Workload> {
-    let options = WorkloadOptions { schema: m.database.clone(), tps: 100, ..WorkloadOptions::default() };
+    let options = WorkloadOptions { schema: m.database().to_owned(), tps: 100, ..WorkloadOptions::default() };
     Workload::start(m.source.opts(), options).await
 }
 
@@ -32,7 +32,7 @@ async fn values_are_loaded_and_replicated() -> Result<()> {
              '2038-01-18 03:14:07.999999', '0000-00-00', '-838:59:58.5', 'a,b', '{\"a\": [1, \"é\", null]}', DEFAULT)",
         ])
         .await?;
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         m.assert_tables_equal(&["loaded", "keyless", "types"]).await?;
         texts("followed", ", PRIMARY KEY (k)").await?;
         for table in ["loaded", "keyless", "followed"] {
@@ -53,7 +53,7 @@ async fn values_are_loaded_and_replicated() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_has_the_same_effect_as_on_the_source() -> Result<()> {
     with_each_target(async |m| {
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         m.run_on_source(&["CREATE TABLE t (id INT PRIMARY KEY, a INT DEFAULT 1)"]).await?;
         let changes = [
             "ADD b INT DEFAULT 2, ADD c INT DEFAULT 3 AFTER b",
@@ -96,7 +96,7 @@ async fn killed_and_frozen_workers_neither_lose_nor_repeat_a_row() -> Result<()>
             })
             .await
         };
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         rows_arrive(m).await?;
         m.kill_worker().await?;
         rows_arrive(m).await?;
@@ -122,7 +122,7 @@ async fn shards_are_merged_and_altered_one_after_the_other() -> Result<()> {
         .await?;
         let route =
             "routes: {r: {schema-pattern: ~, table-pattern: 's*', target-schema: ~, target-table: merged}}";
-        m.start_task("route-rules: [r]", &format!("shard-mode: pessimistic\n{route}")).await?;
+        m.start_task_with("route-rules: [r]", &format!("shard-mode: pessimistic\n{route}")).await?;
         let mut id = 0;
         for change in [
             "ADD n INT, ADD KEY n (n)",
@@ -153,7 +153,7 @@ async fn validation_finds_the_row_that_differs_and_no_other() -> Result<()> {
             &format!("INSERT INTO t VALUES ('lost', {TEXT_VALUES})"),
         ])
         .await?;
-        m.start_task(
+        m.start_task_with(
             "validator-config-name: v",
             "validators: {v: {mode: full, row-error-delay: 2s, validate-interval: 1s}}",
         )

@@ -2,7 +2,7 @@
 use anyhow::Result;
 use dm_tests::{StandIn, Switch, wait_until};
 
-use super::migration::{Migration, TIMEOUT, start_stand_in, with_target};
+use super::commands::{Migration, TIMEOUT, TargetCommands as _, start_stand_in, with_target};
 
 /// A second execution of this statement undoes the first, and the table definition does not reveal it.
 const SWAP_COLUMNS: &str = "ALTER TABLE t CHANGE a b INT, CHANGE b a INT AFTER id";
@@ -16,7 +16,7 @@ async fn with_replicating_task(test: impl AsyncFnOnce(&mut Migration, &StandIn) 
             "INSERT INTO t VALUES (1, 2, 3), (2, 2, 4)",
         ])
         .await?;
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         test(m, &tidb).await
     })
     .await

@@ -5,7 +5,7 @@ use mysql_async::OptsBuilder;
 
 use super::{
     any_server::{WORKLOAD_TABLES, start_workload},
-    migration::{Migration, TIMEOUT, start_stand_in, with_target},
+    commands::{Migration, TIMEOUT, TargetCommands as _, prepare, start_stand_in, with_target},
 };
 
 fn assert_contains_all(text: &str, parts: &[&str]) -> Result<()> {
@@ -20,7 +20,7 @@ async fn the_profile_follows_the_behaviour_of_the_server() -> Result<()> {
     let status =
         async |m: &Migration| anyhow::Ok(m.cluster.dmctl(&["query-status", "t", "--more"]).await?.stdout);
     with_target(mysql.opts(), async |m| {
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         assert_contains_all(
             &status(m).await?,
             &["guard: IF; DDL: ends with its connection; KILL works; load: LOAD DATA; text: as the source"],
@@ -33,7 +33,7 @@ async fn the_profile_follows_the_behaviour_of_the_server() -> Result<()> {
             &["guard: UNION; DDL: jobs; KILL works; load: tried when the task starts"],
         )?;
         ensure!(tidb.jobs().is_empty(), "the pre-check has changed the target");
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         assert_contains_all(
             &status(m).await?,
             &["load: INSERT; text: as UTF-8; 6 character sets, 11 collations; rows up to 6291456 bytes"],
@@ -61,9 +61,8 @@ async fn the_profile_follows_the_behaviour_of_the_server() -> Result<()> {
 async fn the_pre_check_reports_unsupported_table_features() -> Result<()> {
     let (mysql, _tidb, opts) = start_stand_in(&Switch::tidb_6()).await?;
     mysql.run(&["CREATE USER dm IDENTIFIED BY 'p'", "GRANT ALL ON `raft%`.* TO dm"]).await?;
-    let m =
-        Migration::new(OptsBuilder::from_opts(opts).user(Some("dm")).pass(Some("p")).into(), Flavor::MariaDb)
-            .await?;
+    let m = prepare(OptsBuilder::from_opts(opts).user(Some("dm")).pass(Some("p")).into(), Flavor::MariaDb)
+        .await?;
     let grant = "GRANT PROCESS ON *.* TO `dm`@`%`";
     assert_contains_all(
         &m.run_task_command("start-task", "", "").await?,
@@ -104,7 +103,7 @@ async fn commits_that_fail_or_have_an_unknown_outcome_apply_each_row_once() -> R
     let (_mysql, tidb, opts) = start_stand_in(Switch::ALL).await?;
     with_target(opts, async |m| {
         let workload = start_workload(m).await?;
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         wait_until(TIMEOUT, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6))
             .await?;
         workload.stop().await?;
@@ -119,7 +118,7 @@ async fn large_transactions_go_in_parts_and_oversized_rows_are_reported() -> Res
     let (_mysql, tidb, opts) =
         start_stand_in(&[Switch::tidb_8(), vec![Switch::TransactionLimit]].concat()).await?;
     with_target(opts, async |m| {
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         let rows = "INSERT INTO t SELECT ID, REPEAT('x', 10000) FROM information_schema.COLLATIONS";
         m.run_on_source(&["CREATE TABLE t (id INT, v LONGTEXT)", rows]).await?;
         m.assert_tables_equal(&["t"]).await?;
@@ -144,7 +143,7 @@ async fn definitions_of_more_than_the_row_size_limit_are_stored() -> Result<()> 
         for table in 0..8 {
             m.run_on_source(&[&format!("CREATE TABLE t{table} (id INT PRIMARY KEY{columns})")]).await?;
         }
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         m.run_on_source(&["INSERT INTO t7 (id) VALUES (1)"]).await?;
         m.assert_tables_equal(&["t7"]).await
     })
@@ -163,7 +162,7 @@ async fn auto_random_accepts_rows_and_lossy_changes_stop_the_task() -> Result<()
             "INSERT INTO t VALUES (1, 'a')",
         ])
         .await?;
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         m.run_on_source(&["INSERT INTO t VALUES (2, 'b')"]).await?;
         m.assert_tables_equal(&["t"]).await?;
         m.run_on_source(&[
@@ -178,7 +177,7 @@ async fn auto_random_accepts_rows_and_lossy_changes_stop_the_task() -> Result<()
         m.cluster.dmctl(&["stop-task", "t"]).await?.success()?;
         let route =
             "routes: {r: {schema-pattern: ~, table-pattern: T, target-schema: ~, target-table: other}}";
-        m.start_task("route-rules: [r]", &format!("case-sensitive: true\n{route}")).await?;
+        m.start_task_with("route-rules: [r]", &format!("case-sensitive: true\n{route}")).await?;
         m.assert_same_rows("SELECT * FROM ~.T", "SELECT * FROM ~.other").await
     })
     .await
@@ -187,16 +186,16 @@ async fn auto_random_accepts_rows_and_lossy_changes_stop_the_task() -> Result<()
 #[tokio::test(flavor = "multi_thread")]
 async fn cascades_that_the_source_does_not_log_reach_another_database() -> Result<()> {
     let (_mysql, _tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
-    let m = Migration::new(opts, Flavor::MariaDb).await?;
-    let parent = format!("{}_other.p", m.database);
+    let m = prepare(opts, Flavor::MariaDb).await?;
+    let parent = format!("{}_other.p", m.database());
     m.run_on_source(&[
-        &format!("CREATE DATABASE {}_other", m.database),
+        &format!("CREATE DATABASE {}_other", m.database()),
         &format!("CREATE TABLE {parent} (id INT PRIMARY KEY) SELECT seq AS id FROM seq_1_to_3"),
         &format!("CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {parent} (id) ON DELETE CASCADE ON UPDATE CASCADE)"),
         "INSERT INTO c VALUES (1), (2), (3)",
     ])
     .await?;
-    m.start_task("", "").await?;
+    m.start_task_with("", "").await?;
     m.run_on_source(&[
         &format!("DELETE FROM {parent} WHERE id = 1"),
         &format!("UPDATE {parent} SET id = 9 WHERE id = 2"),

@@ -5,7 +5,7 @@ use dm_tests::{StandIn, Switch, wait_until};
 use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
 
-use super::migration::{TIMEOUT, sorted_rows, start_stand_in};
+use super::commands::{TIMEOUT, TargetCommands as _, sorted_rows, start_stand_in};
 
 const LOAD: &str = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE d.t (id)";
 
@@ -174,9 +174,9 @@ async fn each_switch_changes_what_a_client_sees() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fence_rejects_a_request_that_outlives_its_worker() -> Result<()> {
     let (mysql, tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
-    super::migration::with_target(opts, async |m| {
+    super::commands::with_target(opts, async |m| {
         m.run_on_source(&["CREATE TABLE t (v INT)"]).await?;
-        m.start_task("", "").await?;
+        m.start_task_with("", "").await?;
         m.wait_for_status("\"synced\":true").await?;
         tidb.hold_statement("`lane` = 0 AND `epoch`");
         m.run_on_source(&["INSERT INTO t VALUES (1)"]).await?;
@@ -190,7 +190,7 @@ async fn the_fence_rejects_a_request_that_outlives_its_worker() -> Result<()> {
         })
         .await?;
         // If the request's transaction has locked the lane's row, this waits until it ends.
-        sorted_rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database)).await?;
+        sorted_rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database())).await?;
         ensure!(m.query_target("SELECT v FROM ~.t").await? == ["'1'"], "the row was applied twice");
         Ok(())
     })

@@ -34,9 +34,7 @@ pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut
         highest = highest.max(used);
         ran += 1;
         if outcome.is_err() || used > bound {
-            eprintln!(
-                "repeat it with: RAFT_DM_FUZZ_SEED={seed} ./tests/run.sh -p {package} {target}"
-            );
+            eprintln!("repeat it with: RAFT_DM_FUZZ_SEED={seed} ./tests/run.sh -p {package} {target}");
         }
         if let Err(panic) = outcome {
             resume_unwind(panic);

@@ -1,21 +1,18 @@
 //! Objects follow the source while the task runs, and never stop replication.
 
 use anyhow::{Result, ensure};
-use dm_tests::{pairs, wait_until};
+use dm_tests::{Migration, pairs, wait_until};
 use dm_worker_objects::prepare_switch;
 
-use crate::migration::{Migration, TIMEOUT, with_migration};
+use crate::commands::{ObjectCommands as _, TASK, TIMEOUT, with_migration};
 
 #[tokio::test]
 async fn objects_follow_the_source() -> Result<()> {
     with_migration(pairs::MARIADB_TO_80, 1, async |m| {
-        m.grant_all().await?;
-        m.fixture
-            .source
-            .run(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"])
-            .await?;
-        m.start().await?;
-        m.fixture.target.run(&["CREATE VIEW shop.theirs AS SELECT 'kept' AS c"]).await?;
+        m.grant_everything().await?;
+        m.source.run(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
+        m.start_task().await?;
+        m.target.run(&["CREATE VIEW shop.theirs AS SELECT 'kept' AS c"]).await?;
         Box::pin(create_alter_and_drop(m)).await?;
         Box::pin(exchange_tables_and_views(m)).await?;
         Box::pin(report_damage(m)).await?;
@@ -51,7 +48,7 @@ async fn create_alter_and_drop(m: &Migration) -> Result<()> {
 
 /// The task is stopped meanwhile, so the source's catalog is ahead of the stream.
 async fn exchange_tables_and_views(m: &Migration) -> Result<()> {
-    m.command("stop-task").await?;
+    m.command(&["stop-task", TASK]).await?;
     let changes = [
         "USE shop",
         "DROP VIEW gone, w",
@@ -61,8 +58,8 @@ async fn exchange_tables_and_views(m: &Migration) -> Result<()> {
         "CREATE VIEW w AS SELECT * FROM w2",
         "CREATE VIEW t AS SELECT * FROM t2",
     ];
-    m.fixture.source.run(&changes).await?;
-    m.start().await?;
+    m.source.run(&changes).await?;
+    m.start_task().await?;
     m.assert_target("SELECT * FROM shop.v, shop.w", "7 2 5").await?;
     m.assert_target("SHOW TABLES FROM shop", "t; t2; theirs; v; w; w2").await?;
     m.wait_findings(&[]).await
@@ -70,17 +67,17 @@ async fn exchange_tables_and_views(m: &Migration) -> Result<()> {
 
 async fn report_damage(m: &mut Migration) -> Result<()> {
     const DAMAGE: &str = "4; shop.v missing; shop.w different";
-    m.command("pause-task").await?;
-    m.fixture.target.run(&["DROP VIEW shop.v", "ALTER VIEW shop.w AS SELECT 0 AS id"]).await?;
+    m.command(&["pause-task", TASK]).await?;
+    m.target.run(&["DROP VIEW shop.v", "ALTER VIEW shop.w AS SELECT 0 AS id"]).await?;
     assert_eq!(m.diff(&["--tables", "shop.t2"]).await?, "0");
     assert_eq!(m.diff(&[]).await?, DAMAGE);
-    for worker in m.fixture.cluster.names(false) {
-        m.fixture.cluster.kill9(&worker)?;
-        m.fixture.cluster.restart(&worker)?;
+    for worker in m.cluster.names(false) {
+        m.cluster.kill9(&worker)?;
+        m.cluster.restart(&worker)?;
     }
-    m.fixture.cluster.wait_ready().await?;
-    m.command("resume-task").await?;
-    m.wait_synced().await?;
+    m.cluster.wait_ready().await?;
+    m.command(&["resume-task", TASK]).await?;
+    m.wait_replicated().await?;
     wait_until(TIMEOUT, "the stored result", async || Ok(m.diff(&["--status"]).await? == DAMAGE)).await?;
     assert_eq!(m.diff(&[]).await?, "4");
     Ok(())
@@ -98,7 +95,7 @@ async fn report_obstacles(m: &Migration) -> Result<()> {
     let blockers = m.blockers().await?;
     ensure!(blockers.len() == 2 && !format!("{blockers:?}").contains("secret"), "{blockers:?}");
 
-    m.fixture.target.run(&["DROP VIEW shop.theirs", "CREATE PROCEDURE shop.loops() SELECT 'ported'"]).await?;
+    m.target.run(&["DROP VIEW shop.theirs", "CREATE PROCEDURE shop.loops() SELECT 'ported'"]).await?;
     m.wait_findings(&[]).await?;
     m.assert_target("SELECT c FROM shop.theirs", "copied").await?;
     let (source, subtask) = m.configs()?;

@@ -1,11 +1,11 @@
 //! Definitions arrive exactly, with only the privileges that the checklist asks for.
 
 use anyhow::{Result, bail, ensure};
-use dm_tests::{Database, Pair, SourceFile, StandIn, Switch, TaskFile, pairs};
+use dm_tests::{Database, Migration, Pair, SourceFile, StandIn, Switch, TaskFile, pairs};
 use dm_worker_objects::{Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
 use mysql_async::prelude::Queryable as _;
 
-use crate::migration::{Migration, SOURCES, TASK, TIMEOUT, parse_files, select, with_migration};
+use crate::commands::{ObjectCommands as _, SOURCES, TASK, TIMEOUT, parse_files, select, with_migration};
 
 const ACCOUNT: [&str; 2] = ["CREATE USER 'a@pp'@'%'", "GRANT ALL ON shop.* TO 'a@pp'@'%'"];
 const SCHEMA: [&[u8]; 17] = [
@@ -56,13 +56,13 @@ async fn mariadb_to_mysql_80() -> Result<()> {
 
 async fn migrate_and_reverse(pair: Pair) -> Result<()> {
     with_migration(pair, 1, async |m| {
-        let source = &m.fixture.source;
+        let source = &m.source;
         source.run(&ACCOUNT).await?;
         let mut conn = source.conn().await?;
         for sql in SCHEMA {
             conn.query_drop(sql).await?;
         }
-        m.start().await?;
+        m.start_task().await?;
         m.wait_findings(&["SHOW VIEW", "mysql.proc"]).await?;
         follow_advice(m).await?;
         m.wait_findings(&[]).await?;
@@ -79,7 +79,7 @@ async fn migrate_and_reverse(pair: Pair) -> Result<()> {
 
 /// Runs the checklist's statements until it asks for no further privilege, and then creates the definer.
 async fn follow_advice(m: &Migration) -> Result<()> {
-    let (source, target) = (&m.fixture.source, &m.fixture.target);
+    let (source, target) = (&m.source, &m.target);
     for _ in 0..3 {
         let (privileges, others): (Vec<_>, Vec<_>) =
             m.blockers().await?.into_iter().partition(|line| line.name == "privileges");
@@ -97,7 +97,7 @@ async fn follow_advice(m: &Migration) -> Result<()> {
 
 /// Performs the steps of a switch that concern objects.
 async fn switch(m: &Migration) -> Result<()> {
-    let ((config, subtask), source, target) = (m.configs()?, &m.fixture.source, &m.fixture.target);
+    let ((config, subtask), source, target) = (m.configs()?, &m.source, &m.target);
     assert_eq!(m.blockers().await?, []);
     let triggers = prepare_switch(&config, &subtask).await?;
     m.change(&["INSERT INTO t VALUES (2, 'b')"]).await?;
@@ -105,7 +105,7 @@ async fn switch(m: &Migration) -> Result<()> {
     m.assert_target(TRIGGERS, "").await?;
     m.assert_target(EVENTS, &select(source, EVENTS).await?.replace("ENABLED", "DISABLED")).await?;
     assert_eq!(diff_objects(&config, &subtask, true).await?.1.len(), 2);
-    m.command("stop-task").await?;
+    m.command(&["stop-task", TASK]).await?;
 
     create_triggers(target, &triggers).await?;
     let mut conn = target.conn().await?;
@@ -139,8 +139,10 @@ async fn create_triggers(server: &Database, triggers: &[Trigger]) -> Result<()> 
 async fn reverse(m: &Migration) -> Result<()> {
     const CREATED: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
         ('Com_create_view', 'Com_create_function', 'Com_create_procedure', 'Com_create_event')";
-    let (old, new) = (&m.fixture.source, &m.fixture.target);
-    m.grant_all().await?;
+    let (old, new) = (&m.source, &m.target);
+    for server in [old, new] {
+        server.run(&["GRANT ALL ON *.* TO dm_source, dm_target WITH GRANT OPTION"]).await?;
+    }
     let (originals, created) = (select(old, TRIGGERS).await?, select(old, CREATED).await?);
     let saved =
         serde_json::to_string(&read_triggers(&mut old.conn().await?, &["shop".to_owned()].into()).await?)?;
@@ -163,7 +165,7 @@ async fn reverse(m: &Migration) -> Result<()> {
 #[tokio::test]
 async fn a_full_load_ends_with_objects_accounts_and_statistics() -> Result<()> {
     with_migration(pairs::MYSQL_80_TO_84, 1, async |m| {
-        m.grant_all().await?;
+        m.grant_everything().await?;
         m.task.mode = "full".to_owned();
         m.task.extra = vec!["objects: [views, accounts]".to_owned()];
         let schema = [
@@ -177,9 +179,9 @@ async fn a_full_load_ends_with_objects_accounts_and_statistics() -> Result<()> {
             "CREATE PROCEDURE p() DO 1",
             "CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW DO 1",
         ];
-        m.fixture.source.run(&[&ACCOUNT[..], &schema].concat()).await?;
-        m.fixture.cluster.start_task(&m.task).await?;
-        m.fixture.cluster.wait_subtask(TIMEOUT, (TASK, SOURCES[0]), ("Finished", "Load")).await?;
+        m.source.run(&[&ACCOUNT[..], &schema].concat()).await?;
+        m.cluster.start_task(&m.task).await?;
+        m.cluster.wait_subtask(TIMEOUT, (TASK, SOURCES[0]), ("Finished", "Load")).await?;
         m.assert_target("SELECT total FROM shop.v", "4").await?;
         m.assert_target("SELECT Table_name FROM mysql.tables_priv WHERE User = 'reader'", "v").await?;
         m.assert_target("SELECT n_rows FROM mysql.innodb_table_stats WHERE database_name = 'shop'", "3")
@@ -200,18 +202,18 @@ async fn a_full_load_ends_with_objects_accounts_and_statistics() -> Result<()> {
 #[tokio::test]
 async fn views_are_checked_and_reach_the_tidb_stand_in() -> Result<()> {
     with_migration(pairs::MARIADB_TO_80, 1, async |m| {
-        let tidb = StandIn::start(m.fixture.target.port(), &Switch::tidb_8()).await?;
+        let tidb = StandIn::start(m.target.port(), &Switch::tidb_8()).await?;
         m.task.target_port = tidb.port();
         let schema = [
             "CREATE TABLE shop.t (id INT PRIMARY KEY)",
             "CREATE VIEW shop.v AS SELECT COUNT(*) AS n FROM shop.t",
         ];
-        m.fixture.source.run(&schema).await?;
-        let file = m.fixture.cluster.write("checked.yaml", &m.task.yaml())?;
-        let check = m.fixture.cluster.dmctl(&["check-task", &file.display().to_string()]).await?.stdout;
+        m.source.run(&schema).await?;
+        let file = m.cluster.write("checked.yaml", &m.task.yaml())?;
+        let check = m.cluster.dmctl(&["check-task", &file.display().to_string()]).await?.stdout;
         ensure!(check.contains("SHOW VIEW ON `shop`.*") && !check.contains("not migrated"), "{check}");
-        m.grant_all().await?;
-        m.start().await?;
+        m.grant_everything().await?;
+        m.start_task().await?;
         m.wait_findings(&[]).await?;
         m.assert_target("SELECT n FROM shop.v", "0").await
     })

@@ -3,6 +3,6 @@
 
 mod accounts;
 mod changes;
+mod commands;
 mod definitions;
-mod migration;
 mod routes;

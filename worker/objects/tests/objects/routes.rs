@@ -4,12 +4,12 @@ use anyhow::Result;
 use dm_tests::pairs;
 use dm_worker_objects::prepare_switch;
 
-use crate::migration::with_migration;
+use crate::commands::{ObjectCommands as _, with_migration};
 
 #[tokio::test]
 async fn views_are_routed_and_misdirected_programs_are_reported() -> Result<()> {
     with_migration(pairs::MYSQL_80_TO_MARIADB, 1, async |m| {
-        m.grant_all().await?;
+        m.grant_everything().await?;
         m.task.instance.push("route-rules: [database, table]".to_owned());
         m.task.extra.push(
             "routes: {database: {schema-pattern: shop, target-schema: store}, \
@@ -30,8 +30,8 @@ async fn views_are_routed_and_misdirected_programs_are_reported() -> Result<()> 
             "CREATE PROCEDURE qualified() DELETE FROM shop.u",
             "CREATE PROCEDURE prepared() BEGIN PREPARE s FROM 'DELETE FROM `t`'; EXECUTE s; END",
         ];
-        m.fixture.source.run(&schema).await?;
-        m.start().await?;
+        m.source.run(&schema).await?;
+        m.start_task().await?;
         m.wait_findings(&["`renamed` cannot", "`qualified` cannot", "`prepared` cannot"]).await?;
         m.assert_target("SELECT * FROM store.outer_view", "1 10 0 `shop`.`t`").await?;
         m.assert_target("SELECT table_name, column_name FROM mysql.column_stats", "items t").await?;
@@ -49,13 +49,13 @@ async fn views_are_routed_and_misdirected_programs_are_reported() -> Result<()> 
 #[tokio::test]
 async fn sources_share_an_object_until_the_last_drops_it() -> Result<()> {
     with_migration(pairs::MARIADB_TO_MARIADB, 2, async |m| {
-        m.grant_all().await?;
-        for (index, source) in m.fixture.sources().enumerate() {
+        m.grant_everything().await?;
+        for (index, source) in m.sources().enumerate() {
             let table = format!("CREATE TABLE shop.t{index} (id INT PRIMARY KEY)");
             source.run(&[&table, "CREATE VIEW shop.v AS SELECT 1 AS n"]).await?;
         }
-        let second = &m.fixture.extra_sources[0];
-        m.start().await?;
+        let second = &m.extra_sources[0];
+        m.start_task().await?;
         m.change(&["ALTER VIEW v AS SELECT 2 AS n"]).await?;
         let package = [
             "SET sql_mode = 'ORACLE'",
@@ -63,7 +63,7 @@ async fn sources_share_an_object_until_the_last_drops_it() -> Result<()> {
             "CREATE PACKAGE BODY shop.k AS FUNCTION f RETURN INT AS BEGIN RETURN 1; END; END",
         ];
         second.run(&package).await?;
-        m.wait_synced().await?;
+        m.wait_replicated().await?;
         m.wait_findings(&["comes from another source"]).await?;
         m.assert_target("SELECT n FROM shop.v", "2").await?;
         m.assert_target("SELECT type FROM mysql.proc WHERE db = 'shop'", "PACKAGE; PACKAGE BODY").await?;
@@ -73,7 +73,7 @@ async fn sources_share_an_object_until_the_last_drops_it() -> Result<()> {
         m.wait_findings(&[]).await?;
         m.assert_target("SELECT n FROM shop.v", "1").await?;
         second.run(&["DROP VIEW shop.v", package[0], "DROP PACKAGE shop.k"]).await?;
-        m.wait_synced().await?;
+        m.wait_replicated().await?;
         m.assert_target("SELECT type FROM mysql.proc WHERE db = 'shop'", "").await?;
         m.assert_target("SHOW TABLES FROM shop", "t0; t1").await
     })

@@ -1,13 +1,12 @@
 //! A task that migrates the application, and the commands that a DBA runs against it.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair, Scratch, SourceFile,
-    TaskFile, compare_databases, wait_until, wait_until_value,
+    ClusterOptions, DatabaseOptions, FixtureOptions, Hold, Migration, Pair, wait_until, wait_until_value,
 };
+use easy_ext::ext;
 use serde_json::Value as Json;
 
 use super::application;
@@ -16,15 +15,6 @@ pub const TASK: &str = "shop";
 pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const ALL_OBJECTS: &str = "objects: [views, routines, triggers, events, accounts]";
-
-pub struct Migration {
-    pub cluster: Cluster,
-    pub source: Database,
-    pub extra_sources: Vec<Database>,
-    pub target: Database,
-    pub task: TaskFile,
-    holds: Scratch,
-}
 
 /// Returns options for one master and two workers between servers that are configured like managed ones.
 pub fn between((source, target): Pair) -> FixtureOptions {
@@ -42,23 +32,11 @@ pub async fn with_migration(
     mut options: FixtureOptions,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
 ) -> Result<()> {
-    let (gtid, holds) = (options.source.1.gtid, Scratch::new("cutover-holds")?);
-    options.cluster.env.push(("RAFT_DM_HOLD_DIR".to_owned(), holds.path().display().to_string()));
-    let fixture = Box::pin(Fixture::start_with(options)).await?;
-    application::install(&fixture.source).await?;
-    let mut task = TaskFile {
-        sources: Vec::new(),
-        extra: vec![ALL_OBJECTS.to_owned()],
-        ..fixture.task_file(TASK, SOURCES[0], &["shop"])
-    };
-    for (id, server) in SOURCES.into_iter().zip(fixture.sources()) {
-        fixture.cluster.create_source(&SourceFile { gtid, ..SourceFile::new(id, server) }).await?;
-        task.sources.push(id.to_owned());
-    }
-    let Fixture { cluster, source, extra_sources, target } = fixture;
-    let mut migration = Migration { cluster, source, extra_sources, target, task, holds };
-    let outcome = Box::pin(scenario(&mut migration)).await;
-    migration.cluster.attach_logs(outcome)
+    options.cluster.holds = true;
+    let mut migration = Migration::prepare(options, TASK, &SOURCES, &["shop"]).await?;
+    application::install(&migration.source).await?;
+    migration.task.extra.push(ALL_OBJECTS.to_owned());
+    migration.run(scenario).await
 }
 
 /// The output of `dmctl cutover`.
@@ -105,21 +83,10 @@ pub fn strings(list: &Json) -> Vec<&str> {
     list.as_array().into_iter().flatten().filter_map(Json::as_str).collect()
 }
 
-impl Migration {
-    pub fn sources(&self) -> impl Iterator<Item = &Database> {
-        [&self.source].into_iter().chain(&self.extra_sources)
-    }
-
-    /// Gives the task's accounts every privilege, as on self-managed servers.
-    pub async fn grant_everything(&self) -> Result<()> {
-        for source in self.sources() {
-            source.run(&["GRANT ALL ON *.* TO dm_source WITH GRANT OPTION"]).await?;
-        }
-        self.target.run(&["GRANT ALL ON *.* TO dm_target WITH GRANT OPTION"]).await
-    }
-
+#[ext(CutoverCommands)]
+pub impl Migration {
     /// Runs the GRANT statements of the dry run as printed, until it has no blocker.
-    pub async fn grant_as_advised(&self, args: &[&str]) -> Result<()> {
+    async fn grant_as_advised(&self, args: &[&str]) -> Result<()> {
         let mut previous = Vec::new();
         loop {
             let report = self.dry_run(args).await?;
@@ -143,12 +110,8 @@ impl Migration {
         }
     }
 
-    pub async fn start_task(&self) -> Result<()> {
-        self.cluster.start_task(&self.task).await?;
-        self.wait_synced(TASK).await
-    }
-
-    pub async fn wait_synced(&self, task: &str) -> Result<()> {
+    /// Waits until `task`, which may be the reverse task, is running and synced.
+    async fn wait_task_synced(&self, task: &str) -> Result<()> {
         wait_until(TIMEOUT, &format!("task {task} to be synced"), async || {
             let status = self.cluster.dmctl(&["query-status", task]).await?.success()?;
             let is_synced =
@@ -166,34 +129,24 @@ impl Migration {
         .await
     }
 
-    /// Waits until both servers have the same rows, which they do between two executions of the event.
-    pub async fn wait_same_data(&self) -> Result<()> {
-        wait_until(TIMEOUT, "the same rows", async || {
-            let diff = compare_databases(&self.source, &self.target, &["shop"]).await?;
-            ensure!(diff.is_equal(), "{diff}");
-            Ok(true)
-        })
-        .await
-    }
-
-    pub async fn cutover(&self, args: &[&str]) -> Result<Report> {
+    async fn cutover(&self, args: &[&str]) -> Result<Report> {
         let output = self.cluster.dmctl(&[&["cutover", TASK, "--output", "json"], args].concat()).await?;
         Ok(Report { code: output.code, json: output.json()?, stderr: output.stderr })
     }
 
-    pub async fn dry_run(&self, args: &[&str]) -> Result<Report> {
+    async fn dry_run(&self, args: &[&str]) -> Result<Report> {
         self.cutover(&[&["--dry-run", "--admin", "root"], args].concat()).await
     }
 
-    pub async fn try_switch(&self, args: &[&str]) -> Result<Report> {
+    async fn try_switch(&self, args: &[&str]) -> Result<Report> {
         self.cutover(&[&["--yes", "--admin", "root"], args].concat()).await
     }
 
-    pub async fn switch(&self, args: &[&str]) -> Result<Report> {
+    async fn switch(&self, args: &[&str]) -> Result<Report> {
         self.try_switch(args).await?.expect("switched", true)
     }
 
-    pub async fn wait_status(&self, description: &str, reached: impl Fn(&Json) -> bool) -> Result<Report> {
+    async fn wait_status(&self, description: &str, reached: impl Fn(&Json) -> bool) -> Result<Report> {
         wait_until_value(TIMEOUT, description, async || {
             let report = self.cutover(&["--status"]).await?;
             ensure!(reached(&report.json), "{:#}", report.json);
@@ -203,13 +156,13 @@ impl Migration {
     }
 
     /// Runs a switch, and `action` while the coordinator is held at `point`.
-    pub async fn switch_held_at(
+    async fn switch_held_at(
         &self,
         point: &str,
         args: &[&str],
         action: impl AsyncFnOnce() -> Result<()>,
     ) -> Result<Report> {
-        let hold = self.hold_at(point).await?;
+        let hold = self.hold_at(&format!("cutover_{point}")).await?;
         let interfere = async {
             hold.wait().await?;
             action().await?;
@@ -218,19 +171,9 @@ impl Migration {
         Ok(tokio::try_join!(Box::pin(self.try_switch(args)), Box::pin(interfere))?.0)
     }
 
-    /// Makes the current coordinator stop at `point`.
-    pub async fn hold_at(&self, point: &str) -> Result<Hold> {
-        let worker = self.cluster.bound_worker(SOURCES[0]).await?.context("the source has no worker")?;
-        let dir = self.holds.path().join(&worker);
-        std::fs::create_dir_all(&dir)?;
-        let file = dir.join(format!("cutover_{point}"));
-        std::fs::write(&file, "")?;
-        Ok(Hold { worker, file })
-    }
-
     /// Starts a switch, and kills `dmctl` when the coordinator has reached `point`.
-    pub async fn switch_up_to(&self, point: &str, args: &[&str]) -> Result<Hold> {
-        let hold = self.hold_at(point).await?;
+    async fn switch_up_to(&self, point: &str, args: &[&str]) -> Result<Hold> {
+        let hold = self.hold_at(&format!("cutover_{point}")).await?;
         tokio::select! {
             report = self.try_switch(args) => bail!("the switch ended before {point}: {:#}", report?.json),
             held = hold.wait() => held?,
@@ -239,29 +182,10 @@ impl Migration {
     }
 
     /// Fails unless a command is rejected with the error `code`.
-    pub async fn assert_rejected(&self, args: &[&str], code: u32) -> Result<()> {
+    async fn assert_rejected(&self, args: &[&str], code: u32) -> Result<()> {
         let output = self.cluster.dmctl(args).await?;
         let text = format!("{}{}", output.stdout, output.stderr);
         ensure!(output.success().is_err() && text.contains(&code.to_string()), "{args:?}: {text}");
         Ok(())
-    }
-}
-
-pub struct Hold {
-    pub worker: String,
-    file: PathBuf,
-}
-
-impl Hold {
-    async fn wait(&self) -> Result<()> {
-        wait_until(TIMEOUT, &self.file.display().to_string(), async || {
-            Ok(self.file.with_extension("held").exists())
-        })
-        .await
-    }
-
-    pub fn release(&self) -> Result<()> {
-        std::fs::remove_file(self.file.with_extension("held"))?;
-        Ok(std::fs::remove_file(&self.file)?)
     }
 }

@@ -5,10 +5,8 @@ use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair, SourceFile,
-    TARGET_USER, TaskFile, compare_databases, pairs, wait_until, wait_until_value, within,
-};
+use dm_tests::{FixtureOptions, Migration, Pair, TARGET_USER, pairs, wait_until, wait_until_value, within};
+use easy_ext::ext;
 
 use super::report::{Counts, Report};
 
@@ -17,21 +15,9 @@ pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 pub const METHODS: [&str; 2] = ["rows", "checksum"];
 
-pub struct Migration {
-    pub cluster: Cluster,
-    pub source: Database,
-    pub extra_sources: Vec<Database>,
-    pub target: Database,
-    pub task: TaskFile,
-}
-
 /// Returns options for one master and two workers between the servers.
-pub fn between((source, target): Pair) -> FixtureOptions {
-    FixtureOptions {
-        source: (source, DatabaseOptions::default()),
-        target: (target, DatabaseOptions::default()),
-        ..FixtureOptions::new(ClusterOptions { masters: 1, workers: 2, ..ClusterOptions::default() })
-    }
+pub fn between(pair: Pair) -> FixtureOptions {
+    FixtureOptions::between(pair, 2)
 }
 
 /// Returns options for behaviour that does not depend on the servers' versions.
@@ -44,38 +30,17 @@ pub async fn with_migration(
     options: FixtureOptions,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
 ) -> Result<()> {
-    let gtid = options.source.1.gtid;
-    let fixture = Box::pin(Fixture::start_with(options)).await?;
-    for server in fixture.sources().chain([&fixture.target]) {
+    let migration = Migration::prepare(options, TASK, &SOURCES, &["shop"]).await?;
+    for server in migration.sources().chain([&migration.target]) {
         server.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
     }
-    let mut task = TaskFile { sources: Vec::new(), ..fixture.task_file(TASK, SOURCES[0], &["shop"]) };
-    for (id, server) in SOURCES.into_iter().zip(fixture.sources()) {
-        fixture.cluster.create_source(&SourceFile { gtid, ..SourceFile::new(id, server) }).await?;
-        task.sources.push(id.to_owned());
-    }
-    let Fixture { cluster, source, extra_sources, target } = fixture;
-    let mut migration = Migration { cluster, source, extra_sources, target, task };
-    let outcome = Box::pin(scenario(&mut migration)).await;
-    migration.cluster.attach_logs(outcome)
+    migration.run(scenario).await
 }
 
-impl Migration {
-    pub async fn command(&self, args: &[&str]) -> Result<()> {
-        self.cluster.dmctl(args).await?.success().map(drop)
-    }
-
-    /// Starts the task and waits until it is synced.
-    pub async fn start_task(&self) -> Result<()> {
-        self.cluster.start_task(&self.task).await?;
-        for source in &self.task.sources {
-            self.cluster.wait_subtask(TIMEOUT, (TASK, source), ("Running", "Sync")).await?;
-        }
-        self.wait_synced().await
-    }
-
+#[ext(DiffCommands)]
+pub impl Migration {
     /// Starts the task with `settings` in its `diff` block. A further call restarts the task from its checkpoint.
-    pub async fn start_task_with(&mut self, settings: &str) -> Result<()> {
+    async fn start_task_with(&mut self, settings: &str) -> Result<()> {
         if self.task.extra.pop_if(|line| line.starts_with("diff:")).is_some() {
             self.command(&["stop-task", TASK]).await?;
         }
@@ -83,18 +48,7 @@ impl Migration {
         self.start_task().await
     }
 
-    pub async fn wait_synced(&self) -> Result<()> {
-        wait_until(TIMEOUT, "the task to be synced", async || {
-            for source in &self.task.sources {
-                let status = self.cluster.subtask(TASK, source).await?.unwrap_or_default();
-                ensure!(status["sync"]["synced"] == true, "{status}");
-            }
-            Ok(true)
-        })
-        .await
-    }
-
-    pub async fn wait_task_stage(&self, stage: &str) -> Result<()> {
+    async fn wait_task_stage(&self, stage: &str) -> Result<()> {
         wait_until(TIMEOUT, &format!("the task to be {stage}"), async || {
             let status = self.cluster.subtask(TASK, SOURCES[0]).await?.unwrap_or_default();
             ensure!(status["stage"] == stage, "{status}");
@@ -104,20 +58,8 @@ impl Migration {
     }
 
     /// Sets the rows per second of the load and the diff; 0 removes the limit.
-    pub async fn throttle(&self, rows: u64) -> Result<()> {
+    async fn throttle(&self, rows: u64) -> Result<()> {
         self.command(&["limit-load", TASK, "--rows", &rows.to_string()]).await
-    }
-
-    /// Kills the source's worker, waits until the other worker has the source, and restarts the killed worker.
-    pub async fn kill_worker(&mut self) -> Result<()> {
-        let bound = || self.cluster.bound_worker(SOURCES[0]);
-        let killed = wait_until_value(TIMEOUT, "a bound worker", bound).await?;
-        self.cluster.kill9(&killed)?;
-        wait_until(TIMEOUT, "another worker", async || {
-            Ok(self.cluster.bound_worker(SOURCES[0]).await?.is_some_and(|worker| worker != killed))
-        })
-        .await?;
-        self.cluster.restart(&killed)
     }
 
     async fn run_diff(&self, args: &[&str]) -> Result<Report> {
@@ -126,7 +68,7 @@ impl Migration {
     }
 
     /// Runs `dmctl diff`. If the command hangs, the error shows how far the diff has come.
-    pub async fn diff(&self, args: &[&str]) -> Result<Report> {
+    async fn diff(&self, args: &[&str]) -> Result<Report> {
         let error = match self.run_diff(args).await {
             Ok(report) => return Ok(report),
             Err(error) => error,
@@ -136,21 +78,21 @@ impl Migration {
         Err(error.context(format!("the diff with {args:?} printed no result; its status is: {status}")))
     }
 
-    pub async fn detach(&self, args: &[&str]) -> Result<Report> {
+    async fn detach(&self, args: &[&str]) -> Result<Report> {
         let report = self.diff(&[&["--detach"], args].concat()).await?;
         report.assert_code(0)?;
         Ok(report)
     }
 
-    pub async fn status(&self) -> Result<Report> {
+    async fn status(&self) -> Result<Report> {
         self.run_diff(&["--status"]).await
     }
 
-    pub async fn repair(&self) -> Result<Report> {
+    async fn repair(&self) -> Result<Report> {
         self.diff(&["--repair", "--yes"]).await
     }
 
-    pub async fn wait_status(&self, description: &str, reached: impl Fn(&Report) -> bool) -> Result<Report> {
+    async fn wait_status(&self, description: &str, reached: impl Fn(&Report) -> bool) -> Result<Report> {
         wait_until_value(TIMEOUT, description, async || {
             let report = self.status().await?;
             ensure!(reached(&report), "{report}");
@@ -160,28 +102,21 @@ impl Migration {
     }
 
     /// Waits for the result of the current diff. Attaching instead would start another diff if this one has ended.
-    pub async fn wait_result(&self) -> Result<Report> {
+    async fn wait_result(&self) -> Result<Report> {
         self.wait_status("the diff to end", |report| {
             matches!(report.json["stage"].as_str(), Some("finished" | "failed"))
         })
         .await
     }
 
-    /// Checks with the harness's own comparison that the target equals the source.
-    pub async fn assert_same_data(&self) -> Result<()> {
-        let diff = compare_databases(&self.source, &self.target, &["shop"]).await?;
-        ensure!(diff.is_equal(), "the independent comparison found differences: {diff}");
-        Ok(())
-    }
-
     /// Checks that a diff finds exactly `damage`, and that a repair changes as many rows.
-    pub async fn find_and_repair(&self, damage: &[(&str, Counts)]) -> Result<()> {
+    async fn find_and_repair(&self, damage: &[(&str, Counts)]) -> Result<()> {
         self.diff(&[]).await?.assert_damage(damage)?;
         self.repair().await?.assert_repaired(damage)
     }
 
     /// Writes the `--fix-sql` script for exactly `damage`, and returns its path.
-    pub async fn write_script(&self, name: &str, damage: &[(&str, Counts)]) -> Result<PathBuf> {
+    async fn write_script(&self, name: &str, damage: &[(&str, Counts)]) -> Result<PathBuf> {
         let path = self.cluster.dir().join(format!("{name}.sql"));
         self.diff(&["--fix-sql", &path.display().to_string()]).await?.assert_damage(damage)?;
         Ok(path)
@@ -189,7 +124,7 @@ impl Migration {
 
     /// Pipes a script into the command-line client, with the task's account. The session has a character set and a
     /// time zone that would corrupt values unless the script sets its own.
-    pub async fn run_script(&self, script: &Path) -> Result<Output> {
+    async fn run_script(&self, script: &Path) -> Result<Output> {
         let mut client = tokio::process::Command::new("mariadb");
         client
             .args([
@@ -206,7 +141,7 @@ impl Migration {
     }
 
     /// Runs a script that must succeed.
-    pub async fn apply_script(&self, script: &Path) -> Result<()> {
+    async fn apply_script(&self, script: &Path) -> Result<()> {
         let output = self.run_script(script).await?;
         ensure!(output.status.success(), "{}: {}", script.display(), String::from_utf8_lossy(&output.stderr));
         Ok(())

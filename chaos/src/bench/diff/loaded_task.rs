@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Cluster, Database, Proxy, TaskFile, within};
+use dm_tests::{FixtureOptions, Migration, Proxy, within};
 use mysql_async::OptsBuilder;
 
 use super::{
@@ -15,7 +15,7 @@ use crate::{
         setting::Setting,
         usage::ProcessUsage,
     },
-    deployment::{Deployment, SOURCE, TASK},
+    deployment::{SOURCE, TASK},
     diff::{DiffCommand, DiffReport, IdleTask, TableState, wait_idle},
 };
 
@@ -44,26 +44,28 @@ pub struct DiffMeasurement {
 }
 
 /// Two servers with the same sysbench tables, and a synced task between them.
-pub struct Migration {
-    deployment: Deployment,
-    task: TaskFile,
+pub struct LoadedTask {
+    migration: Migration,
     tables: Vec<Table>,
 }
 
-impl Migration {
+impl LoadedTask {
     /// Starts the servers and a cluster, and loads `count` tables of `rows` rows each over direct connections.
     pub async fn load(options: &Options, count: u32, rows: u32, keys: Keys) -> Result<Self> {
         let (from, to) = options.servers.pair();
         println!("{from} to {to}: loading {count} tables of {rows} rows");
         let setting = Setting { distance: None, default_servers: options.default_servers };
-        let start = |server| Box::pin(Database::start(server, setting.server(server, "2G")));
-        let (source, target) = tokio::try_join!(start(from), start(to))?;
+        let mut servers = FixtureOptions::between((from, to), 1);
+        servers.source.1 = setting.server(from, "2G");
+        servers.target.1 = setting.server(to, "2G");
         let tables = Shape::FourTables.tables(Some(count), Some(rows));
+        let mut migration = Migration::prepare(servers, TASK, &[SOURCE], &schemas(&tables)).await?;
+        let source = &migration.source;
         for schema in schemas(&tables) {
             // The rows bypass the binlog. This statement gives the source a GTID, as every real source has.
             source.run(&[&format!("CREATE DATABASE {schema}")]).await?;
         }
-        within(TIMEOUT, "fill the source", fill(&source, &tables)).await?;
+        within(TIMEOUT, "fill the source", fill(source, &tables)).await?;
         if keys == Keys::Dropped {
             for name in tables.iter().map(Table::qualified_name) {
                 source
@@ -73,41 +75,47 @@ impl Migration {
                     .await?;
             }
         }
-        let mut task = TaskFile::new(TASK, SOURCE, &target, &schemas(&tables));
-        task.extra.push(format!("diff: {{connections: {CONNECTIONS}, method: {}}}", options.method));
-        let deployment = Deployment { cluster: Cluster::start(1, 1).await?, source, target };
-        deployment.run_task(&task).await?;
-        deployment.wait_syncing(TIMEOUT).await?;
-        let mut migration = Self { deployment, task, tables };
-        migration.restart().await?;
+        migration
+            .task
+            .extra
+            .push(format!("diff: {{connections: {CONNECTIONS}, method: {}}}", options.method));
+        migration.cluster.start_task(&migration.task).await?;
+        let mut loaded = Self { migration, tables };
+        loaded.wait_replicating().await?;
+        loaded.restart().await?;
         rustix::fs::sync();
-        Ok(migration)
+        Ok(loaded)
+    }
+
+    /// Waits for the end of the load, which can take far longer than in a test.
+    async fn wait_replicating(&self) -> Result<()> {
+        self.migration.cluster.wait_subtask(TIMEOUT, (TASK, SOURCE), ("Running", "Sync")).await.map(drop)
     }
 
     /// Restarts the task in a new worker process, which holds no memory from the load or from another case.
     async fn restart(&mut self) -> Result<()> {
-        let cluster = &mut self.deployment.cluster;
+        let cluster = &mut self.migration.cluster;
         cluster.dmctl(&["stop-task", TASK]).await?.success()?;
         cluster.stop(WORKER).await?;
         cluster.restart(WORKER)?;
         cluster.wait_ready().await?;
-        self.deployment.worker().await?;
-        self.deployment.cluster.start_task(&self.task).await?;
-        self.deployment.wait_syncing(TIMEOUT).await?;
-        let idle = wait_idle(&self.deployment.cluster, TASK, &[SOURCE], TIMEOUT).await?;
-        ensure!(idle == IdleTask::Synced, "the task is paused:\n{}", self.deployment.cluster.log_tails());
+        self.migration.bound_worker().await?;
+        self.migration.cluster.start_task(&self.migration.task).await?;
+        self.wait_replicating().await?;
+        let idle = wait_idle(&self.migration.cluster, TASK, &[SOURCE], TIMEOUT).await?;
+        ensure!(idle == IdleTask::Synced, "the task is paused:\n{}", self.migration.cluster.log_tails());
         Ok(())
     }
 
     /// Makes the task and the baseline reach the target through `proxy`.
     pub async fn connect_through(&mut self, proxy: &Proxy) -> Result<()> {
-        self.task.target_port = proxy.port();
+        self.migration.task.target_port = proxy.port();
         self.restart().await
     }
 
     /// Starts a proxy to the target.
     pub async fn start_proxy(&self) -> Result<Proxy> {
-        let proxy = Proxy::start(self.deployment.target.port()).await?;
+        let proxy = Proxy::start(self.migration.target.port()).await?;
         // Only connections that are opened after this call get the large window that a distant link needs.
         proxy.set_round_trip(Duration::ZERO);
         Ok(proxy)
@@ -117,7 +125,7 @@ impl Migration {
     pub async fn toggle_rows(&self, condition: &str) -> Result<()> {
         let name = self.tables.first().context("no table")?.qualified_name();
         let update = format!("UPDATE {name} SET pad = REVERSE(pad) WHERE {condition}");
-        self.deployment.target.run(&["SET sql_log_bin = 0", &update]).await
+        self.migration.target.run(&["SET sql_log_bin = 0", &update]).await
     }
 
     /// Warms both servers' caches with a diff that must find one changed row, so that a diff that compares
@@ -130,7 +138,7 @@ impl Migration {
 
     /// Times the whole `dmctl diff` command. Fails unless it finds exactly `damage`.
     pub async fn measure_diff(&self, label: &str, damage: Damage) -> Result<DiffMeasurement> {
-        let cluster = &self.deployment.cluster;
+        let cluster = &self.migration.cluster;
         let command = DiffCommand::new(cluster, TIMEOUT)?;
         let pid = cluster.member(WORKER)?.pid()?;
         let worker = ProcessUsage::for_pid(pid);
@@ -147,8 +155,9 @@ impl Migration {
 
     /// Times the baseline over the task's link to the target.
     pub async fn measure_select(&self, label: &str) -> Result<Duration> {
-        let target = OptsBuilder::from_opts(self.deployment.target.opts()).tcp_port(self.task.target_port);
-        let servers = [self.deployment.source.opts(), target.into()];
+        let target =
+            OptsBuilder::from_opts(self.migration.target.opts()).tcp_port(self.migration.task.target_port);
+        let servers = [self.migration.source.opts(), target.into()];
         let pid = std::process::id();
         let cpu = self.cpu_times(pid)?;
         let time = within(TIMEOUT, "read all tables", time_select_all(servers, &self.tables)).await?;
@@ -177,7 +186,7 @@ impl Migration {
     /// Returns the CPU times of the process `reader`, the source and the target.
     fn cpu_times(&self, reader: u32) -> Result<[Duration; 3]> {
         let cpu = |pid| ProcessUsage::for_pid(pid).cpu();
-        Ok([cpu(reader)?, cpu(self.deployment.source.pid()?)?, cpu(self.deployment.target.pid()?)?])
+        Ok([cpu(reader)?, cpu(self.migration.source.pid()?)?, cpu(self.migration.target.pid()?)?])
     }
 
     fn describe_cpu(&self, reader: u32, before: [Duration; 3]) -> Result<String> {

@@ -1,5 +1,5 @@
 //! A task whose names need quoting, and an operator who follows its advice.
-use std::{ops::Deref, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::{
@@ -7,9 +7,10 @@ use dm_proto::{
     pb::{Finding, GetOverviewRequest, GetOverviewResponse, SubtaskState, master_client::MasterClient},
 };
 use dm_tests::{
-    ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair, TARGET_PRIVILEGES, bin_dir,
-    wait_until, wait_until_value, within,
+    Database, DatabaseOptions, FixtureOptions, Migration, Pair, TARGET_PRIVILEGES, bin_dir, wait_until,
+    wait_until_value, within,
 };
+use easy_ext::ext;
 use mysql_async::{Conn, prelude::Queryable};
 use regex::Regex;
 use tokio::process::Command;
@@ -22,16 +23,6 @@ pub const TABLE: &str = "`sh_öp`.`or``der's`";
 /// The target account, which has privileges only on the migrated database and the meta schema.
 pub const ACCOUNT: &str = "'dm writer'@'127.0.0.%'";
 
-pub struct Migration(pub Fixture);
-
-impl Deref for Migration {
-    type Target = Fixture;
-
-    fn deref(&self) -> &Fixture {
-        &self.0
-    }
-}
-
 /// Runs statements in a new session, and returns the session. `$t` is replaced with [`TABLE`].
 pub async fn run(server: &Database, sql: &str) -> Result<Conn> {
     let mut conn = server.conn().await?;
@@ -41,47 +32,46 @@ pub async fn run(server: &Database, sql: &str) -> Result<Conn> {
     Ok(conn)
 }
 
-impl Migration {
-    /// Starts the servers and the cluster, and creates the source with its table.
-    pub async fn prepare((source, target): Pair, target_options: DatabaseOptions) -> Result<Self> {
-        let cluster = ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() };
-        let (source, target) = ((source, DatabaseOptions::default()), (target, target_options));
-        let fixture =
-            Fixture::start_with(FixtureOptions { source, target, ..FixtureOptions::new(cluster) }).await?;
-        let table = "CREATE DATABASE `sh_öp` CHARACTER SET utf8mb4; \
-             CREATE TABLE $t (id INT PRIMARY KEY, `resume-task` VARCHAR(40) NOT NULL DEFAULT 'a, b' COMMENT 'it''s `', n INT); \
-             INSERT INTO $t VALUES (1, 'eins', 1), (2, 'zwölf', 2)";
-        run(&fixture.source, table).await?;
-        let account = format!(
-            "CREATE USER {ACCOUNT} IDENTIFIED BY '{}'; GRANT {TARGET_PRIVILEGES} ON `sh\\_öp`.* TO {ACCOUNT}; \
-             GRANT {TARGET_PRIVILEGES} ON `dm\\_meta`.* TO {ACCOUNT}",
-            fixture.target.password()
-        );
-        run(&fixture.target, &account).await?;
-        fixture.create_source(SOURCE).await?;
-        Ok(Self(fixture))
-    }
+/// Starts the servers and the cluster, and creates the source with its table.
+pub async fn prepare(pair: Pair, target_options: DatabaseOptions) -> Result<Migration> {
+    let mut options = FixtureOptions::between(pair, 1);
+    options.target.1 = target_options;
+    let migration = Migration::prepare(options, TASK, &[SOURCE], &[DATABASE]).await?;
+    let table = "CREATE DATABASE `sh_öp` CHARACTER SET utf8mb4; \
+         CREATE TABLE $t (id INT PRIMARY KEY, `resume-task` VARCHAR(40) NOT NULL DEFAULT 'a, b' COMMENT 'it''s `', n INT); \
+         INSERT INTO $t VALUES (1, 'eins', 1), (2, 'zwölf', 2)";
+    run(&migration.source, table).await?;
+    let account = format!(
+        "CREATE USER {ACCOUNT} IDENTIFIED BY '{}'; GRANT {TARGET_PRIVILEGES} ON `sh\\_öp`.* TO {ACCOUNT}; \
+         GRANT {TARGET_PRIVILEGES} ON `dm\\_meta`.* TO {ACCOUNT}",
+        migration.target.password()
+    );
+    run(&migration.target, &account).await?;
+    Ok(migration)
+}
 
-    /// Starts the task, and waits until it replicates.
-    pub async fn start(pair: Pair) -> Result<Self> {
-        let migration = Self::prepare(pair, DatabaseOptions::default()).await?;
-        migration.begin().await?;
-        migration.wait_recovered().await?;
-        Ok(migration)
-    }
+/// Starts the task, and waits until it replicates.
+pub async fn start(pair: Pair) -> Result<Migration> {
+    let migration = prepare(pair, DatabaseOptions::default()).await?;
+    migration.begin().await?;
+    migration.wait_recovered().await?;
+    Ok(migration)
+}
 
-    pub async fn begin(&self) -> Result<()> {
-        let mut task = self.task_file(TASK, SOURCE, &[DATABASE]);
+#[ext(AdviceCommands)]
+pub impl Migration {
+    async fn begin(&self) -> Result<()> {
+        let mut task = self.task.clone();
         task.target_user.0 = "dm writer".to_owned();
         self.cluster.start_task(&task).await
     }
 
     /// Runs a dmctl command on the task. The task may fail at once after a resume, so the result is not checked.
-    pub async fn operate(&self, command: &str) -> Result<()> {
+    async fn operate(&self, command: &str) -> Result<()> {
         self.cluster.dmctl(&[command, TASK]).await?.json().map(drop)
     }
 
-    pub async fn overview(&self) -> Result<GetOverviewResponse> {
+    async fn overview(&self) -> Result<GetOverviewResponse> {
         let mut client = MasterClient::connect(format!("http://{}", self.cluster.master_addrs())).await?;
         let overview =
             within(TIMEOUT, "the overview", client.get_overview(GetOverviewRequest::default())).await?;
@@ -89,7 +79,7 @@ impl Migration {
     }
 
     /// Waits for a finding whose cause or advice contains `text`.
-    pub async fn wait_finding(&self, kind: FindingKind, text: &str) -> Result<Finding> {
+    async fn wait_finding(&self, kind: FindingKind, text: &str) -> Result<Finding> {
         let found = wait_until_value(TIMEOUT, format!("{kind:?} with {text}"), async || {
             let findings = self.overview().await?.findings;
             let matches =
@@ -100,7 +90,7 @@ impl Migration {
     }
 
     /// Waits until the task has failed, and returns the workaround that `dmctl query-status` prints.
-    pub async fn wait_workaround(&self) -> Result<String> {
+    async fn wait_workaround(&self) -> Result<String> {
         self.wait_finding(FindingKind::TaskError, "").await?;
         let status = self.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
         let error = &status["result"]["errors"][0];
@@ -109,7 +99,7 @@ impl Migration {
     }
 
     /// Runs the SQL and the commands of `advice` in their order, except for alternatives.
-    pub async fn follow(&self, advice: &str) -> Result<()> {
+    async fn follow(&self, advice: &str) -> Result<()> {
         let steps = Regex::new(
             r#""([A-Z]{3}.*?;)"( on the source)?|`(dmctl [^`]*)`|To skip it|If you have verified"#,
         )?;
@@ -126,7 +116,7 @@ impl Migration {
     }
 
     /// Runs a command line in the directory of the task file, and confirms its question.
-    pub async fn run_in_shell(&self, command: &str) -> Result<()> {
+    async fn run_in_shell(&self, command: &str) -> Result<()> {
         let mut shell = Command::new("/bin/sh");
         shell
             .args(["-c", &format!("echo yes | {command}")])
@@ -140,7 +130,7 @@ impl Migration {
     }
 
     /// Waits until the task replicates without an error or a lock, and the data is equal.
-    pub async fn wait_recovered(&self) -> Result<()> {
+    async fn wait_recovered(&self) -> Result<()> {
         let replicating = wait_until(TIMEOUT, "the task to replicate", async || {
             let overview = self.overview().await?;
             ensure!(
@@ -151,7 +141,7 @@ impl Migration {
             Ok(true)
         });
         self.cluster.attach_logs(replicating.await)?;
-        self.wait_synced(TIMEOUT, TASK, SOURCE).await?;
-        self.wait_equal(TIMEOUT, &[DATABASE]).await
+        self.wait_synced().await?;
+        self.wait_same_data().await
     }
 }

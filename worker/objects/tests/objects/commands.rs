@@ -7,11 +7,9 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig},
     pb::CutoverCheck,
 };
-use dm_tests::{
-    ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair, SourceFile, TaskFile,
-    wait_until,
-};
+use dm_tests::{Database, FixtureOptions, Migration, Pair, SourceFile, TaskFile, wait_until};
 use dm_worker_objects::review_objects;
+use easy_ext::ext;
 use mysql_async::{Row, Value, prelude::Queryable as _};
 use serde_json::Value as Json;
 
@@ -19,34 +17,20 @@ pub const TASK: &str = "move";
 pub const SOURCES: [&str; 2] = ["source-01", "source-02"];
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-pub struct Migration {
-    pub fixture: Fixture,
-    pub task: TaskFile,
-}
-
 /// Runs `scenario` with an empty database `shop` on each of `sources` servers. The task has not been started.
 pub async fn with_migration(
-    (source, target): Pair,
+    pair: Pair,
     sources: usize,
     scenario: impl AsyncFnOnce(&mut Migration) -> Result<()>,
 ) -> Result<()> {
-    let options = FixtureOptions {
-        cluster: ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() },
-        source: (source, DatabaseOptions::default()),
-        extra_sources: vec![(source, DatabaseOptions::default()); sources - 1],
-        target: (target, DatabaseOptions::default()),
-    };
-    let fixture = Box::pin(Fixture::start_with(options)).await?;
-    let mut task = TaskFile { sources: Vec::new(), ..fixture.task_file(TASK, "", &["shop", "spare"]) };
-    task.extra.push("objects: [views, routines, triggers, events]".to_owned());
-    for (id, server) in SOURCES.into_iter().zip(fixture.sources()) {
+    let mut options = FixtureOptions::between(pair, 1);
+    options.extra_sources = vec![options.source.clone(); sources - 1];
+    let mut migration = Migration::prepare(options, TASK, &SOURCES, &["shop", "spare"]).await?;
+    migration.task.extra.push("objects: [views, routines, triggers, events]".to_owned());
+    for server in migration.sources() {
         server.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
-        fixture.cluster.create_source(&SourceFile::new(id, server)).await?;
-        task.sources.push(id.to_owned());
     }
-    let mut migration = Migration { fixture, task };
-    let outcome = Box::pin(scenario(&mut migration)).await;
-    migration.fixture.cluster.attach_logs(outcome)
+    migration.run(scenario).await
 }
 
 /// Returns the rows of a query, with spaces between the values and `; ` between the rows.
@@ -65,54 +49,30 @@ pub fn parse_files(source: &SourceFile, task: &TaskFile) -> Result<(SourceConfig
     Ok((SourceConfig::parse(&source.yaml())?, subtask))
 }
 
-impl Migration {
-    pub fn configs(&self) -> Result<(SourceConfig, SubtaskConfig)> {
-        parse_files(&self.fixture.source_file(SOURCES[0]), &self.task)
-    }
-
-    /// Gives the task's accounts all privileges, for tests about other things.
-    pub async fn grant_all(&self) -> Result<()> {
-        for server in self.fixture.sources().chain([&self.fixture.target]) {
-            server.run(&["GRANT ALL ON *.* TO dm_source, dm_target WITH GRANT OPTION"]).await?;
-        }
-        Ok(())
-    }
-
-    pub async fn command(&self, command: &str) -> Result<()> {
-        self.fixture.cluster.dmctl(&[command, TASK]).await?.success().map(drop)
-    }
-
-    pub async fn start(&self) -> Result<()> {
-        self.fixture.cluster.start_task(&self.task).await?;
-        self.wait_synced().await
-    }
-
-    pub async fn wait_synced(&self) -> Result<()> {
-        for source in &self.task.sources {
-            self.fixture.wait_replicating(TIMEOUT, TASK, source).await?;
-            self.fixture.wait_synced(TIMEOUT, TASK, source).await?;
-        }
-        Ok(())
+#[ext(ObjectCommands)]
+pub impl Migration {
+    fn configs(&self) -> Result<(SourceConfig, SubtaskConfig)> {
+        parse_files(&SourceFile::new(SOURCES[0], &self.source), &self.task)
     }
 
     /// Runs statements in `shop` on the first source, and waits until the task is synced.
-    pub async fn change(&self, statements: &[&str]) -> Result<()> {
-        self.fixture.source.run(&[&["USE shop"], statements].concat()).await?;
-        self.wait_synced().await
+    async fn change(&self, statements: &[&str]) -> Result<()> {
+        self.source.run(&[&["USE shop"], statements].concat()).await?;
+        self.wait_replicated().await
     }
 
-    pub async fn assert_target(&self, sql: &str, expected: &str) -> Result<()> {
-        let found = select(&self.fixture.target, sql).await?;
+    async fn assert_target(&self, sql: &str, expected: &str) -> Result<()> {
+        let found = select(&self.target, sql).await?;
         ensure!(found == expected, "{sql}:\n   found {found}\nexpected {expected}");
         Ok(())
     }
 
     /// Waits until the task has one finding for each of `texts`, and no other.
-    pub async fn wait_findings(&self, texts: &[&str]) -> Result<()> {
+    async fn wait_findings(&self, texts: &[&str]) -> Result<()> {
         wait_until(TIMEOUT, &format!("the findings {texts:?}"), async || {
             let mut found = Vec::new();
             for source in &self.task.sources {
-                let status = self.fixture.cluster.subtask(TASK, source).await?.context("no subtask")?;
+                let status = self.cluster.subtask(TASK, source).await?.context("no subtask")?;
                 found.extend(status["findings"].as_array().into_iter().flatten().map(Json::to_string));
             }
             let has = |text: &&str| found.iter().any(|f| f.contains(text) && f.contains("51120"));
@@ -122,16 +82,16 @@ impl Migration {
         .await
     }
 
-    pub async fn blockers(&self) -> Result<Vec<CutoverCheck>> {
+    async fn blockers(&self) -> Result<Vec<CutoverCheck>> {
         let (source, subtask) = self.configs()?;
         let lines = Box::pin(review_objects(&source, &subtask)).await?;
         Ok(lines.into_iter().filter(CutoverCheck::is_blocker).collect())
     }
 
     /// Returns the number of objects that `dmctl diff` has compared, followed by those that are not equal.
-    pub async fn diff(&self, args: &[&str]) -> Result<String> {
+    async fn diff(&self, args: &[&str]) -> Result<String> {
         let args = [&["diff", TASK, "--output", "json"], args].concat();
-        let report = self.fixture.cluster.dmctl(&args).await?.json()?;
+        let report = self.cluster.dmctl(&args).await?.json()?;
         let mut parts = vec![report["objects"].to_string()];
         let unequal = report["objectDifferences"].as_array().with_context(|| report.to_string())?;
         parts.extend(unequal.iter().map(|object| format!("{} {}", object["name"], object["state"])));

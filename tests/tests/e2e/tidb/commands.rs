@@ -2,21 +2,18 @@
 use std::{panic::AssertUnwindSafe, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, StandIn, Switch, wait_until, within};
+use dm_tests::{
+    Cluster, Database, DatabaseOptions, Flavor, SourceFile, StandIn, Switch, TaskFile, wait_until, within,
+};
+use easy_ext::ext;
 use futures::FutureExt as _;
 use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
-use serde_json::json;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A migration of one database that does not exist on the target yet. In queries and task files, `~` stands
 /// for the database name.
-pub struct Migration {
-    pub cluster: Cluster,
-    pub source: Database,
-    target: Opts,
-    pub database: String,
-}
+pub type Migration = dm_tests::Migration<Opts>;
 
 /// Starts MySQL behind a TiDB stand-in, and returns both with the options for connecting to the stand-in.
 pub async fn start_stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
@@ -45,9 +42,9 @@ pub async fn with_each_target(test: impl AsyncFn(&mut Migration) -> Result<()>) 
 /// Runs `test` with a migration to `target`, then drops its databases there, even if the test fails or
 /// panics.
 pub async fn with_target(target: Opts, test: impl AsyncFnOnce(&mut Migration) -> Result<()>) -> Result<()> {
-    let mut migration = Migration::new(target.clone(), Flavor::MySql).await?;
+    let mut migration = prepare(target.clone(), Flavor::MySql).await?;
     let outcome = AssertUnwindSafe(test(&mut migration)).catch_unwind().await;
-    let (database, log_tails) = (migration.database.clone(), migration.cluster.log_tails());
+    let (database, log_tails) = (migration.database().to_owned(), migration.cluster.log_tails());
     drop(migration);
     for suffix in ["", "_meta"] {
         sorted_rows(&target, &format!("DROP DATABASE IF EXISTS {database}{suffix}")).await?;
@@ -73,50 +70,64 @@ pub async fn sorted_rows(server: &Opts, sql: &str) -> Result<Vec<String>> {
     Ok(rows)
 }
 
-impl Migration {
-    /// Starts a source with an empty database, and a cluster without a task.
-    pub async fn new(target: Opts, source: Flavor) -> Result<Self> {
-        let (source, cluster) =
-            tokio::try_join!(Database::start(source, DatabaseOptions::default()), Cluster::start(1, 2))?;
-        cluster.create_source(&SourceFile::new("s", &source)).await?;
-        let database = format!("raft_dm_test_{:08x}", rand::random::<u32>());
-        source.run(&[&format!("CREATE DATABASE {database}")]).await?;
-        Ok(Self { cluster, source, target, database })
+/// Starts a source with an empty database, and a cluster without a task.
+pub async fn prepare(target: Opts, source: Flavor) -> Result<Migration> {
+    let (source, cluster) =
+        tokio::try_join!(Database::start(source, DatabaseOptions::default()), Cluster::start(1, 2))?;
+    cluster.create_source(&SourceFile::new("s", &source)).await?;
+    let database = format!("raft_dm_test_{:08x}", rand::random::<u32>());
+    source.run(&[&format!("CREATE DATABASE {database}")]).await?;
+    let task = TaskFile {
+        name: "t".to_owned(),
+        mode: "all".to_owned(),
+        target_host: target.ip_or_hostname().to_owned(),
+        target_port: target.tcp_port(),
+        target_user: (
+            target.user().unwrap_or_default().to_owned(),
+            target.pass().unwrap_or_default().to_owned(),
+        ),
+        sources: vec!["s".to_owned()],
+        schemas: vec![format!("{database}*")],
+        instance: vec!["syncer-thread: 4".to_owned(), "loader-thread: 4".to_owned()],
+        extra: vec![format!("meta-schema: {database}_meta")],
+    };
+    Ok(Migration { cluster, source, extra_sources: Vec::new(), target, task })
+}
+
+#[ext(TargetCommands)]
+pub impl Migration {
+    fn database(&self) -> &str {
+        self.task.schemas[0].trim_end_matches('*')
     }
 
     /// Runs `statements` in the migrated database on the source.
-    pub async fn run_on_source(&self, statements: &[&str]) -> Result<()> {
-        self.source.run(&[&[format!("USE {}", self.database).as_str()], statements].concat()).await
+    async fn run_on_source(&self, statements: &[&str]) -> Result<()> {
+        self.source.run(&[&[format!("USE {}", self.database()).as_str()], statements].concat()).await
     }
 
-    pub async fn query_target(&self, sql: &str) -> Result<Vec<String>> {
-        sorted_rows(&self.target, &sql.replace('~', &self.database)).await
+    async fn query_target(&self, sql: &str) -> Result<Vec<String>> {
+        sorted_rows(&self.target, &sql.replace('~', self.database())).await
     }
 
     /// Runs `command` (`check-task` or `start-task`) for the task `t`, and returns the output. `instance`
-    /// adds keys to the task's instance, and `lines` adds top-level lines.
-    pub async fn run_task_command(&self, command: &str, instance: &str, lines: &str) -> Result<String> {
-        let to = &self.target;
-        let target = json!({ "host": to.ip_or_hostname(), "port": to.tcp_port(), "user": to.user(), "password": to.pass().unwrap_or_default() });
-        let rest = format!(
-            "name: t\ntask-mode: all\nmeta-schema: ~_meta\nblock-allow-list: {{b: {{do-dbs: [~*]}}}}\n\
-             mysql-instances: [{{source-id: s, block-allow-list: b, syncer-thread: 4, loader-thread: 4, {instance}}}]\n{lines}\n"
-        );
-        let file = self
-            .cluster
-            .write("t.yaml", &format!("target-database: {target}\n{}", rest.replace('~', &self.database)))?;
+    /// adds a key to the task's instance, and `lines` adds top-level lines.
+    async fn run_task_command(&self, command: &str, instance: &str, lines: &str) -> Result<String> {
+        let mut task = self.task.clone();
+        task.instance.push(instance.to_owned());
+        task.extra.push(lines.replace('~', self.database()));
+        let file = self.cluster.write("t.yaml", &task.yaml())?;
         Ok(self.cluster.dmctl(&[command, &file.display().to_string()]).await?.stdout)
     }
 
     /// Starts the task with the additions of `run_task_command`, and waits until it reaches the sync unit.
-    pub async fn start_task(&self, instance: &str, lines: &str) -> Result<()> {
+    async fn start_task_with(&self, instance: &str, lines: &str) -> Result<()> {
         let output = self.run_task_command("start-task", instance, lines).await?;
         ensure!(output.contains("\"result\": true"), "{output}");
         self.wait_for_status("\"unit\":\"Sync\"").await
     }
 
     /// Waits until the subtask's status, as compact JSON, contains `part`.
-    pub async fn wait_for_status(&self, part: &str) -> Result<()> {
+    async fn wait_for_status(&self, part: &str) -> Result<()> {
         wait_until(TIMEOUT, part, async || {
             let status = self.cluster.subtask("t", "s").await?.unwrap_or_default().to_string();
             ensure!(status.contains(part), "{status}");
@@ -127,10 +138,10 @@ impl Migration {
 
     /// Waits until the task is synced, and checks that the queries `source` and `target` return the same,
     /// non-empty result.
-    pub async fn assert_same_rows(&self, source: &str, target: &str) -> Result<()> {
+    async fn assert_same_rows(&self, source: &str, target: &str) -> Result<()> {
         self.wait_for_status("\"synced\":true").await?;
         let (source_rows, target_rows) = (
-            sorted_rows(&self.source.opts(), &source.replace('~', &self.database)).await?,
+            sorted_rows(&self.source.opts(), &source.replace('~', self.database())).await?,
             self.query_target(target).await?,
         );
         let first = source_rows.iter().zip(&target_rows).find(|(a, b)| a != b);
@@ -143,26 +154,10 @@ impl Migration {
         Ok(())
     }
 
-    pub async fn assert_tables_equal(&self, tables: &[&str]) -> Result<()> {
+    async fn assert_tables_equal(&self, tables: &[&str]) -> Result<()> {
         for all in tables.iter().map(|table| format!("SELECT * FROM ~.{table}")) {
             self.assert_same_rows(&all, &all).await?;
         }
         Ok(())
-    }
-
-    pub async fn bound_worker(&self) -> Result<String> {
-        self.cluster.bound_worker("s").await?.context("no worker has the source")
-    }
-
-    pub async fn wait_for_takeover_from(&self, worker: &str) -> Result<()> {
-        wait_until(TIMEOUT, "another worker", async || Ok(self.bound_worker().await? != worker)).await
-    }
-
-    /// Kills the source's worker, waits until the other worker takes over, and restarts the killed one.
-    pub async fn kill_worker(&mut self) -> Result<()> {
-        let worker = self.bound_worker().await?;
-        self.cluster.kill9(&worker)?;
-        self.wait_for_takeover_from(&worker).await?;
-        self.cluster.restart(&worker)
     }
 }
