@@ -6,6 +6,7 @@ use dm_proto::error::Code as ErrorCode;
 use dm_proto::error_text::has_code;
 use dm_proto::metadata::{ADOPT_META, REPEATED, REQUEST_ID, WITH_PASSWORDS};
 use dm_proto::pb::master_client::MasterClient;
+use futures::future::BoxFuture;
 use std::error::Error as _;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -166,34 +167,36 @@ fn should_try_other_address(status: &Status) -> bool {
 
 /// Dials the addresses concurrently, with staggered starts, and returns the first that responds with its
 /// client.
-async fn connect_to_any(
-    security: &Security,
-    addresses: &[String],
-) -> Result<(String, MasterClient<Channel>), Failure> {
-    let client = |channel| MasterClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-    let mut causes = Vec::new();
-    let mut dials = JoinSet::new();
-    let mut undialled = addresses.iter();
-    loop {
-        if let Some(address) = undialled.next() {
-            dials.spawn(dial_with_timeout(security.clone(), address.clone()));
+fn connect_to_any<'a>(
+    security: &'a Security,
+    addresses: &'a [String],
+) -> BoxFuture<'a, Result<(String, MasterClient<Channel>), Failure>> {
+    Box::pin(async move {
+        let client = |channel| MasterClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
+        let mut causes = Vec::new();
+        let mut dials = JoinSet::new();
+        let mut undialled = addresses.iter();
+        loop {
+            if let Some(address) = undialled.next() {
+                dials.spawn(dial_with_timeout(security.clone(), address.clone()));
+            }
+            let tried = match undialled.as_slice() {
+                [] => dials.join_next().await,
+                _ => match tokio::time::timeout(NEXT_DIAL_DELAY, dials.join_next()).await {
+                    Ok(tried) => tried,
+                    Err(_) => continue,
+                },
+            };
+            match tried {
+                Some(Ok(Ok((address, channel)))) => return Ok((address, client(channel))),
+                Some(Ok(Err(cause))) => causes.push(cause),
+                Some(Err(error)) => causes.push(error.to_string()),
+                None => break,
+            }
         }
-        let tried = match undialled.as_slice() {
-            [] => dials.join_next().await,
-            _ => match tokio::time::timeout(NEXT_DIAL_DELAY, dials.join_next()).await {
-                Ok(tried) => tried,
-                Err(_) => continue,
-            },
-        };
-        match tried {
-            Some(Ok(Ok((address, channel)))) => return Ok((address, client(channel))),
-            Some(Ok(Err(cause))) => causes.push(cause),
-            Some(Err(error)) => causes.push(error.to_string()),
-            None => break,
-        }
-    }
-    let error = ErrorCode::CtlConnect.error(format!("can't connect to {}", addresses.join(",")));
-    Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
+        let error = ErrorCode::CtlConnect.error(format!("can't connect to {}", addresses.join(",")));
+        Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
+    })
 }
 
 /// Connects to and probes one master, and returns its address with the channel. The error has the address and

@@ -6,6 +6,7 @@ use dm_proto::{
     raft::command::Body,
 };
 use dm_state::{Binding, Condition, State};
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
 use crate::{
@@ -31,33 +32,35 @@ pub struct LeaderContext {
 impl LeaderContext {
     /// Confirms this master's leadership with a quorum and waits until all committed entries are applied.
     /// Fails if the master does not lead or cannot confirm it.
-    pub async fn open(node: &Arc<Node>) -> Result<Self, HandlerError> {
-        if !node.consensus.leadership().borrow().is_leader {
-            return Err(HandlerError::NotLeader);
-        }
-        // The duties start shortly after an election.
-        let mut leader_states = node.leader.subscribe();
-        let election_timeout = node.settings.timing.leader_wait_timeout;
-        let leader = match timeout(election_timeout, leader_states.wait_for(Option::is_some)).await {
-            Ok(Ok(leader)) => leader.clone(),
-            _ => None,
-        };
-        let Some(leader) = leader else {
-            return Err(HandlerError::Unknown("the new leader is still starting".into()));
-        };
-        if !node.consensus.quorum_fresh() {
-            return Err(HandlerError::Unknown("the leader has no quorum".into()));
-        }
-        // An available quorum responds within milliseconds, and the barrier's own timeout is much longer.
-        match timeout(election_timeout / 2, node.consensus.read_barrier()).await {
-            Ok(barrier) => barrier?,
-            Err(_) => {
-                return Err(HandlerError::Unknown(
-                    "timed out waiting for a quorum to confirm the leader".into(),
-                ));
+    pub fn open(node: &Arc<Node>) -> BoxFuture<'_, Result<Self, HandlerError>> {
+        Box::pin(async move {
+            if !node.consensus.leadership().borrow().is_leader {
+                return Err(HandlerError::NotLeader);
             }
-        };
-        Ok(Self { node: node.clone(), leader, call: Arc::default() })
+            // The duties start shortly after an election.
+            let mut leader_states = node.leader.subscribe();
+            let election_timeout = node.settings.timing.leader_wait_timeout;
+            let leader = match timeout(election_timeout, leader_states.wait_for(Option::is_some)).await {
+                Ok(Ok(leader)) => leader.clone(),
+                _ => None,
+            };
+            let Some(leader) = leader else {
+                return Err(HandlerError::Unknown("the new leader is still starting".into()));
+            };
+            if !node.consensus.quorum_fresh() {
+                return Err(HandlerError::Unknown("the leader has no quorum".into()));
+            }
+            // An available quorum responds within milliseconds, and the barrier's own timeout is much longer.
+            match timeout(election_timeout / 2, node.consensus.read_barrier()).await {
+                Ok(barrier) => barrier?,
+                Err(_) => {
+                    return Err(HandlerError::Unknown(
+                        "timed out waiting for a quorum to confirm the leader".into(),
+                    ));
+                }
+            };
+            Ok(Self { node: node.clone(), leader, call: Arc::default() })
+        })
     }
 
     /// Attaches a client call to the context.

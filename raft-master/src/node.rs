@@ -1,5 +1,6 @@
 //! The state that all components of a master share.
 use std::{
+    ops::Deref,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -7,6 +8,7 @@ use std::{
 use dm_consensus::{Consensus, Member};
 use dm_proto::raft::{self, command::Body, outcome};
 use dm_state::State;
+use futures::future::BoxFuture;
 use prost::Message;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -27,8 +29,9 @@ use crate::{
 pub struct Node {
     /// Validated settings.
     pub settings: Settings,
-    /// The replicated state.
-    pub consensus: Consensus<ClusterMachine>,
+    /// The replicated state. Without the trait object, the compiler would visit all of openraft's types for each
+    /// future that holds a node, to prove that the future is `Send`.
+    pub consensus: Box<dyn Deref<Target = Consensus<ClusterMachine>> + Send + Sync>,
     /// The Prometheus metrics.
     pub metrics: Metrics,
     /// The state of the current leader term, or `None` while this master does not lead.
@@ -114,24 +117,26 @@ impl Node {
     }
 
     /// Replicates a command and decodes its outcome. A rejection by the state machine becomes an error.
-    async fn commit(&self, command: raft::Command) -> Result<Committed, HandlerError> {
-        let proposed = self.consensus.propose(command.encode_to_vec()).await?;
-        let outcome = raft::Outcome::decode(&proposed.response[..]).map_err(|e| {
-            HandlerError::Unknown(format!("cannot decode the outcome of the Raft command: {e}"))
-        })?;
-        match outcome.result {
-            Some(outcome::Result::Done(done)) => {
-                Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
+    fn commit(&self, command: raft::Command) -> BoxFuture<'_, Result<Committed, HandlerError>> {
+        Box::pin(async move {
+            let proposed = self.consensus.propose(command.encode_to_vec()).await?;
+            let outcome = raft::Outcome::decode(&proposed.response[..]).map_err(|e| {
+                HandlerError::Unknown(format!("cannot decode the outcome of the Raft command: {e}"))
+            })?;
+            match outcome.result {
+                Some(outcome::Result::Done(done)) => {
+                    Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
+                }
+                Some(outcome::Result::Refused(r)) => {
+                    let error = rejection_error(r.code, r.message);
+                    Err(HandlerError::Refused(match &command.body {
+                        Some(body) => self.state(|state, _| with_stage_advice(state, body, error)),
+                        None => error,
+                    }))
+                }
+                None => Err(HandlerError::Unknown("the outcome of the Raft command is empty".into())),
             }
-            Some(outcome::Result::Refused(r)) => {
-                let error = rejection_error(r.code, r.message);
-                Err(HandlerError::Refused(match &command.body {
-                    Some(body) => self.state(|state, _| with_stage_advice(state, body, error)),
-                    None => error,
-                }))
-            }
-            None => Err(HandlerError::Unknown("the outcome of the Raft command is empty".into())),
-        }
+        })
     }
 
     /// Calls `read` with the applied state and the index of the last applied log entry.

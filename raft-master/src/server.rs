@@ -139,7 +139,7 @@ impl Server {
         let node = Arc::new(Node {
             metrics: Metrics::new(settings.security.clone())?,
             settings,
-            consensus,
+            consensus: Box::new(Box::new(consensus)),
             leader: watch::Sender::new(None),
             history: History::default(),
             stopping: CancellationToken::new(),

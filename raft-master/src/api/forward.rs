@@ -1,5 +1,5 @@
 //! Routes each call to the leader. A call is handled locally on the leader and forwarded on a follower.
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
+use std::{any::Any, collections::BTreeMap, future::Future, sync::Arc, time::Duration};
 
 use dm_consensus::Member;
 use dm_net::Caller;
@@ -8,6 +8,7 @@ use dm_proto::{
     error_text::has_code,
     pb::master_client::MasterClient,
 };
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{
@@ -22,7 +23,7 @@ use crate::{call::Call, context::LeaderContext, handler_error::HandlerError, nod
 /// Client of another master.
 pub type Client = MasterClient<Channel>;
 /// A call that another master serves.
-pub type Forwarded<A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send>>;
+pub type Forwarded<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 
 /// The number of times that a call may be forwarded. More hops mean that the masters disagree about the
 /// leader.
@@ -58,9 +59,22 @@ pub struct Forwarder {
     last_leader_response: Mutex<Instant>,
 }
 
+/// The `Response` of any RPC.
+type AnyResponse = Box<dyn Any + Send>;
+
+/// One request without its message types, so that the routing is compiled once and not for each RPC.
+struct Rpc<'a> {
+    /// Runs the handler on this master. A rejection becomes a response.
+    handle: &'a (dyn Fn(LeaderContext) -> PendingResponse<HandlerError> + Sync),
+    /// Sends the request to the leader, with the given metadata.
+    forward: &'a (dyn Fn(Client, Request<()>) -> PendingResponse<Status> + Sync),
+}
+
+type PendingResponse<E> = BoxFuture<'static, Result<AnyResponse, E>>;
+
 /// Outcome of one attempt.
-enum Attempt<T> {
-    Answered(Result<Response<T>, Status>),
+enum Attempt {
+    Answered(Result<AnyResponse, Status>),
     /// No leader responded. The reason is only logged.
     NoLeader {
         reason: String,
@@ -71,7 +85,7 @@ enum Attempt<T> {
     GaveUp,
 }
 
-impl<T> Attempt<T> {
+impl Attempt {
     /// Creates the outcome of an attempt that no master started to execute.
     fn not_started(reason: impl Into<String>) -> Self {
         Self::NoLeader { reason: reason.into(), maybe_applied: false }
@@ -95,59 +109,87 @@ impl Forwarder {
         &self,
         request: Request<Q>,
         caller: Caller,
-        handle: impl Fn(LeaderContext, Q) -> H,
-        forward: impl Fn(Client, Request<Q>) -> Forwarded<A>,
+        handle: impl Fn(LeaderContext, Q) -> H + Sync,
+        forward: impl Fn(Client, Request<Q>) -> Forwarded<A> + Sync,
     ) -> Result<Response<A>, Status>
     where
-        Q: Clone,
-        A: ServiceResponse,
-        H: Future<Output = Result<R, HandlerError>> + Send,
+        Q: Clone + Sync,
+        A: ServiceResponse + Send + 'static,
+        H: Future<Output = Result<R, HandlerError>> + Send + 'static,
         R: Into<Reply<A>>,
     {
-        let mut call = Call::new(request.metadata(), caller);
+        let call = Call::new(request.metadata(), caller);
         let message = request.into_inner();
-        let started = Instant::now();
-        let mut without_leader: Option<Instant> = None;
-        loop {
-            let attempt = async {
-                match LeaderContext::open(&self.node).await {
-                    Ok(ctx) => serve_locally(ctx.for_call(&call), message.clone(), &handle).await,
-                    Err(HandlerError::NotLeader) => self.forward(&call, &message, &forward).await,
-                    Err(problem) => Attempt::not_started(format!("{problem:?}")),
-                }
-            };
-            let left = CALL_TIMEOUT.saturating_sub(started.elapsed());
-            let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
-                Err(_) => {
-                    let message = "the request timed out on the master; the operation may still take effect";
-                    let error = Error::new(Code::StageNotReached, message).with_workaround(
-                        "Before you retry, check the result with `query-status` or `list-member`.",
-                    );
-                    return Err(Status::unknown(error.to_string()));
-                }
-                Ok(Attempt::Answered(response)) => {
-                    *self.last_leader_response.lock() = Instant::now();
-                    return response;
-                }
-                Ok(Attempt::GaveUp) => return Err(Box::pin(no_leader_status(&self.node)).await),
-                Ok(Attempt::NoLeader { reason, maybe_applied }) => (reason, maybe_applied),
-            };
-            if call.hops > 0 {
-                // Leave the retry to the master that forwarded the call. A retry from here could take effect
-                // after the client has received its response.
-                return Err(Status::unavailable(reason));
-            }
-            let since = *without_leader.get_or_insert_with(Instant::now);
-            if self.node.stopping.is_cancelled() || since.elapsed() >= self.leader_timeout(since) {
-                info!(%reason, "request failed because no leader is available");
-                return Err(Box::pin(no_leader_status(&self.node)).await);
-            }
-            debug!(%reason, "no leader yet");
-            if maybe_applied {
-                call.mark_retry();
-            }
-            tokio::time::sleep(RETRY_DELAY).await;
+        let rpc = Rpc {
+            handle: &|ctx| {
+                let handling = handle(ctx, message.clone());
+                Box::pin(async move {
+                    let response = match handling.await {
+                        Ok(reply) => reply.into().0,
+                        Err(HandlerError::Refused(error)) => Response::new(A::rejected(error.to_string())),
+                        Err(problem) => return Err(problem),
+                    };
+                    Ok(Box::new(response) as AnyResponse)
+                })
+            },
+            forward: &|client, request| {
+                let forwarding = forward(client, request.map(|()| message.clone()));
+                Box::pin(async move { Ok(Box::new(forwarding.await?) as AnyResponse) })
+            },
+        };
+        match self.route(call, &rpc).await?.downcast() {
+            Ok(response) => Ok(*response),
+            Err(_) => Err(Status::internal("the response has the type of another RPC")),
         }
+    }
+
+    /// Attempts the call until a leader responds, or until no leader can be expected.
+    fn route<'a>(&'a self, mut call: Call, rpc: &'a Rpc<'a>) -> BoxFuture<'a, Result<AnyResponse, Status>> {
+        Box::pin(async move {
+            let started = Instant::now();
+            let mut without_leader: Option<Instant> = None;
+            loop {
+                let attempt = async {
+                    match LeaderContext::open(&self.node).await {
+                        Ok(ctx) => serve_locally(ctx.for_call(&call), rpc).await,
+                        Err(HandlerError::NotLeader) => self.forward(&call, rpc).await,
+                        Err(problem) => Attempt::not_started(format!("{problem:?}")),
+                    }
+                };
+                let left = CALL_TIMEOUT.saturating_sub(started.elapsed());
+                let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
+                    Err(_) => {
+                        let message =
+                            "the request timed out on the master; the operation may still take effect";
+                        let error = Error::new(Code::StageNotReached, message).with_workaround(
+                            "Before you retry, check the result with `query-status` or `list-member`.",
+                        );
+                        return Err(Status::unknown(error.to_string()));
+                    }
+                    Ok(Attempt::Answered(response)) => {
+                        *self.last_leader_response.lock() = Instant::now();
+                        return response;
+                    }
+                    Ok(Attempt::GaveUp) => return Err(Box::pin(no_leader_status(&self.node)).await),
+                    Ok(Attempt::NoLeader { reason, maybe_applied }) => (reason, maybe_applied),
+                };
+                if call.hops > 0 {
+                    // Leave the retry to the master that forwarded the call. A retry from here could take effect
+                    // after the client has received its response.
+                    return Err(Status::unavailable(reason));
+                }
+                let since = *without_leader.get_or_insert_with(Instant::now);
+                if self.node.stopping.is_cancelled() || since.elapsed() >= self.leader_timeout(since) {
+                    info!(%reason, "request failed because no leader is available");
+                    return Err(Box::pin(no_leader_status(&self.node)).await);
+                }
+                debug!(%reason, "no leader yet");
+                if maybe_applied {
+                    call.mark_retry();
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        })
     }
 
     /// Returns how long a call waits for a leader. If a leader responded recently, an election is probably in
@@ -162,12 +204,7 @@ impl Forwarder {
     }
 
     /// Forwards the call to the known leader once. Abandons the attempt if another leader is elected.
-    async fn forward<Q: Clone, A>(
-        &self,
-        call: &Call,
-        message: &Q,
-        forward: impl Fn(Client, Request<Q>) -> Forwarded<A>,
-    ) -> Attempt<A> {
+    async fn forward(&self, call: &Call, rpc: &Rpc<'_>) -> Attempt {
         let mut leadership = self.node.consensus.leadership();
         let now = leadership.borrow_and_update().clone();
         let Some(leader) = now.leader.filter(|_| !now.is_leader) else {
@@ -183,7 +220,7 @@ impl Forwarder {
         let client = MasterClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let response = forward(client, call.forward(message.clone()));
+        let response = (rpc.forward)(client, call.forward(()));
         let other_leader =
             leadership.wait_for(|l| l.is_leader || l.leader.as_ref().is_some_and(|m| m.id != leader.id));
         tokio::select! {
@@ -230,25 +267,14 @@ impl Forwarder {
     }
 }
 
-/// Runs the handler on this master. A rejection becomes a response, and any other error makes the call
-/// eligible for a retry.
-async fn serve_locally<Q, A, H, R>(
-    ctx: LeaderContext,
-    message: Q,
-    handle: impl Fn(LeaderContext, Q) -> H,
-) -> Attempt<A>
-where
-    A: ServiceResponse,
-    H: Future<Output = Result<R, HandlerError>> + Send,
-    R: Into<Reply<A>>,
-{
+/// Runs the handler on this master. Any error makes the call eligible for a retry.
+async fn serve_locally(ctx: LeaderContext, rpc: &Rpc<'_>) -> Attempt {
     let end = ctx.leader.cancel.clone();
     // A handler must not continue after this master has lost leadership.
     tokio::select! {
         () = end.cancelled() => Attempt::interrupted("this master lost leadership"),
-        response = Box::pin(handle(ctx, message)) => match response {
-            Ok(reply) => Attempt::Answered(Ok(reply.into().0)),
-            Err(HandlerError::Refused(error)) => Attempt::Answered(Ok(Response::new(A::rejected(error.to_string())))),
+        response = (rpc.handle)(ctx) => match response {
+            Ok(response) => Attempt::Answered(Ok(response)),
             Err(problem) => Attempt::interrupted(format!("{problem:?}")),
         },
     }

@@ -4,6 +4,7 @@ use std::sync::{Arc, LazyLock};
 use axum::{
     RequestPartsExt,
     extract::{Path, Query, Request},
+    handler::Handler,
     http::{HeaderName, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
@@ -37,48 +38,64 @@ pub struct JsonRpc {
     pub form: JsonStyle,
 }
 
+/// Calls a gRPC method with an encoded request, and returns the encoded response.
+type EncodedCall = Arc<dyn Fn(Arc<MasterService>, tonic::Request<Vec<u8>>) -> EncodedResponse + Send + Sync>;
+type EncodedResponse = BoxFuture<'static, Result<Vec<u8>, Status>>;
+
+/// The HTTP handler of a gRPC method. The type is the same for all methods, so that it is compiled once.
+#[derive(Clone)]
+pub struct MethodHandler {
+    rpc: JsonRpc,
+    name: &'static str,
+    call: EncodedCall,
+}
+
 impl JsonRpc {
     /// Returns the HTTP handler for the gRPC method `name`, which `call` invokes.
-    pub fn handler<Q, A, F>(
+    pub fn handler<Q: Message + Default + 'static, A: Message + 'static>(
         &self,
         name: &'static str,
-        call: F,
-    ) -> impl Fn(Request) -> BoxFuture<'static, Response> + Clone + Send + Sync + 'static + use<Q, A, F>
-    where
-        Q: Message + Default + 'static,
-        A: Message + 'static,
-        F: for<'a> Fn(&'a MasterService, tonic::Request<Q>) -> RpcFuture<'a, A>
-            + Clone
-            + Send
-            + Sync
-            + 'static,
-    {
-        let calls = self.clone();
-        move |request| {
-            let (Self { service, form }, call) = (calls.clone(), call.clone());
+        call: fn(&MasterService, tonic::Request<Q>) -> RpcFuture<'_, A>,
+    ) -> MethodHandler {
+        let call: EncodedCall = Arc::new(move |service, request| {
             Box::pin(async move {
-                let (mut parts, body) = request.into_parts();
-                let body = match request_body::read(body).await {
-                    Ok(body) => body,
-                    Err(error) => return invalid_request(error.status(), &error),
-                };
-                let response = async {
-                    let (input, output) = method_types(name)?;
-                    let message = decode_request(input, &mut parts, &body).await?;
-                    let forget = parts
-                        .headers
-                        .remove(FORGET_META)
-                        .map(|value| (HeaderName::from_static(FORGET_META), value));
-                    let metadata = MetadataMap::from_headers(forget.into_iter().collect());
-                    let grpc_request = tonic::Request::from_parts(metadata, parts.extensions, message);
-                    encode_response(output, &call(&service, grpc_request).await?.into_inner(), form)
-                };
-                match response.await {
-                    Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
-                    Err(status) => error_response(&status),
-                }
+                let message = Q::decode(request.get_ref().as_slice()).map_err(internal_error)?;
+                Ok(call(&service, request.map(|_| message)).await?.get_ref().encode_to_vec())
             })
-        }
+        });
+        MethodHandler { rpc: self.clone(), name, call }
+    }
+}
+
+impl Handler<(), ()> for MethodHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, (): ()) -> Self::Future {
+        Box::pin(async move {
+            let (parts, body) = request.into_parts();
+            let body = match request_body::read(body).await {
+                Ok(body) => body,
+                Err(error) => return invalid_request(error.status(), &error),
+            };
+            match self.respond(parts, &body).await {
+                Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+                Err(status) => error_response(&status),
+            }
+        })
+    }
+}
+
+impl MethodHandler {
+    /// Calls the method, and returns its response as JSON.
+    async fn respond(self, mut parts: Parts, body: &[u8]) -> Result<Vec<u8>, Status> {
+        let (input, output) = method_types(self.name)?;
+        let message = decode_request(input, &mut parts, body).await?.encode_to_vec();
+        let forget =
+            parts.headers.remove(FORGET_META).map(|value| (HeaderName::from_static(FORGET_META), value));
+        let metadata = MetadataMap::from_headers(forget.into_iter().collect());
+        let request = tonic::Request::from_parts(metadata, parts.extensions, message);
+        let response = (self.call)(self.rpc.service, request).await?;
+        encode_response(output, &response, self.rpc.form)
     }
 }
 
@@ -98,11 +115,11 @@ fn method_types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), St
 }
 
 /// Builds the request message from the JSON body, then overlays the query and path parameters.
-async fn decode_request<Q: Message + Default>(
+async fn decode_request(
     kind: MessageDescriptor,
     parts: &mut Parts,
     body: &[u8],
-) -> Result<Q, Status> {
+) -> Result<DynamicMessage, Status> {
     let bad = |error: &dyn std::fmt::Display| Status::invalid_argument(error.to_string());
     let mut json: Map<String, Value> = match body.trim_ascii() {
         [] => Map::new(),
@@ -124,8 +141,7 @@ async fn decode_request<Q: Message + Default>(
     if let Some(name) = json.keys().find(|name| !is_known(name)) {
         return Err(unknown_field(&kind, name));
     }
-    let message = DynamicMessage::deserialize(kind, Value::Object(json)).map_err(|e| bad(&e))?;
-    message.transcode_to().map_err(internal_error)
+    DynamicMessage::deserialize(kind, Value::Object(json)).map_err(|e| bad(&e))
 }
 
 fn unknown_field(kind: &MessageDescriptor, name: &str) -> Status {
@@ -143,13 +159,8 @@ fn parameter_value(field: &FieldDescriptor, text: String) -> Value {
 }
 
 /// Encodes a response as JSON, with the protobuf field names and including default values.
-fn encode_response(
-    kind: MessageDescriptor,
-    response: &impl Message,
-    form: JsonStyle,
-) -> Result<Vec<u8>, Status> {
-    let mut message = DynamicMessage::new(kind);
-    message.transcode_from(response).map_err(internal_error)?;
+fn encode_response(kind: MessageDescriptor, response: &[u8], form: JsonStyle) -> Result<Vec<u8>, Status> {
+    let message = DynamicMessage::decode(kind, response).map_err(internal_error)?;
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
     let mut text = Vec::new();
     let written = match form {

@@ -6,11 +6,12 @@ use axum::{
     Router,
     body::Body,
     extract::{Request, State},
-    http::{HeaderValue, Method, header},
+    http::{HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
     routing::{MethodFilter, on},
 };
-use schemars::{SchemaGenerator, generate::SchemaSettings};
+use futures::future::BoxFuture;
+use schemars::{Schema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
 use super::{
@@ -38,6 +39,12 @@ pub struct OperationInfo {
     pub errors: &'static [u16],
 }
 
+/// Decodes a request's body, records its unknown fields, and starts the operation. The type is the same for all
+/// operations, so that the code around them is compiled once.
+type Handler =
+    Arc<dyn Fn(Client, Parameters, &[u8], &RefCell<Vec<String>>) -> Result<Handling, ApiError> + Send + Sync>;
+type Handling = BoxFuture<'static, Result<Response, ApiError>>;
+
 /// The routes and the OpenAPI document.
 pub struct Operations {
     router: Router<Arc<Client>>,
@@ -56,10 +63,26 @@ impl Operations {
     where
         T: RequestBody,
         G: ResponseBody,
-        F: Fn(Client, Parameters, T) -> R + Clone + Send + Sync + 'static,
+        F: Fn(Client, Parameters, T) -> R + Send + Sync + 'static,
         R: Future<Output = Result<G, ApiError>> + Send + 'static,
     {
-        let described = self.describe::<T, G>(path, info);
+        let success = (G::STATUS, G::schema(&mut self.schemas));
+        let described = self.describe(path, info, success, T::schema);
+        let handler: Handler = Arc::new(move |client, parameters, body, unknown| {
+            let handling = handler(client, parameters, T::read(body, unknown)?);
+            Ok(Box::pin(async move { handling.await.map(G::response) }))
+        });
+        self.register(method, path, info, described, handler);
+    }
+
+    fn register(
+        &mut self,
+        method: Method,
+        path: &'static str,
+        info: OperationInfo,
+        described: Value,
+        handler: Handler,
+    ) {
         let item = self.paths.entry(path).or_insert_with(|| json!({}));
         item[method.as_str().to_lowercase()] = described;
         let Ok(filter) = MethodFilter::try_from(method) else { return };
@@ -68,7 +91,7 @@ impl Operations {
             async move {
                 let mut unknown = Vec::new();
                 let result = serve(&client, request, info.query, handler, &mut unknown).await;
-                let mut response = result.map_or_else(ApiError::into_response, G::response);
+                let mut response = result.unwrap_or_else(ApiError::into_response);
                 if let Some(warning) = unknown_fields_warning(&unknown) {
                     response.headers_mut().insert(header::WARNING, warning);
                 }
@@ -78,8 +101,14 @@ impl Operations {
         self.router = std::mem::take(&mut self.router).route(path, on(filter, serve));
     }
 
-    /// Builds the OpenAPI entry of an operation with request body `T` and response body `G`.
-    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, info: OperationInfo) -> Value {
+    /// Builds the OpenAPI entry of an operation from the schemas of its response and its request.
+    fn describe(
+        &mut self,
+        path: &str,
+        info: OperationInfo,
+        (status, response): (StatusCode, Option<Schema>),
+        request: fn(&mut SchemaGenerator) -> Option<(Schema, bool)>,
+    ) -> Value {
         let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let in_path = in_path.map(|name| {
             let schema = json!({ "type": "string", "minLength": 1 });
@@ -89,10 +118,10 @@ impl Operations {
         let content = |schema: Value| json!({ "application/json": { "schema": schema } });
         let mut responses = Map::new();
         let mut success = json!({ "description": "Done." });
-        if let Some(schema) = G::schema(&mut self.schemas) {
+        if let Some(schema) = response {
             success["content"] = content(schema.to_value());
         }
-        responses.insert(G::STATUS.as_u16().to_string(), success);
+        responses.insert(status.as_u16().to_string(), success);
         let error = content(self.schemas.subschema_for::<ErrorWithMessage>().to_value());
         for status in [400, 503].iter().chain(info.errors) {
             let description = match status {
@@ -113,7 +142,7 @@ impl Operations {
             "parameters": parameters,
             "responses": responses,
         });
-        if let Some((schema, required)) = T::schema(&mut self.schemas) {
+        if let Some((schema, required)) = request(&mut self.schemas) {
             operation["requestBody"] = json!({ "required": required, "content": content(schema.to_value()) });
         }
         operation
@@ -139,23 +168,19 @@ impl Operations {
 
 /// Validates the origin, parameters and body of a request, then calls `handler`. Stores the names of ignored
 /// body fields in `unknown`.
-async fn serve<T, G, R>(
+async fn serve(
     client: &Client,
     request: Request,
     query: &[Query],
-    handler: impl Fn(Client, Parameters, T) -> R,
+    handler: Handler,
     unknown: &mut Vec<String>,
-) -> Result<G, ApiError>
-where
-    T: RequestBody,
-    R: Future<Output = Result<G, ApiError>>,
-{
+) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
     let settings = &client.node.settings;
     let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
     if parts.method != Method::GET && is_cross_origin(&parts, advertised, &settings.allowed_origins) {
         let message = cross_origin_message(&parts);
-        return Err(ApiError { status: axum::http::StatusCode::FORBIDDEN, code: 0, message });
+        return Err(ApiError { status: StatusCode::FORBIDDEN, code: 0, message });
     }
     let parameters = Parameters::from_request(&mut parts, query).await?;
     let body = read_body(body).await?;
@@ -169,9 +194,9 @@ where
         ));
     }
     let ignored = RefCell::default();
-    let body = T::read(&body, &ignored);
+    let handling = handler(client.for_request(parts.extensions), parameters, &body, &ignored);
     *unknown = ignored.into_inner();
-    handler(client.for_request(parts.extensions), parameters, body?).await
+    handling?.await
 }
 
 /// Builds a Kubernetes-style `Warning` header that lists the first few ignored fields. Returns `None` if
@@ -192,5 +217,5 @@ async fn read_body(body: Body) -> Result<axum::body::Bytes, ApiError> {
 /// Responds with 404 to a request for an unknown path.
 pub async fn unknown_operation() -> Response {
     let message = "unknown API operation; see /api/v1/docs for the list of operations".to_owned();
-    ApiError { status: axum::http::StatusCode::NOT_FOUND, code: 0, message }.into_response()
+    ApiError { status: StatusCode::NOT_FOUND, code: 0, message }.into_response()
 }
