@@ -33,14 +33,14 @@ pub fn install(worker: &str) -> anyhow::Result<()> {
     dm_failpoints::arm_from_directory(HOLD_DIR.get_or_init(|| dir)).map_err(|error| anyhow!(error))
 }
 
-/// Holds a cutover's coordinator while the file `DIR/WORKER/cutover_POINT` exists, and announces that in a file with
-/// the extension `held`. Unlike at a failpoint, the coordinator's timeouts keep running.
-pub async fn hold_cutover(point: &str) {
-    let Some(file) = HOLD_DIR.get().map(|dir| dir.join(format!("cutover_{point}"))) else { return };
+/// Holds the calling task while the file `DIR/WORKER/POINT` exists, and announces that in a file with the extension
+/// `held`. Unlike at a failpoint, no thread is blocked, and the caller's timeouts keep running.
+pub async fn hold(point: &str) {
+    let Some(file) = HOLD_DIR.get().map(|dir| dir.join(point)) else { return };
     if file.exists()
         && let Err(error) = std::fs::write(file.with_extension("held"), "")
     {
-        tracing::warn!(%error, point, "cannot announce that the cutover is held");
+        tracing::warn!(%error, point, "cannot announce that the worker is held");
     }
     while file.exists() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;

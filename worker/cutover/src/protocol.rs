@@ -348,5 +348,5 @@ fn retryable(message: String) -> Failure {
 /// Lets a test hold the coordinator between two actions.
 async fn hold(_point: &str) {
     #[cfg(feature = "test-switches")]
-    dm_worker_core::test_switches::hold_cutover(_point).await;
+    dm_worker_core::test_switches::hold(&format!("cutover_{_point}")).await;
 }

@@ -6,6 +6,7 @@ use rand::RngExt as _;
 use rand::rngs::StdRng;
 
 use super::commands::{DiffCommands as _, SOURCES, TASK, any_servers, between, with_migration};
+use super::report::Report;
 use super::sql::{count, execute, keyed, keyless};
 use super::writers::{Script, finish_writers, start_writers};
 
@@ -82,8 +83,7 @@ async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<(
     options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), "windows_ignored".to_owned()));
     with_migration(options, async |m| {
         let writers = start_busy_writers(m, false).await?;
-        // MyISAM has no snapshots, so the diff reads changes that the target lacks. An InnoDB table differs only
-        // if a transaction commits while the diff opens its snapshot, which is too rare for a test.
+        // MyISAM has no snapshots, so the diff reads changes that the target lacks.
         execute(&m.source, "ALTER TABLE t ENGINE = MyISAM").await?;
         dm_tests::wait_until(super::commands::TIMEOUT, "a false difference", async || {
             let report = m.diff(&[]).await?;
@@ -91,6 +91,49 @@ async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<(
         })
         .await?;
         finish_writers(m, writers).await.map(drop)
+    })
+    .await
+}
+
+/// Runs a diff during which an UPDATE of an InnoDB row is committed and replicated between the source's snapshot and
+/// the target's. The tables are equal before and after the UPDATE.
+async fn diff_with_a_commit_between_its_snapshots(
+    broken: &str,
+    check: fn(&Report) -> Result<()>,
+) -> Result<()> {
+    let mut options = between(pairs::MYSQL_80_TO_84);
+    options.cluster.holds = true;
+    options.cluster.env.push(("RAFT_DM_BROKEN".to_owned(), broken.to_owned()));
+    with_migration(options, async |m| {
+        execute(&m.source, &format!("{} ALTER TABLE t ENGINE = InnoDB", keyed("t", 20))).await?;
+        m.start_task().await?;
+        // The diff opens snapshots only for suspect rows. This damage is undone before the target's snapshot.
+        execute(&m.target, "UPDATE t SET v = 0 WHERE id = 7").await?;
+        let hold = m.hold_at("diff_between_snapshots").await?;
+        m.detach(&[]).await?;
+        hold.wait().await?;
+        execute(&m.target, "UPDATE t SET v = 7 WHERE id = 7").await?;
+        m.assert_same_data().await?;
+
+        // The sync unit waits for a slow diff only briefly, and then applies the UPDATE.
+        execute(&m.source, "UPDATE t SET v = 70 WHERE id = 7").await?;
+        m.wait_same_data().await?;
+        hold.release()?;
+        check(&m.wait_result().await?)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_commit_between_two_innodb_snapshots_is_no_difference() -> Result<()> {
+    diff_with_a_commit_between_its_snapshots("", Report::assert_equal).await
+}
+
+/// The negative control of the previous test.
+#[tokio::test]
+async fn without_windows_a_commit_between_two_innodb_snapshots_is_a_false_difference() -> Result<()> {
+    diff_with_a_commit_between_its_snapshots("windows_ignored", |report| {
+        report.assert_damage(&[("t", [0, 0, 1])])
     })
     .await
 }

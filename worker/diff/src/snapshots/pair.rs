@@ -121,6 +121,8 @@ impl<'a> Pair<'a> {
                 }
                 held_at = Some(held);
             }
+            #[cfg(feature = "test-switches")]
+            dm_worker_core::test_switches::hold("diff_between_snapshots").await;
             let queries: Vec<String> = snapshots
                 .keys()
                 .flat_map(|index| AppliedState::queries(&servers.sources[*index].meta))
