@@ -15,9 +15,8 @@ flock 9
 [ ! -d "$directory" ] || exit 0
 
 if ! git -C "$repository" cat-file -e "$commit^{commit}" 2>/dev/null; then
-    echo "*** NOT TESTED: upgrades from $commit, which this copy's history lacks. Use a clone, or \`git fetch --unshallow\` ***" >&2
-    [ -z "${CI:-}" ] || exit 1
-    exit 0
+    echo "the history of this copy lacks commit $commit. Use a clone, or run: git fetch --unshallow" >&2
+    exit 1
 fi
 
 partial=$directory.partial

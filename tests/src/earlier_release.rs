@@ -7,17 +7,11 @@ use anyhow::{Result, ensure};
 
 use crate::{Scratch, cache_dir};
 
-/// Returns the directory in which `deploy/earlier-build.sh` built the programs of commit 9d37e4f. If it is
-/// missing, fails in CI, and elsewhere prints a notice and returns `None` so that the test is skipped.
-pub fn earlier_programs() -> Result<Option<PathBuf>> {
+/// Returns the directory in which `deploy/earlier-build.sh` built the programs of commit 9d37e4f.
+pub fn earlier_programs() -> Result<PathBuf> {
     let dir = cache_dir().join("build-9d37e4f");
-    if dir.is_dir() {
-        return Ok(Some(dir));
-    }
-    let reason = format!("directory {} does not exist: run deploy/earlier-build.sh", dir.display());
-    ensure!(std::env::var_os("CI").is_none(), reason);
-    eprintln!("\n*** NOT TESTED: {reason} ***\n");
-    Ok(None)
+    ensure!(dir.is_dir(), "directory {} does not exist: run deploy/earlier-build.sh", dir.display());
+    Ok(dir)
 }
 
 /// A directory of symbolic links to programs. As with a package upgrade, replacing a program affects its next

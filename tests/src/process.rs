@@ -14,8 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 /// How long the kernel may take to start a process, or to terminate it after SIGKILL.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Returns the path of a program of the calling test's crate: the copy in `DM_BIN_DIR`, which `tests/run.sh` may have
-/// optimised, or else the one that cargo built with the test.
+/// Returns the path of a program of the calling test's crate: the copy in `DM_BIN_DIR`
+/// if that is set, or else the program that cargo built with the test.
 #[macro_export]
 macro_rules! program_path {
     ($name:literal) => {

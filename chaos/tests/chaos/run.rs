@@ -41,6 +41,7 @@ async fn run(
     let ended = process.wait_for_exit(RUN_TIMEOUT).await;
     let text = String::from_utf8_lossy(&std::fs::read(&printed)?).into_owned();
     let ended = ended.with_context(|| text.clone())?;
+    ensure!(!text.contains("NOT TESTED"), "this machine cannot inject every kind of fault: {text}");
     let report = std::fs::read(out.join("report.json")).with_context(|| text.clone())?;
     let page = std::fs::read_to_string(out.join("report.html"))?;
     ensure!(page.contains("<svg") && page.contains(scenario), "the page is empty");

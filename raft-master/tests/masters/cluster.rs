@@ -253,7 +253,6 @@ impl Cluster {
     }
 
     /// Returns the cluster version that the leader reports.
-    #[cfg(feature = "test-switches")]
     pub async fn version(&self) -> u64 {
         until("the leader's status", || async {
             let text = self.masters[self.leader().await].get("/status").await?;

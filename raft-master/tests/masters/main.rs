@@ -28,6 +28,5 @@ mod secrets;
 mod stopping;
 mod synced;
 mod transfer;
-#[cfg(feature = "test-switches")]
 mod upgrade;
 mod wait;

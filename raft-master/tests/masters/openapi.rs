@@ -14,25 +14,18 @@ use crate::{cluster::Cluster, fake_worker::FakeWorker, http};
 /// Timeout of the run. schemathesis is configured to finish well before it.
 const RUN_TIMEOUT: Duration = Duration::from_secs(500);
 
-/// Installs schemathesis if necessary and returns its path. Outside CI, a failure prints a notice and returns
-/// `None`.
-async fn install_schemathesis(root: &Path) -> Option<String> {
+/// Installs schemathesis if necessary and returns its path.
+async fn install_schemathesis(root: &Path) -> String {
     let output =
         Command::new(root.join("deploy/schemathesis.sh")).stderr(Stdio::inherit()).output().await.unwrap();
-    if output.status.success() {
-        return Some(String::from_utf8(output.stdout).unwrap().trim().to_owned());
-    }
-    assert!(std::env::var_os("CI").is_none(), "schemathesis can't be installed");
-    eprintln!(
-        "\n*** NOT TESTED: schemathesis can't be installed, so nothing compares the OpenAPI document with the API ***\n"
-    );
-    None
+    assert!(output.status.success(), "cannot install schemathesis");
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_response_conforms_to_the_openapi_document() {
     let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
-    let Some(program) = install_schemathesis(&here.join("..")).await else { return };
+    let program = install_schemathesis(&here.join("..")).await;
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     // Requests with `wait_ms` would wait for a diff that never ends.

@@ -86,7 +86,6 @@ async fn workers_follow_a_restored_master_after_recovery() {
     worker.wait_epoch_above("s1", epoch).await;
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn recovery_fails_if_all_snapshots_are_damaged() {
     let mut cluster = Cluster::start(1).await;

@@ -89,7 +89,6 @@ async fn added_tables_join_a_stream_by_gtid() -> Result<()> {
     add_tables_to_lagging_task(Flavor::MySql, true).await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     let (mut fixture, _) = start_paused_task(Flavor::MariaDb, true).await?;
@@ -119,7 +118,6 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     assert_tables_equal(&fixture, &tables).await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_abandoned_while_adding_indexes_does_not_stop_the_stream() -> Result<()> {
     let (mut fixture, _) = start_paused_task(Flavor::MariaDb, true).await?;

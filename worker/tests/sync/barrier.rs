@@ -377,7 +377,6 @@ async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
 }
 
 /// Negative control: the scenario must fail when rows do not wait for the DDL of their table.
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_overtake_their_tables_ddl_are_detected() -> Result<()> {
     let (mut fixture, leader, mut holder) =

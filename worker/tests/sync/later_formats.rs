@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{MetaStage, ProcessError, Stage, SubtaskReport};
-use dm_tests::{Flavor, Program, Scratch, cache_dir, free_port};
+use dm_tests::{Flavor, Program, Scratch, free_port};
 
 use crate::{
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
@@ -232,7 +232,5 @@ async fn the_first_version_refuses_them_too() -> Result<()> {
 
 /// Returns the path of the worker binary of commit 9d37e4f.
 fn first_worker() -> Result<PathBuf> {
-    let program = cache_dir().join("build-9d37e4f/dm-worker");
-    ensure!(program.is_file(), "there is no {}: run deploy/earlier-build.sh", program.display());
-    Ok(program)
+    Ok(dm_tests::earlier_programs()?.join("dm-worker"))
 }

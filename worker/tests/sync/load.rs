@@ -205,7 +205,6 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
 
 /// The task uses the column names from the time of the load, even if the worker dies before it reads the
 /// binlog and the source renames the columns afterwards.
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn loaded_definitions_survive_a_crash_before_the_sync_starts() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;

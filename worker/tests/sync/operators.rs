@@ -122,7 +122,6 @@ async fn skip_statement(source: Flavor, gtid: bool, by_gtid: bool) -> Result<()>
 
 /// Kills the worker when only the executed set records the skip. The leader removes the consumed operator
 /// before the source resends the transaction, which must still be skipped.
-#[cfg(feature = "test-switches")]
 async fn assert_skip_outlives_operator(source: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = start_with_tables(source, Flavor::MariaDb, gtid).await?;
     fixture
@@ -147,19 +146,16 @@ async fn assert_skip_outlives_operator(source: Flavor, gtid: bool) -> Result<()>
     assert_same_rows(&fixture, "SELECT * FROM shop.t WHERE id <> 100", ALL_ROWS).await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
     assert_skip_outlives_operator(Flavor::MariaDb, true).await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
     assert_skip_outlives_operator(Flavor::MariaDb, false).await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_position_a_skip_outlives_its_operator() -> Result<()> {
     assert_skip_outlives_operator(Flavor::MySql, false).await

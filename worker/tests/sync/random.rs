@@ -21,7 +21,6 @@ use crate::{
 const FAULTS: u64 = 8;
 /// The number of transactions in the history of a negative control.
 const BACKLOG: u64 = 2000;
-#[cfg(feature = "test-switches")]
 const HISTORIES: u64 = 15;
 
 struct Case {
@@ -148,7 +147,6 @@ async fn mysql_gtid_to_mariadb() -> Result<()> {
 }
 
 /// Applies backlogs with the test switch `broken` until one of them reveals the defect.
-#[cfg(feature = "test-switches")]
 async fn assert_defect_detected(broken: &'static str) -> Result<()> {
     for seed in 1..=HISTORIES {
         if let Some(what) = apply_backlog(broken, seed).await? {
@@ -200,13 +198,11 @@ async fn the_same_backlog_is_applied_with_correct_conflict_tokens() -> Result<()
     Ok(())
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
     assert_defect_detected("tokens_primary_only").await
 }
 
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_ignore_collations_are_detected() -> Result<()> {
     assert_defect_detected("tokens_bytes").await

@@ -331,13 +331,7 @@ async fn a_new_owner_starts_its_relay_log_at_its_tasks_checkpoint() -> Result<()
 async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let dir = fixture.scratch.path().join("small");
-    let disk = match Disk::mount(&dir, 16) {
-        Ok(disk) => disk,
-        Err(error) => {
-            eprintln!("not run: {error:#}");
-            return Ok(());
-        }
-    };
+    let disk = Disk::mount(&dir, 16)?;
     fixture.source_lines = format!("{RELAY}relay-dir: {}\n", dir.display()).leak();
     let leader = fixture.replicate_keyless_table().await?;
     wait_for_relayed_streams(&fixture.log_path(), 1).await?;

@@ -256,7 +256,6 @@ async fn a_partial_row_image_stops_the_task() -> Result<()> {
 }
 
 /// Negative control for `a_partial_row_image_stops_the_task`.
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn replaying_a_partial_row_image_as_full_is_detected() -> Result<()> {
     let (fixture, _leader) = replay_partial_image("partial_replayed").await?;

@@ -129,7 +129,6 @@ async fn mysql_reset_under_a_running_task() -> Result<()> {
 }
 
 /// Negative control: without the source fingerprint, the task continues and loses rows.
-#[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_fingerprint_a_reset_is_undetected_and_loses_rows() -> Result<()> {
     for source in Flavor::ALL {

@@ -8,16 +8,11 @@ use crate::nodes::{WAIT_TIMEOUT, configs, leader, ledger, put, start};
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    /// Mounts a tmpfs. Prints a notice and returns `None` if mounting is not permitted.
-    fn mount(path: PathBuf, options: &str) -> Option<Self> {
+    fn mount(path: PathBuf, options: &str) -> Self {
         std::fs::create_dir_all(&path).unwrap();
         let status = Command::new("mount").args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(&path).status();
-        if status.is_ok_and(|status| status.success()) {
-            return Some(Self(path));
-        }
-        eprintln!("NOT TESTED: a full disk, because mounting a tmpfs is not permitted here (run as root)");
-        assert!(std::env::var_os("CI").is_none(), "CI must test a full disk");
-        None
+        assert!(status.unwrap().success(), "cannot mount a tmpfs (run as root)");
+        Self(path)
     }
 
     fn resize(&self, size: &str) {
@@ -36,7 +31,7 @@ impl Drop for Tmpfs {
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_full_disk_stops_the_member_and_loses_nothing() {
     let temp = tempfile::tempdir().unwrap();
-    let Some(disk) = Tmpfs::mount(temp.path().join("disk"), "size=6m") else { return };
+    let disk = Tmpfs::mount(temp.path().join("disk"), "size=6m");
     let configs = configs(&disk.0, &["m1"]);
     let node = start(&configs[0]).await;
     let node = leader(&[node]).await;

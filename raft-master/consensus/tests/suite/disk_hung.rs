@@ -1,55 +1,17 @@
 //! When the disk hangs, the member must exit, and a graceful shutdown must not wait for the disk.
 use std::{
-    path::PathBuf,
-    process::Command,
     sync::atomic::{AtomicU8, Ordering},
     time::{Duration, Instant},
 };
 
 use dm_consensus::{Consensus, FatalError, StartError};
+use dm_tests::Disk;
 
 use crate::ledger::Ledger;
 use crate::nodes::{Node, WAIT_TIMEOUT, configs, eventually, has_applied, leader, put, start};
 
 /// Serialises the tests, because each checks the entire process for blocked threads.
 static SERIAL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
-/// A file system in a file, which can be frozen: writers hang until it thaws.
-struct Disk(PathBuf);
-
-impl Disk {
-    /// Mounts a loop device. Prints a notice and returns `None` if mounting is not permitted.
-    fn mount(base: &std::path::Path) -> Option<Self> {
-        let (image, path) = (base.join("image"), base.join("disk"));
-        std::fs::File::create(&image).unwrap().set_len(64 << 20).unwrap();
-        std::fs::create_dir_all(&path).unwrap();
-        let run = |command: &mut Command| command.output().is_ok_and(|output| output.status.success());
-        if run(Command::new("mkfs.ext4").arg("-q").arg(&image))
-            && run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&path))
-        {
-            return Some(Self(path));
-        }
-        eprintln!("NOT TESTED: a hung disk, because a loop device can't be mounted here (run as root)");
-        None
-    }
-
-    fn freeze(&self) {
-        assert!(Command::new("fsfreeze").arg("-f").arg(&self.0).status().unwrap().success());
-    }
-
-    /// Unfreezes the file system, if it is frozen.
-    fn thaw(&self) {
-        Command::new("fsfreeze").arg("-u").arg(&self.0).output().ok();
-    }
-}
-
-impl Drop for Disk {
-    fn drop(&mut self) {
-        self.thaw();
-        let status = Command::new("umount").arg("-l").arg(&self.0).status();
-        assert!(status.is_ok_and(|status| status.success()) || std::thread::panicking());
-    }
-}
 
 /// Waits until a thread of this process is blocked in a write to the frozen disk.
 async fn wait_for_blocked_write() {
@@ -64,7 +26,7 @@ async fn wait_for_blocked_write() {
 }
 
 async fn proposing_to_a_frozen_disk(node: &Node, disk: &Disk) -> tokio::task::JoinHandle<()> {
-    disk.freeze();
+    disk.freeze().unwrap();
     let proposing = tokio::spawn({
         let node = node.clone();
         async move {
@@ -79,8 +41,9 @@ async fn proposing_to_a_frozen_disk(node: &Node, disk: &Disk) -> tokio::task::Jo
 async fn a_stop_does_not_wait_for_a_hung_disk() {
     let _alone = SERIAL.lock().await;
     let temp = tempfile::tempdir().unwrap();
-    let Some(disk) = Disk::mount(temp.path()) else { return };
-    let config = configs(&disk.0, &["m1"]).remove(0);
+    let dir = temp.path().join("disk");
+    let disk = Disk::mount(&dir, 64).unwrap();
+    let config = configs(&dir, &["m1"]).remove(0);
     let node = leader(&[start(&config).await]).await;
     put(std::slice::from_ref(&node), b"kept").await;
     let proposing = proposing_to_a_frozen_disk(&node, &disk).await;
@@ -90,7 +53,7 @@ async fn a_stop_does_not_wait_for_a_hung_disk() {
         .expect("the shutdown waits for the disk");
     // The master allows four seconds for this shutdown.
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
-    disk.thaw();
+    disk.thaw().unwrap();
     proposing.await.unwrap();
     drop(node);
     // The blocked write finishes in the background, and the directory is unlocked after that.
@@ -113,8 +76,9 @@ static ENDED_WITH: AtomicU8 = AtomicU8::new(0);
 async fn a_hung_disk_forces_the_process_to_exit() {
     let _alone = SERIAL.lock().await;
     let temp = tempfile::tempdir().unwrap();
-    let Some(disk) = Disk::mount(temp.path()) else { return };
-    let mut config = configs(&disk.0, &["m1"]).remove(0);
+    let dir = temp.path().join("disk");
+    let disk = Disk::mount(&dir, 64).unwrap();
+    let mut config = configs(&dir, &["m1"]).remove(0);
     config.append_timeout = Duration::from_millis(500);
     config.force_exit = Some(|code| ENDED_WITH.store(code, Ordering::Release));
     let node = leader(&[start(&config).await]).await;
@@ -129,7 +93,7 @@ async fn a_hung_disk_forces_the_process_to_exit() {
     })
     .await;
     assert_eq!(code, 3);
-    disk.thaw();
+    disk.thaw().unwrap();
     proposing.await.unwrap();
     node.shutdown().await;
 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeSet,
-    process::Command,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -17,12 +16,7 @@ const INITIAL_ROWS: u32 = 40_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_alert_fires_and_resolves_and_every_panel_has_data() -> Result<()> {
-    let program = Command::new("prometheus").arg("--version").output().context("prometheus is not installed");
-    if let Err(reason) = program.and_then(|_| Disk::check_mount_permitted()) {
-        ensure!(std::env::var_os("CI").is_none(), reason);
-        eprintln!("\n*** NOT TESTED: alerts and dashboards, because {reason:#} ***\n");
-        return Ok(());
-    }
+    Disk::check_mount_permitted()?;
     prometheus::check_files()?;
     let mut watched = MonitoredCluster::start().await?;
     let outcome = scenario(&mut watched).await;

@@ -178,7 +178,7 @@ async fn another_row_of_the_source_is_never_overwritten() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()> {
-    let Some(earliest) = earlier_programs()? else { return Ok(()) };
+    let earliest = earlier_programs()?;
     let installed = InstalledPrograms::new(&earliest)?;
     let programs = Some(installed.path().to_owned());
     let options = ClusterOptions { masters: 3, workers: 1, programs, ..ClusterOptions::default() };

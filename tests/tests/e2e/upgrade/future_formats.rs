@@ -266,7 +266,7 @@ async fn every_later_format_is_rejected_without_changing_a_file() -> Result<()> 
 
 #[tokio::test]
 async fn the_earliest_release_gives_correct_advice_at_the_barrier() -> Result<()> {
-    let Some(programs) = earlier_programs()? else { return Ok(()) };
+    let programs = earlier_programs()?;
     let mut master = StoppedMaster::new(programs).await?;
     for (change, advice) in FormatChange::ALL {
         master.restore_with_change(change).await?;

@@ -203,7 +203,7 @@ impl RollingUpgrade {
 
 #[tokio::test]
 async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-    let Some(earliest) = earlier_programs()? else { return Ok(()) };
+    let earliest = earlier_programs()?;
     let installed = InstalledPrograms::new(&earliest)?;
     let programs = Some(installed.path().to_owned());
     let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };

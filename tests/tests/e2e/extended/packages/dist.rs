@@ -6,16 +6,10 @@ use crate::install::VERSION;
 pub struct Dist(pub PathBuf);
 
 impl Dist {
-    /// Returns the directory in `RAFT_DM_DIST`. If the variable is unset, panics in CI, and elsewhere prints
-    /// a notice and returns `None`.
-    pub fn from_env() -> Option<Self> {
-        let Some(dir) = env::var_os("RAFT_DM_DIST") else {
-            let advice = "set RAFT_DM_DIST to the output directory of deploy/release.sh";
-            assert!(env::var_os("CI").is_none(), "{advice}");
-            eprintln!("NOT TESTED: {advice}");
-            return None;
-        };
-        Some(Self(fs::canonicalize(dir).expect("the directory that RAFT_DM_DIST names")))
+    /// Returns the directory in `RAFT_DM_DIST`.
+    pub fn from_env() -> Self {
+        let dir = env::var_os("RAFT_DM_DIST").expect("RAFT_DM_DIST is not set: run tests/run.sh --extended");
+        Self(fs::canonicalize(dir).expect("the directory that RAFT_DM_DIST names"))
     }
 
     pub fn package(&self) -> PathBuf {

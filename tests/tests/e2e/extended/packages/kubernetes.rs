@@ -52,7 +52,7 @@ async fn the_manifests_are_valid_and_consistent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_image_runs_the_pods_of_the_manifests() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let image = Image::load(&dist).await.unwrap();
     let root = image.mount_root().await.unwrap();
     let files = run_shell(&root, "find . -type f | sort; stat -c %u var/lib/raft-dm").await.unwrap();

@@ -51,7 +51,7 @@ impl Servers {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_tarball_and_the_image_migrate_a_database() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let servers = Servers::start().await;
     // Only a link to dmctl is at hand, and the path of the programs has a space.
     let unpack = format!(

@@ -13,7 +13,7 @@ const PIDS: &str = "systemctl show --value --property MainPID dm-master dm-worke
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_runs_the_package_and_then_the_tarball() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let network = Network::start(1, 0).await.unwrap();
     let host = Host::boot(&network, "m1", "single", "").await.unwrap();
     host.upload(&dist.package(), HOME).unwrap();

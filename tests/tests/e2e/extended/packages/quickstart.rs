@@ -22,7 +22,7 @@ const WORK: &str = "/home/admin/work";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_command_of_the_quickstart_works() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let network = Network::start(NAMES.len(), 0).await.unwrap();
     let (hosts, (source, _source_port), (target, _target_port)) = tokio::try_join!(
         boot_hosts(&network),

@@ -11,7 +11,7 @@ use crate::install::command::assert_contains_all;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_migration_works() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let network = Network::start(3, 0).await.unwrap();
     let [source, target] = ["m2", "m3"].map(|member| network.address(member).unwrap());
     let names = format!("{source} old-host\n{target} new-host\n");

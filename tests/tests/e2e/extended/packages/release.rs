@@ -9,7 +9,7 @@ use crate::install::{
 
 #[tokio::test]
 async fn the_package_and_the_tarball_need_no_buildah() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     let scratch = Scratch::new("release").unwrap();
     let script = format!(
         r#"mkdir path; ln -s /usr/bin/* path; ln -sf "$(command -v cargo)" "$(command -v rustc)" path; rm -f path/buildah

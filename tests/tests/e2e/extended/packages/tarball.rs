@@ -13,7 +13,7 @@ use crate::install::{
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
-    let Some(dist) = Dist::from_env() else { return };
+    let dist = Dist::from_env();
     assert_eq!(run_shell(&dist.0, "sha256sum --check SHA256SUMS").await.unwrap().matches(": OK").count(), 3);
     let scratch = Scratch::new("tarball").unwrap();
     let dir = scratch.path();
