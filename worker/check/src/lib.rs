@@ -42,7 +42,7 @@ use dm_worker_db::failure::Failure;
 use futures::future::BoxFuture;
 
 use definition_cache::DefinitionCache;
-pub use items::CheckItems;
+pub(crate) use items::CheckItems;
 use items::PRE_CHECK_TIMEOUT;
 
 /// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.

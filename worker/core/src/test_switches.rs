@@ -53,7 +53,7 @@ pub fn disabled_guarantees() -> Broken {
 }
 
 /// Returns whether a test switch disables the detection of a source that was reset or restored.
-pub fn ignores_source_reset() -> bool {
+pub(crate) fn ignores_source_reset() -> bool {
     RESET_UNSEEN.load(Ordering::Relaxed)
 }
 
@@ -64,7 +64,7 @@ pub fn ignores_diff_windows() -> bool {
 
 /// Injects the enabled faults into a row writer: different conflict tokens for equal keys, and replay of
 /// partial row images.
-pub fn inject_writer_faults(writer: &mut RowWriter) {
+pub(crate) fn inject_writer_faults(writer: &mut RowWriter) {
     if let Some(broken) = TOKENS.get() {
         writer.break_tokens(*broken);
     }

@@ -304,7 +304,7 @@ pub fn login_workaround(code: u16) -> Option<&'static str> {
 pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
 
 /// MySQL's errors for a missing privilege on a database, a table, a column or the server.
-pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
+pub(crate) const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
 
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.

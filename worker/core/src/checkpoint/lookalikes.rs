@@ -50,7 +50,7 @@ impl From<OnlineRecord> for StoredOnlineDdl {
     }
 }
 
-pub fn lookalike_names(online: &[StoredOnlineDdl]) -> BTreeSet<TableName> {
+pub(crate) fn lookalike_names(online: &[StoredOnlineDdl]) -> BTreeSet<TableName> {
     online.iter().filter(|entry| entry.is_lookalike()).map(StoredOnlineDdl::shadow_table).collect()
 }
 

@@ -11,8 +11,8 @@ pub mod rule_history;
 pub mod source_continuity;
 pub mod start;
 pub mod stored;
-pub mod stored_format;
-pub mod unapplied_ddl;
+pub(crate) mod stored_format;
+pub(crate) mod unapplied_ddl;
 pub mod verify_source;
 
 pub use dm_checkpoint::DmTables;

@@ -18,7 +18,7 @@ pub fn reload_instructions() -> &'static str {
 }
 
 /// Returns the instructions for a source whose binlog history differs from the history that was replicated.
-pub fn diverged_source_instructions() -> &'static str {
+pub(crate) fn diverged_source_instructions() -> &'static str {
     Code::SourceLacksTransactions.entry().workaround
 }
 

@@ -10,11 +10,12 @@ mod subtask;
 mod target_spec;
 
 pub use apply_gate::{ApplyGate, HeldAt, Hold, HoldRequest, SnapshotBounds};
+pub(crate) use authority::AuthorityError;
+pub use authority::AuthorityStore;
 #[cfg(feature = "simulation")]
-pub use authority::OBEY_STALE_LEADERS;
-pub use authority::{AuthorityError, AuthorityStore};
+pub(crate) use authority::OBEY_STALE_LEADERS;
 pub use backoff::Backoff;
-pub use leader_contact::LeaderContact;
+pub(crate) use leader_contact::LeaderContact;
 pub use process::Process;
 pub use profile_cache::ProfileCache;
 pub use retry_hints::RetryHints;

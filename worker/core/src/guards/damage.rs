@@ -23,7 +23,7 @@ struct DamageRecord {
 
 /// Records in the status and on the target that rows may be wrong, which keeps `synced` false. A failed write
 /// to the target is only logged. Returns `hazard` with advice to repair the rows.
-pub async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
+pub(crate) async fn record_damage(context: &SubtaskContext, hazard: Failure) -> Failure {
     let record = DamageRecord { code: hazard.error.code, message: hazard.error.message.clone() };
     let json = serde_json::json!(record).to_string();
     verification::add_risk(&context.status, &ALL_TABLES, DAMAGE_REASON);

@@ -13,6 +13,6 @@ pub mod visibility;
 mod watch;
 
 pub use hazard::{Hazard, format_name_list, is_ignored};
-pub use migrated::{MigratedTables, SourceTable};
+pub use migrated::MigratedTables;
 pub use timeout::with_guard_timeout;
 pub use watch::GuardWatch;

@@ -9,9 +9,11 @@ mod sync;
 mod validation;
 mod worker;
 
-pub use relay::{RelayMetrics, SourceRelayMetrics};
+pub(crate) use relay::RelayMetrics;
+pub use relay::SourceRelayMetrics;
 use reported::ReportedMetrics;
-pub use rows::RowMetrics;
-pub use sync::{SubtaskSyncMetrics, SyncMetrics};
-pub use validation::ValidationMetrics;
+pub(crate) use rows::RowMetrics;
+pub use sync::SubtaskSyncMetrics;
+pub(crate) use sync::SyncMetrics;
+pub(crate) use validation::ValidationMetrics;
 pub use worker::Metrics;

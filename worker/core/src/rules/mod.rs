@@ -1,7 +1,7 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
 mod lookalikes;
-pub mod row_filter;
+pub(crate) mod row_filter;
 pub mod stored;
 use dm_proto::{
     config::{CopiedTables, CopyRule, ExtractFrom, FilterConfig, SubtaskConfig},

@@ -19,8 +19,8 @@ use dm_worker_db::connection::QueryTimeout;
 pub use self::{
     chunks::{CHUNK_BYTES, ChunkPlan, MIN_CHUNK_ROWS},
     definitions::{
-        DatabaseList, TableDefinition, list_tables, lock_and_probe_size, lock_definition, parse_definition,
-        show_create, table_changed_error,
+        DatabaseList, TableDefinition, list_tables, lock_and_probe_size, parse_definition, show_create,
+        table_changed_error,
     },
     key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},

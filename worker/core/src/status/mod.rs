@@ -15,16 +15,15 @@ mod sync;
 mod verification;
 
 pub use binlog_end::BinlogEndRequests;
-pub use change_signal::ChangeSignal;
+pub(crate) use change_signal::ChangeSignal;
 pub use definition_call::DefinitionCall;
-pub use diff::DiffStatus;
-pub use guards::{DdlCounts, GuardState};
-pub use lookalikes::Lookalikes;
+pub(crate) use diff::DiffStatus;
+pub(crate) use guards::{DdlCounts, GuardState};
+pub(crate) use lookalikes::Lookalikes;
 pub use needed_binlog::NeededBinlog;
-pub use registry::StatusRegistry;
+pub(crate) use registry::StatusRegistry;
 pub use relay::RelayStatus;
 pub use subtask::SubtaskStatus;
 pub use sync::SyncStats;
-pub use verification::{
-    ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult, VerificationState,
-};
+pub use verification::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
+pub(crate) use verification::{Ledger, TableRecord, VerificationState};

@@ -20,11 +20,8 @@ use dm_worker_db::{
 };
 
 use self::replace::Annotation;
-pub use super::{
-    Transaction,
-    statement::{SourceSyntax, Statement},
-    text::abbreviate_sql,
-};
+pub(crate) use super::statement::SourceSyntax;
+pub use super::{Transaction, statement::Statement, text::abbreviate_sql};
 use super::{
     excluded::ExcludedTables,
     spool::{ExcludedRows, SpooledEvent, SpooledRows},

@@ -7,7 +7,7 @@ pub mod observer;
 pub mod operators;
 pub mod prepared_xa;
 pub mod recent;
-pub mod savepoint;
+pub(crate) mod savepoint;
 pub mod spool;
 pub mod spool_space;
 pub mod statement;

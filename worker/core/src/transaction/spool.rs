@@ -375,4 +375,4 @@ impl Spool {
 }
 
 #[cfg(test)]
-pub mod tests;
+pub(crate) mod tests;

@@ -18,7 +18,7 @@ use dm_worker_db::failure::Failure;
 use crate::context::SubtaskContext;
 
 /// A transaction spills to disk when its buffered events exceed this size.
-pub const SPOOL_MEMORY_LIMIT_BYTES: u64 = 16 << 20;
+pub(crate) const SPOOL_MEMORY_LIMIT_BYTES: u64 = 16 << 20;
 
 /// A subtask's handle to the disk quota that all subtasks of the worker share.
 #[derive(Debug, Default)]

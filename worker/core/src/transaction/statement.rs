@@ -100,7 +100,7 @@ impl PrintedDefinition {
 
 /// Parses the text of a query event. `in_transaction` is true if a BEGIN precedes the event, and `garbled` if
 /// undecodable bytes of `sql` were replaced.
-pub fn parse_statement(
+pub(crate) fn parse_statement(
     query: &QueryEvent<'_>,
     sql: &str,
     garbled: bool,

@@ -10,13 +10,13 @@ use dm_schema::{
 use encoding_rs::Encoding;
 
 /// Returns the text of a QUERY event, and `true` if decoding failed and the non-ASCII bytes were replaced.
-pub fn decode_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
+pub(crate) fn decode_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
     decode(&query.query, text_collation(query))
 }
 
 /// Returns the collation of an event's text, or `None` for UTF-8. A server writes its own statements in UTF-8, but labels
 /// them with the client's character set.
-pub fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
+pub(crate) fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
     let is_savepoint =
         [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
     let is_own =
@@ -26,7 +26,7 @@ pub fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
 
 /// Returns the table options if this is the definition that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a
 /// temporary table.
-pub fn printed_options(sql: &str) -> Option<&str> {
+pub(crate) fn printed_options(sql: &str) -> Option<&str> {
     let (head, columns) = sql.split_once(" (\n  ").filter(|_| sql.starts_with("CREATE "))?;
     let (_, options) = columns.rsplit_once("\n)")?;
     // A client can send the output of SHOW CREATE TABLE, which always has both options. The server logs only those that
@@ -57,7 +57,7 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
 
 /// Restores the original bytes of strings such as `_latin1'é'` and `N'é'` in a decoded statement. The server does not
 /// convert them, so the target would take their UTF-8 bytes for other characters.
-pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
+pub(crate) fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
     let encoding = client_collation.and_then(charset_of_collation).and_then(encoding_of);
     let Some(encoding) = encoding.filter(|e| *e != encoding_rs::UTF_8 && !sql.is_ascii()) else { return sql };
     let mut out = sql.clone();
@@ -160,7 +160,7 @@ pub type Collations = BTreeMap<u16, String>;
 
 /// Returns the collations that the source used where a statement names none. A server that does not log its
 /// utf8mb4 default has only one.
-pub fn implicit_collations<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> DefaultCollations<'c> {
+pub(crate) fn implicit_collations<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> DefaultCollations<'c> {
     let name = |number: u16| known.get(&number).map(String::as_str).or_else(|| common_collation_name(number));
     DefaultCollations {
         utf8mb4: vars.default_collation_for_utf8mb4.map_or(default_collation("utf8mb4"), name),

@@ -49,7 +49,7 @@ impl fmt::Display for Xid {
 }
 
 /// Parses `XA COMMIT xid` or `XA ROLLBACK xid` as servers log it. Returns `None` for any other statement.
-pub fn parse_xa_resolution(text: &str) -> Option<XaStep> {
+pub(crate) fn parse_xa_resolution(text: &str) -> Option<XaStep> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
     let (xa, verb, rest) = (words.next()?, words.next()?, words.next()?);

@@ -15,7 +15,7 @@ use dm_worker_db::{connection::QueryTimeout, failure::Failure};
 use tracing::warn;
 
 pub use self::background::start_reporting;
-pub use self::missed_rows::miss_observer;
+pub(crate) use self::missed_rows::miss_observer;
 use self::store::LedgerStore;
 pub use crate::status::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
 use crate::{
@@ -25,9 +25,9 @@ use crate::{
 };
 
 /// The name of the guards' finding that rows may be wrong. An equal diff of all tables removes the finding.
-pub const DAMAGE_FINDING: &str = "damaged_rows";
+pub(crate) const DAMAGE_FINDING: &str = "damaged_rows";
 /// The reason of the risk to all tables that accompanies [`DAMAGE_FINDING`].
-pub const DAMAGE_REASON: &str =
+pub(crate) const DAMAGE_REASON: &str =
     "a trigger, an event, a lost cascade or an unlogged change may have affected it";
 /// A stopping unit waits at most this long for its risks to be stored.
 const FLUSH_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(2));

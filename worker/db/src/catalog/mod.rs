@@ -10,12 +10,13 @@ pub mod foreign_keys;
 mod objects;
 mod tables;
 
+pub(crate) use self::objects::{stored_function_sql, trigger_or_view_sql};
 pub use self::{
     collations::{list_collations, list_column_collations, list_default_collations},
     databases::{list_database_charsets, list_databases, list_user_databases, list_visible_databases},
     definitions::{definition_from_result, show_create, show_create_table_sql, table_definition},
     foreign_keys::{list_foreign_keys, list_referential_constraints},
-    objects::{StoredObjectKind, list_stored_objects, stored_function_sql, trigger_or_view_sql},
+    objects::{StoredObjectKind, list_stored_objects},
     tables::{
         Occupancy, TableSize, count_tables_sql, existing_tables, list_all_tables, list_base_tables,
         list_non_innodb_tables, list_non_innodb_user_tables, list_sequences, list_table_sizes,

@@ -27,7 +27,7 @@ pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::gtids_at;
 pub use identity::SourceIdentity;
 pub use location::ServerLocation;
-pub use source_catalog::{SourceCatalog, SourceDefinition};
+pub use source_catalog::SourceCatalog;
 pub use source_fingerprint::{
     AppliedEvent, BinlogStart, ReachedFile, SourceFingerprint, hash_event, read_stream_start,
 };

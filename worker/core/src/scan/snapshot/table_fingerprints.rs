@@ -132,7 +132,7 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions, Flavor};
 
     use super::*;
-    use crate::scan::{lock_definition, snapshot::begin_snapshot};
+    use crate::scan::{definitions::lock_definition, snapshot::begin_snapshot};
 
     #[tokio::test]
     async fn a_snapshot_opens_only_tables_that_existed_at_its_start() {
