@@ -4,14 +4,14 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-features=
+packages=(-p dm-master -p dm-worker -p dmctl -p dm-chaos)
 case ${1:-} in
-    cutover) profile=test directory=debug features=dm-worker/test-switches ;;
-    demo) profile=dev directory=debug ;;
+    # With --examples, cargo selects the same features as for the tests, so tests/run.sh reuses this build.
+    demo | cutover) profile=dev directory=debug packages=(--workspace --bins --examples) ;;
     bench*) profile=dist directory=dist ;;
     *) profile=release directory=release ;;
 esac
-if [ "$profile" = dev ]; then
+if [ "${1:-}" = demo ]; then
     ./deploy/install-deps.sh --demo
 else
     ./deploy/install-deps.sh
@@ -19,6 +19,6 @@ else
 fi
 
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/target}"
-cargo build --profile "$profile" --locked --features "$features" -p dm-master -p dm-worker -p dmctl -p dm-chaos
+cargo build --profile "$profile" --locked "${packages[@]}"
 export DM_BIN_DIR="$CARGO_TARGET_DIR/$directory"
 exec "$DM_BIN_DIR/dm-chaos" "$@"

@@ -3,21 +3,25 @@
 # Starts no service. Safe to run again. Uses sudo when not root.
 #   (no option)   what tests/run.sh needs
 #   --demo        only what the demo needs
-#   --full        also what tests/run.sh --full needs
+#   --lint        only what the lints need
+#   --full        also what the tests of tests/run.sh --full need
+#   --extended    also what tests/run.sh --extended needs
 set -eu
 
 # Each entry is COMMAND:PACKAGE. The package is installed if the command is missing.
 for_demo='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
-for_tests='mydumper:mydumper pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs openssl:openssl
-ip:iproute2 ps:procps shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools
-prometheus:prometheus tmux:tmux jq:jq strace:strace xz:xz-utils'
-for_full='debootstrap:debootstrap buildah:buildah systemd-nspawn:systemd-container socat:socat
-dnsmasq:dnsmasq-base readelf:binutils'
+for_tests='mydumper:mydumper openssl:openssl ps:procps chromium:chromium chromedriver:chromium-driver
+certutil:libnss3-tools tmux:tmux jq:jq xz:xz-utils faketime:faketime mkfs.ext4:e2fsprogs ip:iproute2 strace:strace'
+for_lints='cc:gcc flock:util-linux shellcheck:shellcheck npx:npm'
+for_full='pt-online-schema-change:percona-toolkit prometheus:prometheus debootstrap:debootstrap'
+for_extended='buildah:buildah systemd-nspawn:systemd-container socat:socat dnsmasq:dnsmasq-base readelf:binutils'
 case ${1:-} in
     --demo) needed=$for_demo ;;
+    --lint) needed=$for_lints ;;
     '') needed="$for_demo $for_tests" ;;
     --full) needed="$for_demo $for_tests $for_full" ;;
-    *) echo "unknown option $1; use --demo or --full" >&2; exit 2 ;;
+    --extended) needed="$for_demo $for_tests $for_full $for_extended" ;;
+    *) echo "unknown option $1; use --demo, --lint, --full or --extended" >&2; exit 2 ;;
 esac
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"

@@ -1,13 +1,15 @@
 #!/bin/bash
-# Runs the lints and the tests. Works from a clean clone, with only Rust, git and apt.
+# Runs the tests. Works from a clean clone, with only Rust, git and apt.
 #
-#   tests/run.sh                 lints, all unit tests, and tests of every feature on real servers
-#   tests/run.sh --full          everything: also long fault runs, the simulation, packages, upgrades, more servers
-#   tests/run.sh --no-lint       tests only
+#   tests/run.sh                 all unit tests, and each feature once on real servers
+#   tests/run.sh --full          the lints, and all tests but the extended ones; CI runs this. Needs root
+#   tests/run.sh --extended      old releases' programs, packages, real applications and long runs. Needs root.
+#                                Together with --full: everything
 #   tests/run.sh --lint          formatting and lints only
-#   tests/run.sh -p PACKAGE ...  lints and tests of these packages only (repeatable)
+#   tests/run.sh --no-lint       with --full: tests only
+#   tests/run.sh -p PACKAGE ...  runs the tests of these packages only (repeatable)
 #   tests/run.sh --test NAME     builds and runs one test program only, such as the worker's `sync`; no lints
-#   tests/run.sh FILTER ...      the tests whose name contains FILTER, including those of the full run
+#   tests/run.sh FILTER ...      the tests whose name contains FILTER, including those of --full
 #   tests/run.sh -j N            runs N tests concurrently (default: three for each core)
 #   tests/run.sh --no-install    installs nothing; a test fails if it lacks a program
 #   RAFT_DM_TARGET='mysql://USER:PASSWORD@HOST:4000' tests/run.sh target
@@ -15,20 +17,21 @@
 #
 # RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, database servers and their
 # templates, the programs of the earliest release. RAFT_DM_KEEP=1 keeps the scratch directories of tests that pass, too.
-# RAFT_DM_DIST names a directory that deploy/release.sh has filled: --full installs and tests its files instead of
-# packaging the tests' own build.
+# RAFT_DM_DIST names a directory that deploy/release.sh has filled: --extended tests its files instead of building a
+# release.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-lint=1 test=1 install=1 full='' program='' jobs='' packages=() filters=()
+lint='' no_lint='' test=1 install=1 full='' extended='' jobs='' targets=() packages=() filters=()
 while [ $# -gt 0 ]; do
     case $1 in
-        --full) full=1 ;;
-        --test) program=$2 lint=; shift ;;
-        --no-lint) lint= ;;
-        --lint) test= ;;
+        --full) full=1 lint=1 ;;
+        --extended) extended=1 ;;
+        --test) targets+=(--test "${2:?--test needs a name}") no_lint=1; shift ;;
+        --no-lint) no_lint=1 ;;
+        --lint) lint=1 test='' ;;
         --no-install) install= ;;
-        -p) packages+=(-p "$2"); shift ;;
+        -p) packages+=(--filterset "package(=${2:?-p needs a package})"); shift ;;
         -j) jobs=$2; shift ;;
         -h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
         -*) echo "unknown option $1; see --help" >&2; exit 2 ;;
@@ -36,32 +39,27 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
+[ -z "$no_lint" ] || lint=''
 # Most tests wait more than they compute.
 jobs=${jobs:-$((3 * $(nproc)))}
 if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
     echo "At ${RAFT_DM_TARGET##*@} each test creates two databases, raft_dm_test_XXXXXXXX and raft_dm_test_XXXXXXXX_meta, writes some"
     echo 'thousand rows there, and drops both. It changes no setting, and kills no connection but its own.'
-    lint='' packages=(-p dm-tests) filters=(target::any_server::)
+    lint='' targets=(--test e2e) filters=(tidb::any_server::)
 else
     # Write to the user's server only if the argument `target` asks for it.
     unset RAFT_DM_TARGET
 fi
-# Tests run programs with test switches (worker/core/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
-# release build never has them.
-switches=() features=()
-for package in dm-worker dm-master; do
-    switches+=(--features "$package/test-switches")
-    case " ${packages[*]-} " in
-        '  ' | *" $package "*) features+=(--features "$package/test-switches") ;;
-    esac
-done
-# Cargo builds a dependency again for each set of features, and the set follows from the packages that are named. So all
-# steps name the same ones as far as they can. The simulation needs seams that nothing else is tested with.
-whole=''
-[ ${#packages[@]} -gt 0 ] || whole=1 packages=(--workspace --exclude dm-sim)
-# Optimising the two servers takes minutes, which pays only in a run of many tests.
-optimised=(--config profile.test.package.dm-master.opt-level=1 --config profile.test.package.dm-worker.opt-level=1)
-simulation=(--workspace --test sim)
+# The profiles are in .config/nextest.toml.
+if [ -n "$full" ] && [ -n "$extended" ]; then
+    profile=all
+elif [ -n "$extended" ]; then
+    profile=extended
+elif [ -n "$full" ] || [ ${#filters[@]} -gt 0 ]; then
+    profile=default
+else
+    profile=quick
+fi
 
 export RAFT_DM_CACHE=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$RAFT_DM_CACHE/target}
@@ -94,15 +92,20 @@ trap 'exit 143' TERM HUP
 
 if [ -n "$install" ]; then
     begin 'install'
-    ./deploy/install-deps.sh ${full:+--full}
+    [ -z "$lint" ] || ./deploy/install-deps.sh --lint
     if [ -n "$test" ]; then
+        ./deploy/install-deps.sh ${full:+--full}
         ./deploy/conda-install.sh
         cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
     fi
     if [ -n "$test" ] && [ -n "$full" ]; then
+        ./deploy/server-root.sh mysql mariadb-10.5 mariadb-11.8
+        ./deploy/schemathesis.sh
+    fi
+    if [ -n "$test" ] && [ -n "$extended" ]; then
+        ./deploy/install-deps.sh --extended
         ./deploy/server-root.sh
         ./deploy/earlier-build.sh
-        ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
     fi
     end
@@ -122,69 +125,46 @@ if [ -n "$lint" ]; then
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
-    cargo clippy --locked "${packages[@]}" --all-targets -- -D warnings
-    if [ -n "$whole" ]; then
-        cargo clippy --locked --workspace --bins --test sim "${switches[@]}" -- -D warnings
-    elif [ ${#features[@]} -gt 0 ]; then
-        cargo clippy --locked "${packages[@]}" "${features[@]}" -- -D warnings
-    fi
+    cargo clippy --locked --workspace --all-targets -- -D warnings
+    # Tests enable the test switches and the simulation. This pass checks the programs as they are released.
+    cargo clippy --locked -p dm-master -p dm-worker -p dmctl -- -D warnings
     end
 fi
 if [ -n "$test" ]; then
     begin 'build'
-    # End-to-end tests start the programs of every crate, whichever packages are tested.
-    build=(cargo build --locked --profile test --bins "${switches[@]}")
-    if [ -n "$program" ]; then
-        build+=(--test "$program")
-        packages+=(--test "$program")
-    elif [ -n "$whole" ]; then
-        # Naming any test program turns on the features of the tests' dependencies. Without one, every dependency would be
-        # built again for the tests.
-        build+=(--test fuzz)
-        [ ${#filters[@]} -gt 0 ] || build+=("${optimised[@]}")
-    fi
-    "${build[@]}"
-    # These are links, because building the tests replaces the programs with unoptimised ones.
-    export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins
-    rm -rf "$DM_BIN_DIR"
-    mkdir "$DM_BIN_DIR"
-    ln "$CARGO_TARGET_DIR"/debug/{dm-master,dm-worker,dmctl,dm-chaos} "$DM_BIN_DIR"
-    case " ${packages[*]} " in
-        *' --workspace '* | *' dm-tests '*)
-            if [ -n "$full" ] && [ -z "${RAFT_DM_DIST:-}${RAFT_DM_TARGET:-}" ]; then
-                export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
-                ./deploy/release.sh --out "$RAFT_DM_DIST" --from-build "${build[@]}"
-            fi
-            ;;
-    esac
-    cargo nextest run --locked --no-run "${packages[@]}" "${features[@]+"${features[@]}"}"
+    # Cargo compiles a crate again for each set of features, and that set follows from the named packages. Every build
+    # therefore names the whole workspace, as the demo's does. End-to-end tests start the programs of all crates.
+    cargo build --locked --workspace --bins "${targets[@]:---tests}"
+    export DM_BIN_DIR=$CARGO_TARGET_DIR/debug
+    selection=(--locked --workspace "${targets[@]}" "${packages[@]}" "${filters[@]}")
+    selected=$(cargo nextest list --profile "$profile" "${selection[@]}")
     end
+    if [ -z "${RAFT_DM_DIST:-}" ] && [[ $selected == *extended::packages::* ]]; then
+        begin 'release'
+        export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
+        ./deploy/release.sh --out "$RAFT_DM_DIST"
+        end
+    fi
 
     # Servers sync their files for every DDL statement. In memory that costs nothing, and no test cuts the power.
-    if [ -z "${TMPDIR:-}" ] && [ "$(df --output=avail --block-size=1G /dev/shm | tail -n 1)" -ge $((jobs + 2)) ] \
+    needed_gib=$((jobs + 2))
+    # Some extended tests write a binlog of more than 4 GiB.
+    [ -z "$extended" ] || needed_gib=$((needed_gib + 12))
+    if [ -z "${TMPDIR:-}" ] && [ "$(df --output=avail --block-size=1G /dev/shm | tail -n 1)" -ge "$needed_gib" ] \
         && ! findmnt --noheadings --output OPTIONS /dev/shm | grep -q noexec; then
         scratch=$(mktemp -d /dev/shm/tests.XXXX)
         export TMPDIR=$scratch
     fi
-    # The profiles are in .config/nextest.toml.
     run_tests() {
-        cargo nextest run --locked --profile "$@" --no-fail-fast --no-tests=warn --test-threads "$jobs" \
-            "${filters[@]+"${filters[@]}"}"
+        # NEXTEST_RETRIES would override the configuration; see there.
+        cargo nextest run --profile "$1" --retries 0 --no-tests=fail --no-fail-fast --test-threads "$jobs" "${selection[@]}"
     }
-    profile=quick
-    [ -z "$full" ] && [ ${#filters[@]} -eq 0 ] || profile=default
     begin 'tests'
-    run_tests "$profile" "${packages[@]}" "${features[@]+"${features[@]}"}"
+    run_tests "$profile"
     end
-    if [ -n "$full" ] && [ -n "$whole" ] && [ -z "$program" ]; then
+    if [ -n "$full" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then
         begin 'tests of the worker through the stand-in for TiDB'
-        RAFT_DM_STAND_IN=1 run_tests stand-in "${packages[@]}" --test sync "${features[@]}"
-        end
-        begin 'build of the simulation'
-        cargo build --locked --profile test "${simulation[@]}"
-        end
-        begin 'simulation'
-        run_tests simulation "${simulation[@]}"
+        RAFT_DM_STAND_IN=1 run_tests stand-in
         end
     fi
 fi

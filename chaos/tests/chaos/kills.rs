@@ -57,11 +57,6 @@ async fn worker_killed_from_mariadb_to_mariadb() -> Result<()> {
     worker_killed(pairs::MARIADB_TO_MARIADB).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
-    worker_killed(pairs::MYSQL_80_TO_84).await
-}
-
 /// A worker is frozen past its lease and thawed after the takeover. It must be fenced, and must later be able
 /// to serve the source again.
 #[tokio::test(flavor = "multi_thread")]
@@ -111,4 +106,13 @@ async fn worker_that_receives_nothing_loses_its_source() -> Result<()> {
     .await;
     fixture.attach_logs(outcome)?;
     fixture.finish("a worker that receives nothing").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
+        worker_killed(pairs::MYSQL_80_TO_84).await
+    }
 }

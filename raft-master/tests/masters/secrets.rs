@@ -25,60 +25,6 @@ fn received_password(worker: &FakeWorker) -> bool {
     worker.with(|s| s.assignment.sources.iter().any(|s| s.source_id == "s1" && s.config.contains(PASSWORD)))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn with_a_key_no_disk_or_export_contains_a_password() {
-    let keys = tempfile::tempdir().unwrap();
-    let key = |name: &str, digit: &str| {
-        let path = keys.path().join(name);
-        std::fs::write(&path, digit.repeat(64)).unwrap();
-        path.display().to_string()
-    };
-    let (right, wrong) = (key("right", "1"), key("wrong", "2"));
-    let mut cluster = Cluster::start_with(3, &["--secret-key-path", &right]).await;
-    let worker = FakeWorker::join(&cluster, "w1", 101).await;
-    cluster.run_task().await;
-    assert!(received_password(&worker));
-
-    let mut rpc = cluster.via_follower().await;
-    let exported = rpc.list_source_configs(()).await.unwrap().into_inner();
-    let file = exported.source_configs["s1"].clone();
-    assert!(exported.result && !file.contains(PASSWORD), "{exported:?}");
-    assert!(rpc.list_task_configs(()).await.unwrap().into_inner().task_configs.contains_key("t1"));
-    let request = EncryptRequest { plaintext: PASSWORD.into() };
-    let secret = rpc.encrypt(request).await.unwrap().into_inner();
-    assert!(secret.result && file.contains(&secret.ciphertext), "{secret:?} {file}");
-
-    // The exported file can be imported unchanged.
-    cluster.operate(dm_proto::pb::TaskOp::Delete, "t1").await;
-    let stop = OperateSourceRequest {
-        op: SourceOp::StopSource.into(),
-        source_id: vec!["s1".into()],
-        ..Default::default()
-    };
-    assert!(rpc.operate_source(stop).await.unwrap().into_inner().result);
-    worker.wait_unassigned("s1").await;
-    assert!(cluster.create_source(file).await.0);
-    worker.wait_epoch_above("s1", 0).await;
-    assert!(received_password(&worker));
-
-    // A master with the wrong key does not act as the leader.
-    let odd = cluster.leader().await;
-    cluster.masters[odd].kill9();
-    cluster.masters[odd].replace_arg(&right, &wrong);
-    cluster.masters[odd].restart();
-    for _ in 0..2 {
-        let leader = cluster.leader().await;
-        assert_ne!(leader, odd);
-        cluster.masters[leader].kill9();
-        cluster.masters[leader].restart();
-    }
-    assert!(cluster.leader().await != odd);
-    for master in &mut cluster.masters {
-        master.kill9();
-        assert!(!contains_password(&master.data), "{}", master.data.display());
-    }
-}
-
 /// This is also the negative control for the previous test: it shows that a stored password is detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
@@ -132,4 +78,62 @@ async fn certificates_that_dmctl_has_not_read_are_read_by_the_master() {
     assert!(cluster.create_source(file).await.0);
     worker.wait_epoch_above("s1", 0).await;
     assert!(worker.with(|s| s.assignment.sources[0].config.contains("ssl-ca-base64: ")));
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn with_a_key_no_disk_or_export_contains_a_password() {
+        let keys = tempfile::tempdir().unwrap();
+        let key = |name: &str, digit: &str| {
+            let path = keys.path().join(name);
+            std::fs::write(&path, digit.repeat(64)).unwrap();
+            path.display().to_string()
+        };
+        let (right, wrong) = (key("right", "1"), key("wrong", "2"));
+        let mut cluster = Cluster::start_with(3, &["--secret-key-path", &right]).await;
+        let worker = FakeWorker::join(&cluster, "w1", 101).await;
+        cluster.run_task().await;
+        assert!(received_password(&worker));
+
+        let mut rpc = cluster.via_follower().await;
+        let exported = rpc.list_source_configs(()).await.unwrap().into_inner();
+        let file = exported.source_configs["s1"].clone();
+        assert!(exported.result && !file.contains(PASSWORD), "{exported:?}");
+        assert!(rpc.list_task_configs(()).await.unwrap().into_inner().task_configs.contains_key("t1"));
+        let request = EncryptRequest { plaintext: PASSWORD.into() };
+        let secret = rpc.encrypt(request).await.unwrap().into_inner();
+        assert!(secret.result && file.contains(&secret.ciphertext), "{secret:?} {file}");
+
+        // The exported file can be imported unchanged.
+        cluster.operate(dm_proto::pb::TaskOp::Delete, "t1").await;
+        let stop = OperateSourceRequest {
+            op: SourceOp::StopSource.into(),
+            source_id: vec!["s1".into()],
+            ..Default::default()
+        };
+        assert!(rpc.operate_source(stop).await.unwrap().into_inner().result);
+        worker.wait_unassigned("s1").await;
+        assert!(cluster.create_source(file).await.0);
+        worker.wait_epoch_above("s1", 0).await;
+        assert!(received_password(&worker));
+
+        // A master with the wrong key does not act as the leader.
+        let odd = cluster.leader().await;
+        cluster.masters[odd].kill9();
+        cluster.masters[odd].replace_arg(&right, &wrong);
+        cluster.masters[odd].restart();
+        for _ in 0..2 {
+            let leader = cluster.leader().await;
+            assert_ne!(leader, odd);
+            cluster.masters[leader].kill9();
+            cluster.masters[leader].restart();
+        }
+        assert!(cluster.leader().await != odd);
+        for master in &mut cluster.masters {
+            master.kill9();
+            assert!(!contains_password(&master.data), "{}", master.data.display());
+        }
+    }
 }

@@ -117,34 +117,6 @@ async fn assert_reports_no_leader(mut cluster: Cluster, left: usize) {
     assert!(answer.into_inner().result);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn metrics_and_status_are_on_the_client_port() {
-    let cluster = Cluster::start(1).await;
-    let text = cluster.masters[0].get("/metrics").await.unwrap();
-    assert!(text.contains("dm_master_start_leader_counter 1"), "{text}");
-    assert!(cluster.masters[0].get("/status").await.unwrap().contains("\"is_leader\":true"));
-    let progress = cluster.masters[0].get("/api/v1/progress").await.unwrap();
-    assert!(progress.contains("\"leader\":\"m1\""), "{progress}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_master_joins_by_the_client_address_of_another() {
-    let mut cluster = Cluster::start(1).await;
-    cluster.join().await;
-    let mut rpc = cluster.masters[1].rpc().await.unwrap();
-    let members = until("two masters", || {
-        let mut rpc = rpc.clone();
-        async move {
-            let request = ListMemberRequest { master: true, ..Default::default() };
-            let text = format!("{:?}", rpc.list_member(request).await.ok()?.into_inner());
-            (text.matches("alive: true").count() == 2).then_some(text)
-        }
-    })
-    .await;
-    assert!(members.contains("m1") && members.contains("m2"), "{members}");
-    assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
-}
-
 /// After a disaster all masters are started at about the same time, in any order.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_that_starts_before_the_one_it_names_joins_later() {
@@ -250,4 +222,36 @@ async fn a_lost_disk_is_replaced_under_a_new_id() {
     })
     .await;
     assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_master_joins_by_the_client_address_of_another() {
+        let mut cluster = Cluster::start(1).await;
+        cluster.join().await;
+        let mut rpc = cluster.masters[1].rpc().await.unwrap();
+        let members = until("two masters", || {
+            let mut rpc = rpc.clone();
+            async move {
+                let request = ListMemberRequest { master: true, ..Default::default() };
+                let text = format!("{:?}", rpc.list_member(request).await.ok()?.into_inner());
+                (text.matches("alive: true").count() == 2).then_some(text)
+            }
+        })
+        .await;
+        assert!(members.contains("m1") && members.contains("m2"), "{members}");
+        assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn metrics_and_status_are_on_the_client_port() {
+        let cluster = Cluster::start(1).await;
+        let text = cluster.masters[0].get("/metrics").await.unwrap();
+        assert!(text.contains("dm_master_start_leader_counter 1"), "{text}");
+        assert!(cluster.masters[0].get("/status").await.unwrap().contains("\"is_leader\":true"));
+        let progress = cluster.masters[0].get("/api/v1/progress").await.unwrap();
+        assert!(progress.contains("\"leader\":\"m1\""), "{progress}");
+    }
 }

@@ -189,67 +189,6 @@ async fn call_empty_rpc(security: &Security, address: &str, path: &str) -> Resul
     Ok(client.unary(Request::new(()), PathAndQuery::try_from(path)?, codec).await.map(drop))
 }
 
-/// A viewer calls every RPC of the master service, and the ports that are reserved for nodes.
-#[tokio::test]
-async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
-    let certificates = create_certificate_dir(&Authority::new("ca")?)?;
-    let dir = certificates.path();
-    let cluster = Cluster::start_with(tls_cluster_options(1, 1, dir)).await?;
-    let file = |name: String| Some(dir.join(name).display().to_string());
-    let person = |name: &str| {
-        let (ca, cert, key) =
-            (file("ca.pem".into()), file(format!("{name}.pem")), file(format!("{name}.key")));
-        let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
-        Security::for_client(config.as_ref())
-    };
-    let (eve, node) = (person("eve")?, person("node")?);
-    let master = cluster.member("m1")?.addr();
-    let pool = prost_reflect::DescriptorPool::decode(dm_proto::DESCRIPTORS)?;
-    let service = pool.get_service_by_name("pb.Master").context("no service")?;
-    let mut allowed = BTreeSet::new();
-    for method in service.methods() {
-        match call_empty_rpc(&eve, &master, &format!("/pb.Master/{}", method.name())).await? {
-            Err(status) if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) => {}
-            Ok(()) | Err(_) => {
-                allowed.insert(method.name().to_owned());
-            }
-        }
-    }
-    let read_only = [
-        "GetCfg",
-        "GetCutover",
-        "GetDiff",
-        "GetHistory",
-        "GetMasterCfg",
-        "GetOverview",
-        "GetSubTaskCfg",
-        "GetValidationStatus",
-        "ListMember",
-        "QueryStatus",
-        "ShowAudit",
-        "ShowDDLLocks",
-    ];
-    ensure!(allowed == read_only.map(str::to_owned).into(), "{allowed:?}");
-    let channel = eve.connect(Endpoint::from_shared(format!("http://{master}"))?).await?;
-    let rows =
-        MasterClient::new(channel).get_diff(GetDiffRequest { samples: true, ..Default::default() }).await;
-    ensure!(rows.is_err_and(|status| status.code() == Code::PermissionDenied), "a viewer can read rows");
-
-    let members = cluster.list_member().await?;
-    let peer =
-        members["members"][1]["master"]["masters"][0]["peerURLs"][0].as_str().context("no peer URL")?;
-    let (peer, worker) = (peer.trim_start_matches("https://"), cluster.member("w1")?.addr());
-    for (address, path) in
-        [(peer, "/raftdm.peer.v1.Peer/Hello"), (&worker, "/raftdm.worker.v1.WorkerSession/Check")]
-    {
-        let rejected =
-            |response: Result<(), Status>| response.is_err_and(|status| status.message().contains("`eve`"));
-        ensure!(rejected(call_empty_rpc(&eve, address, path).await?), "{path} accepts eve");
-        ensure!(!rejected(call_empty_rpc(&node, address, path).await?), "{path} mistakes a node for eve");
-    }
-    Ok(())
-}
-
 /// The commands and the configuration in docs/tls.md produce a working cluster.
 #[tokio::test]
 async fn the_manuals_certificates_work() -> Result<()> {
@@ -266,4 +205,70 @@ async fn the_manuals_certificates_work() -> Result<()> {
     let cluster = Cluster::start_with(tls_cluster_options(1, 1, scratch.path())).await?;
     cluster.dmctl_as("ada", &["list-member"]).await?.success()?;
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    /// A viewer calls every RPC of the master service, and the ports that are reserved for nodes.
+    #[tokio::test]
+    async fn a_viewer_may_call_only_read_only_rpcs() -> Result<()> {
+        let certificates = create_certificate_dir(&Authority::new("ca")?)?;
+        let dir = certificates.path();
+        let cluster = Cluster::start_with(tls_cluster_options(1, 1, dir)).await?;
+        let file = |name: String| Some(dir.join(name).display().to_string());
+        let person = |name: &str| {
+            let (ca, cert, key) =
+                (file("ca.pem".into()), file(format!("{name}.pem")), file(format!("{name}.key")));
+            let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
+            Security::for_client(config.as_ref())
+        };
+        let (eve, node) = (person("eve")?, person("node")?);
+        let master = cluster.member("m1")?.addr();
+        let pool = prost_reflect::DescriptorPool::decode(dm_proto::DESCRIPTORS)?;
+        let service = pool.get_service_by_name("pb.Master").context("no service")?;
+        let mut allowed = BTreeSet::new();
+        for method in service.methods() {
+            match call_empty_rpc(&eve, &master, &format!("/pb.Master/{}", method.name())).await? {
+                Err(status) if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) => {}
+                Ok(()) | Err(_) => {
+                    allowed.insert(method.name().to_owned());
+                }
+            }
+        }
+        let read_only = [
+            "GetCfg",
+            "GetCutover",
+            "GetDiff",
+            "GetHistory",
+            "GetMasterCfg",
+            "GetOverview",
+            "GetSubTaskCfg",
+            "GetValidationStatus",
+            "ListMember",
+            "QueryStatus",
+            "ShowAudit",
+            "ShowDDLLocks",
+        ];
+        ensure!(allowed == read_only.map(str::to_owned).into(), "{allowed:?}");
+        let channel = eve.connect(Endpoint::from_shared(format!("http://{master}"))?).await?;
+        let rows =
+            MasterClient::new(channel).get_diff(GetDiffRequest { samples: true, ..Default::default() }).await;
+        ensure!(rows.is_err_and(|status| status.code() == Code::PermissionDenied), "a viewer can read rows");
+
+        let members = cluster.list_member().await?;
+        let peer =
+            members["members"][1]["master"]["masters"][0]["peerURLs"][0].as_str().context("no peer URL")?;
+        let (peer, worker) = (peer.trim_start_matches("https://"), cluster.member("w1")?.addr());
+        for (address, path) in
+            [(peer, "/raftdm.peer.v1.Peer/Hello"), (&worker, "/raftdm.worker.v1.WorkerSession/Check")]
+        {
+            let rejected = |response: Result<(), Status>| {
+                response.is_err_and(|status| status.message().contains("`eve`"))
+            };
+            ensure!(rejected(call_empty_rpc(&eve, address, path).await?), "{path} accepts eve");
+            ensure!(!rejected(call_empty_rpc(&node, address, path).await?), "{path} mistakes a node for eve");
+        }
+        Ok(())
+    }
 }

@@ -35,46 +35,6 @@ async fn query_value(database: &Database, sql: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn dm_settings_keep_their_meaning() -> Result<()> {
-    let (source, target, cluster) = start_servers(Flavor::MySql, DatabaseOptions::default()).await?;
-    let uuid = query_value(&source, "SELECT @@server_uuid").await?;
-    let mut file = SourceFile::new("s", &source);
-    file.extra = vec!["enable-relay: true".to_owned(), format!("relay-binlog-gtid: '{uuid}:0'")];
-    cluster.create_source(&file).await?;
-    source.run(&["INSERT INTO shop.t VALUES (1, 'café'), (2, 'thé')"]).await?;
-    let mut task = TaskFile::new("t", "s", &target, &["shop", "not_yet"]);
-    task.instance = ["filter-rules: [keep]", "expression-filters: [coffee]"].map(String::from).into();
-    task.extra = [
-        "collation_compatible: strict",
-        "filters: {keep: {schema-pattern: shop, table-pattern: t, events: ['Truncate Table', DELETE, drop_table], action: Ignore}}",
-        "expression-filter: {coffee: {schema: shop, table: t, insert-value-expr: \"name = 'café'\"}}",
-    ]
-    .map(String::from)
-    .into();
-    cluster.start_task(&task).await?;
-    cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
-    source
-        .run(&[
-            "INSERT INTO shop.t VALUES (3, 'café'), (4, 'crème')",
-            "DELETE FROM shop.t WHERE id = 2",
-            "TRUNCATE TABLE shop.t",
-            "DROP TABLE shop.t",
-            "CREATE DATABASE not_yet COLLATE utf8mb4_unicode_ci",
-            "CREATE TABLE not_yet.t (name VARCHAR(9) PRIMARY KEY)",
-            "INSERT INTO not_yet.t VALUES ('a')",
-        ])
-        .await?;
-    wait_for_row_count(&target, "not_yet.t", 1).await?;
-    assert_eq!(query_value(&target, "SELECT GROUP_CONCAT(name ORDER BY id) FROM shop.t").await?, "thé,crème");
-    assert_eq!(query_value(&target, "SELECT COLLATION(name) FROM not_yet.t").await?, "utf8mb4_unicode_ci");
-    wait_until(TIMEOUT, "the relay log has the source's binlog", async || {
-        let status = cluster.dmctl(&["query-status", "-s", "s"]).await?.success()?;
-        Ok(status["sources"][0]["sourceStatus"]["relayStatus"]["relayCatchUpMaster"] == true)
-    })
-    .await
-}
-
-#[tokio::test]
 async fn start_time_overrides_an_invalid_or_empty_meta() -> Result<()> {
     let (source, target, cluster) = start_servers(Flavor::MariaDb, DatabaseOptions::default()).await?;
     target.run(&SHOP).await?;
@@ -166,4 +126,54 @@ async fn statuses_and_metrics_contain_what_scripts_expect() -> Result<()> {
             && response["msg"].to_string().contains("s relevant worker-client not found"))
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn dm_settings_keep_their_meaning() -> Result<()> {
+        let (source, target, cluster) = start_servers(Flavor::MySql, DatabaseOptions::default()).await?;
+        let uuid = query_value(&source, "SELECT @@server_uuid").await?;
+        let mut file = SourceFile::new("s", &source);
+        file.extra = vec!["enable-relay: true".to_owned(), format!("relay-binlog-gtid: '{uuid}:0'")];
+        cluster.create_source(&file).await?;
+        source.run(&["INSERT INTO shop.t VALUES (1, 'café'), (2, 'thé')"]).await?;
+        let mut task = TaskFile::new("t", "s", &target, &["shop", "not_yet"]);
+        task.instance = ["filter-rules: [keep]", "expression-filters: [coffee]"].map(String::from).into();
+        task.extra = [
+            "collation_compatible: strict",
+            "filters: {keep: {schema-pattern: shop, table-pattern: t, events: ['Truncate Table', DELETE, drop_table], action: Ignore}}",
+            "expression-filter: {coffee: {schema: shop, table: t, insert-value-expr: \"name = 'café'\"}}",
+        ]
+        .map(String::from)
+        .into();
+        cluster.start_task(&task).await?;
+        cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
+        source
+            .run(&[
+                "INSERT INTO shop.t VALUES (3, 'café'), (4, 'crème')",
+                "DELETE FROM shop.t WHERE id = 2",
+                "TRUNCATE TABLE shop.t",
+                "DROP TABLE shop.t",
+                "CREATE DATABASE not_yet COLLATE utf8mb4_unicode_ci",
+                "CREATE TABLE not_yet.t (name VARCHAR(9) PRIMARY KEY)",
+                "INSERT INTO not_yet.t VALUES ('a')",
+            ])
+            .await?;
+        wait_for_row_count(&target, "not_yet.t", 1).await?;
+        assert_eq!(
+            query_value(&target, "SELECT GROUP_CONCAT(name ORDER BY id) FROM shop.t").await?,
+            "thé,crème"
+        );
+        assert_eq!(
+            query_value(&target, "SELECT COLLATION(name) FROM not_yet.t").await?,
+            "utf8mb4_unicode_ci"
+        );
+        wait_until(TIMEOUT, "the relay log has the source's binlog", async || {
+            let status = cluster.dmctl(&["query-status", "-s", "s"]).await?.success()?;
+            Ok(status["sources"][0]["sourceStatus"]["relayStatus"]["relayCatchUpMaster"] == true)
+        })
+        .await
+    }
 }

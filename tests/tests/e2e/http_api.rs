@@ -26,91 +26,95 @@ async fn wait_for_ids(target: &Database, ids: &[u32]) -> Result<()> {
     .await
 }
 
-#[tokio::test]
-async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<()> {
-    let (source, target) = tokio::try_join!(
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-    )?;
-    for name in ["one", "two"] {
-        source.create_user(name, &format!("{name}-pw"), "ALL").await?;
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_is_created_updated_deleted_and_recreated_over_http() -> Result<()> {
+        let (source, target) = tokio::try_join!(
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        )?;
+        for name in ["one", "two"] {
+            source.create_user(name, &format!("{name}-pw"), "ALL").await?;
+        }
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+                "INSERT INTO shop.t VALUES (1), (2)",
+            ])
+            .await?;
+        source.run(&["CREATE DATABASE aside", "CREATE TABLE aside.u (id INT PRIMARY KEY)"]).await?;
+        let options = ClusterOptions {
+            masters: 1,
+            workers: 1,
+            master_args: vec!["--openapi".into()],
+            ..Default::default()
+        };
+        let cluster = Cluster::start_with(options).await?;
+
+        let mut source_config = json!({
+            "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "one", "password": "one-pw",
+            "enable_gtid": true, "enable": true,
+        });
+        let created = call_api_ok(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
+        ensure!(created["flavor"] == "mariadb" && created["purge"]["expires"] == 0, "{created}");
+        ensure!(
+            call_api_ok(&cluster, "GET", "/sources/s/schemas", Value::Null).await?
+                == json!(["aside", "shop"])
+        );
+        ensure!(call_api_ok(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
+        let task = json!({ "task": {
+            "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
+            "target_config": {
+                "host": "127.0.0.1", "port": target.port(), "user": "root", "password": target.password(),
+            },
+            "table_migrate_rule": [
+                { "source": { "source_name": "s", "schema": "shop", "table": "*" }, "target": { "schema": "copy" } },
+            ],
+            "source_config": { "source_conf": [{ "source_name": "s" }] },
+        } });
+        call_api_ok(&cluster, "POST", "/tasks", task.clone()).await?;
+        let targets = call_api_ok(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;
+        let mapping = json!({ "source_schema": "shop", "source_table": "t", "target_schema": "copy", "target_table": "t" });
+        ensure!(targets == json!({ "total": 1, "data": [mapping] }), "{targets}");
+        // A start time is valid only for an incremental task. The rejected request has no side effects.
+        let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
+        let master = cluster.member("m1")?.addr();
+        let (status, response) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
+        ensure!(status == 400 && response["error_code"] == 51025, "{status} {response}");
+        call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+        wait_for_ids(&target, &[1, 2]).await?;
+        // `sync_diff_inspector` reads its credentials from this endpoint.
+        let (_, configs) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
+        let subtask = configs["cfgs"][0].as_str().unwrap_or_default();
+        for line in ["[from]", "password = \"one-pw\"", "[[route-rules]]", "target-schema = \"copy\""] {
+            ensure!(subtask.lines().any(|l| l == line), "{line}: {subtask}");
+        }
+
+        // The account changes while the task runs.
+        (source_config["user"], source_config["password"]) = (json!("two"), json!("two-pw"));
+        call_api_ok(&cluster, "PUT", "/sources/s", json!({ "source": source_config })).await?;
+        source.run(&["SET sql_log_bin=0", "DROP USER one", "KILL USER one"]).await?;
+        source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
+        wait_for_ids(&target, &[1, 2, 3]).await?;
+
+        // A task whose configuration is updated while it is paused resumes from its checkpoint.
+        call_api_ok(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
+        source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
+        let mut changed = call_api_ok(&cluster, "GET", "/tasks/t", Value::Null).await?;
+        changed["source_config"]["incr_migrate_conf"]["repl_threads"] = json!(3);
+        call_api_ok(&cluster, "PUT", "/tasks/t", json!({ "task": changed })).await?;
+        target.run(&["DELETE FROM copy.t WHERE id = 1"]).await?;
+        call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+        wait_for_ids(&target, &[2, 3, 4]).await?;
+
+        // A task that is deleted and created again starts from scratch, including the load.
+        call_api_ok(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;
+        target.run(&["DROP DATABASE copy"]).await?;
+        call_api_ok(&cluster, "POST", "/tasks", task).await?;
+        call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
+        wait_for_ids(&target, &[1, 2, 3, 4]).await
     }
-    source
-        .run(&[
-            "CREATE DATABASE shop",
-            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
-            "INSERT INTO shop.t VALUES (1), (2)",
-        ])
-        .await?;
-    source.run(&["CREATE DATABASE aside", "CREATE TABLE aside.u (id INT PRIMARY KEY)"]).await?;
-    let options = ClusterOptions {
-        masters: 1,
-        workers: 1,
-        master_args: vec!["--openapi".into()],
-        ..Default::default()
-    };
-    let cluster = Cluster::start_with(options).await?;
-
-    let mut source_config = json!({
-        "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "one", "password": "one-pw",
-        "enable_gtid": true, "enable": true,
-    });
-    let created = call_api_ok(&cluster, "POST", "/sources", json!({ "source": source_config })).await?;
-    ensure!(created["flavor"] == "mariadb" && created["purge"]["expires"] == 0, "{created}");
-    ensure!(
-        call_api_ok(&cluster, "GET", "/sources/s/schemas", Value::Null).await? == json!(["aside", "shop"])
-    );
-    ensure!(call_api_ok(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
-    let task = json!({ "task": {
-        "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
-        "target_config": {
-            "host": "127.0.0.1", "port": target.port(), "user": "root", "password": target.password(),
-        },
-        "table_migrate_rule": [
-            { "source": { "source_name": "s", "schema": "shop", "table": "*" }, "target": { "schema": "copy" } },
-        ],
-        "source_config": { "source_conf": [{ "source_name": "s" }] },
-    } });
-    call_api_ok(&cluster, "POST", "/tasks", task.clone()).await?;
-    let targets = call_api_ok(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;
-    let mapping =
-        json!({ "source_schema": "shop", "source_table": "t", "target_schema": "copy", "target_table": "t" });
-    ensure!(targets == json!({ "total": 1, "data": [mapping] }), "{targets}");
-    // A start time is valid only for an incremental task. The rejected request has no side effects.
-    let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
-    let master = cluster.member("m1")?.addr();
-    let (status, response) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
-    ensure!(status == 400 && response["error_code"] == 51025, "{status} {response}");
-    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    wait_for_ids(&target, &[1, 2]).await?;
-    // `sync_diff_inspector` reads its credentials from this endpoint.
-    let (_, configs) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
-    let subtask = configs["cfgs"][0].as_str().unwrap_or_default();
-    for line in ["[from]", "password = \"one-pw\"", "[[route-rules]]", "target-schema = \"copy\""] {
-        ensure!(subtask.lines().any(|l| l == line), "{line}: {subtask}");
-    }
-
-    // The account changes while the task runs.
-    (source_config["user"], source_config["password"]) = (json!("two"), json!("two-pw"));
-    call_api_ok(&cluster, "PUT", "/sources/s", json!({ "source": source_config })).await?;
-    source.run(&["SET sql_log_bin=0", "DROP USER one", "KILL USER one"]).await?;
-    source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
-    wait_for_ids(&target, &[1, 2, 3]).await?;
-
-    // A task whose configuration is updated while it is paused resumes from its checkpoint.
-    call_api_ok(&cluster, "POST", "/tasks/t/stop", Value::Null).await?;
-    source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
-    let mut changed = call_api_ok(&cluster, "GET", "/tasks/t", Value::Null).await?;
-    changed["source_config"]["incr_migrate_conf"]["repl_threads"] = json!(3);
-    call_api_ok(&cluster, "PUT", "/tasks/t", json!({ "task": changed })).await?;
-    target.run(&["DELETE FROM copy.t WHERE id = 1"]).await?;
-    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    wait_for_ids(&target, &[2, 3, 4]).await?;
-
-    // A task that is deleted and created again starts from scratch, including the load.
-    call_api_ok(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;
-    target.run(&["DROP DATABASE copy"]).await?;
-    call_api_ok(&cluster, "POST", "/tasks", task).await?;
-    call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
-    wait_for_ids(&target, &[1, 2, 3, 4]).await
 }

@@ -77,42 +77,6 @@ async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
     outcome.await.with_context(|| cluster.log_tails())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Result<()> {
-    let scratch = Scratch::new("tokens")?;
-    let (ours, other) = (token_file_flag(&scratch, "ours", OLD)?, token_file_flag(&scratch, "other", NEW)?);
-    let mut cluster = Cluster::start_with(ClusterOptions {
-        masters: 2,
-        workers: 1,
-        master_args: vec![ours.clone(), "--openapi".into()],
-        worker_args: vec![ours.clone()],
-        ..ClusterOptions::default()
-    })
-    .await?;
-    let outcome = async {
-        check_client_access(&cluster, &ours).await?;
-        check_member_access(&mut cluster, &other).await?;
-        let mut shown = String::new();
-        for (kind, name) in [("master", "m1"), ("worker", "w1")] {
-            let file = cluster.dmctl(&[&ours, "config", kind, name]).await?;
-            ensure!(file.stdout.contains("join-token-path"), "{file:?}");
-            shown += &(file.stdout + &cluster.member(name)?.log_text()?);
-        }
-        ensure!(!shown.contains(OLD) && !shown.contains(NEW), "a token leaked into a log or a configuration");
-
-        let short = token_file_flag(&scratch, "short", "secret\n")?;
-        cluster.start_worker("short", &[short])?;
-        let worker = cluster.member_mut("short")?;
-        wait_until(TIMEOUT, "the worker to exit", || {
-            std::future::ready(worker.exit_status().map(|e| e.is_some()))
-        })
-        .await?;
-        ensure!(worker.log_tail(5).contains("too short"));
-        Ok(())
-    };
-    outcome.await.with_context(|| cluster.log_tails())
-}
-
 /// Checks what dmctl and HTTP clients may do with and without the join token. `token` is dmctl's flag for it.
 async fn check_client_access(cluster: &Cluster, token: &str) -> Result<()> {
     let exported = cluster.dir().join("exported").display().to_string();
@@ -189,4 +153,48 @@ async fn check_member_access(cluster: &mut Cluster, other: &str) -> Result<()> {
     ensure!(session.0 == 403 && session.1.contains("presented no join token"), "{session:?}");
     ensure!(send_http(&worker, "GET", "/metrics", "Host: it", &Json::Null).await?.0 == 200);
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_caller_without_the_token_is_read_only_and_gets_a_clear_error() -> Result<()> {
+        let scratch = Scratch::new("tokens")?;
+        let (ours, other) =
+            (token_file_flag(&scratch, "ours", OLD)?, token_file_flag(&scratch, "other", NEW)?);
+        let mut cluster = Cluster::start_with(ClusterOptions {
+            masters: 2,
+            workers: 1,
+            master_args: vec![ours.clone(), "--openapi".into()],
+            worker_args: vec![ours.clone()],
+            ..ClusterOptions::default()
+        })
+        .await?;
+        let outcome = async {
+            check_client_access(&cluster, &ours).await?;
+            check_member_access(&mut cluster, &other).await?;
+            let mut shown = String::new();
+            for (kind, name) in [("master", "m1"), ("worker", "w1")] {
+                let file = cluster.dmctl(&[&ours, "config", kind, name]).await?;
+                ensure!(file.stdout.contains("join-token-path"), "{file:?}");
+                shown += &(file.stdout + &cluster.member(name)?.log_text()?);
+            }
+            ensure!(
+                !shown.contains(OLD) && !shown.contains(NEW),
+                "a token leaked into a log or a configuration"
+            );
+
+            let short = token_file_flag(&scratch, "short", "secret\n")?;
+            cluster.start_worker("short", &[short])?;
+            let worker = cluster.member_mut("short")?;
+            wait_until(TIMEOUT, "the worker to exit", || {
+                std::future::ready(worker.exit_status().map(|e| e.is_some()))
+            })
+            .await?;
+            ensure!(worker.log_tail(5).contains("too short"));
+            Ok(())
+        };
+        outcome.await.with_context(|| cluster.log_tails())
+    }
 }

@@ -94,32 +94,6 @@ async fn start_equal_servers(a: Flavor, b: Flavor) -> Result<(Database, Database
 }
 
 #[tokio::test]
-async fn comparison_finds_injected_differences() -> Result<()> {
-    let (source, target) = start_equal_servers(Flavor::MariaDb, Flavor::MySql).await?;
-    let diff = compare_databases(&source, &target, &["c"]).await?;
-    assert!(diff.is_equal(), "{diff}");
-    assert_eq!((diff.tables_compared, diff.rows_compared), (1, 3));
-    for (change, source_rows, target_rows) in [
-        ("UPDATE c.t SET b='á' WHERE a=2", 1, 1),
-        ("UPDATE c.t SET b='A ', f=0.1 WHERE a=2", 1, 1),
-        ("UPDATE c.t SET b='A', f=NULL WHERE a=2", 0, 0),
-        ("DELETE FROM c.t WHERE a=1 LIMIT 1", 1, 0),
-        ("INSERT INTO c.t SELECT * FROM c.t WHERE a=1", 0, 0),
-        ("UPDATE c.t SET f=0.10000001, d=d*1.0000000001 WHERE a=1 LIMIT 1", 1, 1),
-    ] {
-        target.run(&[change]).await?;
-        let diff = compare_databases(&source, &target, &["c"]).await?;
-        let found = diff.tables.first().map_or((0, 0), |t| (t.only_in_source, t.only_in_target));
-        assert_eq!(found, (source_rows, target_rows), "{change}\n{diff}");
-    }
-    target.run(&["CREATE TABLE c.more (a INT)", "ALTER TABLE c.t ADD COLUMN z INT"]).await?;
-    let diff = compare_databases(&source, &target, &["c"]).await?;
-    assert_eq!(diff.only_in_target, ["c.more"]);
-    assert!(diff.tables[0].columns.is_some(), "{diff}");
-    Ok(())
-}
-
-#[tokio::test]
 async fn workload_counts_match_the_written_rows() -> Result<()> {
     for flavor in Flavor::ALL {
         let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
@@ -243,4 +217,34 @@ async fn network_links_can_be_cut_and_delayed() -> Result<()> {
     wait_until(long, "the network to be gone", async || Ok(!ours(first).await)).await?;
     assert!(ours(other).await);
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn comparison_finds_injected_differences() -> Result<()> {
+        let (source, target) = start_equal_servers(Flavor::MariaDb, Flavor::MySql).await?;
+        let diff = compare_databases(&source, &target, &["c"]).await?;
+        assert!(diff.is_equal(), "{diff}");
+        assert_eq!((diff.tables_compared, diff.rows_compared), (1, 3));
+        for (change, source_rows, target_rows) in [
+            ("UPDATE c.t SET b='á' WHERE a=2", 1, 1),
+            ("UPDATE c.t SET b='A ', f=0.1 WHERE a=2", 1, 1),
+            ("UPDATE c.t SET b='A', f=NULL WHERE a=2", 0, 0),
+            ("DELETE FROM c.t WHERE a=1 LIMIT 1", 1, 0),
+            ("INSERT INTO c.t SELECT * FROM c.t WHERE a=1", 0, 0),
+            ("UPDATE c.t SET f=0.10000001, d=d*1.0000000001 WHERE a=1 LIMIT 1", 1, 1),
+        ] {
+            target.run(&[change]).await?;
+            let diff = compare_databases(&source, &target, &["c"]).await?;
+            let found = diff.tables.first().map_or((0, 0), |t| (t.only_in_source, t.only_in_target));
+            assert_eq!(found, (source_rows, target_rows), "{change}\n{diff}");
+        }
+        target.run(&["CREATE TABLE c.more (a INT)", "ALTER TABLE c.t ADD COLUMN z INT"]).await?;
+        let diff = compare_databases(&source, &target, &["c"]).await?;
+        assert_eq!(diff.only_in_target, ["c.more"]);
+        assert!(diff.tables[0].columns.is_some(), "{diff}");
+        Ok(())
+    }
 }

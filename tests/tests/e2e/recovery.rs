@@ -14,18 +14,6 @@ const TASK: &str = "kept";
 const SCHEMAS: [&str; 1] = ["work"];
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-#[tokio::test]
-async fn a_new_cluster_resumes_from_the_checkpoint_on_the_target() -> Result<()> {
-    let (source, target) = tokio::try_join!(
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-    )?;
-    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
-    let mut cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&mut cluster, &source, &target, workload).await;
-    cluster.attach_logs(outcome)
-}
-
 /// Waits until the target has a row that the workload commits after this call.
 async fn wait_for_new_rows(workload: &Workload, target: &Database) -> Result<()> {
     let committed = workload.committed();
@@ -159,4 +147,20 @@ async fn scenario(
     let violations = check_workload(target.opts(), "work").await?;
     ensure!(violations.is_empty(), "{violations:?}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_new_cluster_resumes_from_the_checkpoint_on_the_target() -> Result<()> {
+        let (source, target) = tokio::try_join!(
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        )?;
+        let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+        let mut cluster = Cluster::start(3, 2).await?;
+        let outcome = scenario(&mut cluster, &source, &target, workload).await;
+        cluster.attach_logs(outcome)
+    }
 }

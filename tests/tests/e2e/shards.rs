@@ -194,11 +194,6 @@ pub async fn run_on_all_sources(system: &ShardCluster, statements: &[&str]) -> R
     Ok(())
 }
 
-#[tokio::test]
-async fn optimistic_shards_apply_their_ddl_independently() -> Result<()> {
-    ShardCluster::start("optimistic", 2, 2).await?.run(independent_ddl_scenario).await
-}
-
 async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN a INT NOT NULL, ADD COLUMN b VARCHAR(9) DEFAULT 'x', ADD INDEX a (a)"])
@@ -421,4 +416,13 @@ async fn a_skip_that_is_set_while_a_shard_waits_is_applied() -> Result<()> {
         system.wait_equal(1, "id, w").await
     };
     ShardCluster::start("pessimistic", 1, 1).await?.run(scenario).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn optimistic_shards_apply_their_ddl_independently() -> Result<()> {
+        ShardCluster::start("optimistic", 2, 2).await?.run(independent_ddl_scenario).await
+    }
 }

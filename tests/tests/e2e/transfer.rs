@@ -39,18 +39,6 @@ async fn measure_longest_pause(
     Ok((end, measured))
 }
 
-#[tokio::test]
-async fn a_source_is_transferred_back_and_forth_under_write_load() -> Result<()> {
-    let (source, target) = tokio::try_join!(
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-    )?;
-    let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
-    let cluster = Cluster::start(3, 2).await?;
-    let outcome = scenario(&cluster, &source, &target, workload).await;
-    cluster.attach_logs(outcome)
-}
-
 async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workload: Workload) -> Result<()> {
     cluster.create_source(&SourceFile::new(SOURCE, source)).await?;
     cluster.start_task(&TaskFile::new(TASK, SOURCE, target, &SCHEMAS)).await?;
@@ -99,4 +87,20 @@ async fn scenario(cluster: &Cluster, source: &Database, target: &Database, workl
     ensure!(unknown.code == 0 && response["result"] == false, "{unknown:?}");
     ensure!(response["msg"].as_str().is_some_and(|m| m.contains("code=46004")), "{response}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_source_is_transferred_back_and_forth_under_write_load() -> Result<()> {
+        let (source, target) = tokio::try_join!(
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        )?;
+        let workload = Workload::start(source.opts(), WorkloadOptions::default()).await?;
+        let cluster = Cluster::start(3, 2).await?;
+        let outcome = scenario(&cluster, &source, &target, workload).await;
+        cluster.attach_logs(outcome)
+    }
 }

@@ -181,26 +181,6 @@ async fn risks_of_binlog_operators_cover_cascades_and_unknown_tables() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_advised_repair_clears_the_findings_of_a_skip() -> Result<()> {
-    let mut f = Fixture::start(|_| {}).await?;
-    f.diff(&[], 0).await?;
-    f.wait_for_states("").await?;
-    f.target.run(&["INSERT INTO shop.a VALUES (2, 0)"]).await?;
-    f.source.run(&["BEGIN", "INSERT INTO shop.a VALUES (2, 2)", "DELETE FROM shop.b", "COMMIT"]).await?;
-    f.after_error(&["binlog", "skip", TASK]).await?;
-    f.wait_synced().await?;
-    f.diff(&["--tables", "shop.a"], 1).await?;
-    f.fail_over().await?;
-    let status = f.wait_for_states("a different, b outdated").await?;
-    f.repair_as_advised(&status, 51112).await?;
-    f.wait_for_states("b outdated").await?;
-    f.repair_as_advised(&status, 51113).await?;
-    let status = f.wait_for_states("").await?;
-    ensure!(!status["findings"].to_string().contains("5111"), "{status}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_finished_full_task_keeps_its_results_on_another_worker() -> Result<()> {
     let mut f = Fixture::start(|task| "full".clone_into(&mut task.mode)).await?;
     f.target.run(&["UPDATE shop.b SET v = 9"]).await?;
@@ -274,4 +254,28 @@ async fn an_injected_statement_outdates_its_table() -> Result<()> {
     f.wait_for_states("b outdated").await?;
     f.diff(&[], 0).await?;
     f.wait_for_states("").await.map(drop)
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_advised_repair_clears_the_findings_of_a_skip() -> Result<()> {
+        let mut f = Fixture::start(|_| {}).await?;
+        f.diff(&[], 0).await?;
+        f.wait_for_states("").await?;
+        f.target.run(&["INSERT INTO shop.a VALUES (2, 0)"]).await?;
+        f.source.run(&["BEGIN", "INSERT INTO shop.a VALUES (2, 2)", "DELETE FROM shop.b", "COMMIT"]).await?;
+        f.after_error(&["binlog", "skip", TASK]).await?;
+        f.wait_synced().await?;
+        f.diff(&["--tables", "shop.a"], 1).await?;
+        f.fail_over().await?;
+        let status = f.wait_for_states("a different, b outdated").await?;
+        f.repair_as_advised(&status, 51112).await?;
+        f.wait_for_states("b outdated").await?;
+        f.repair_as_advised(&status, 51113).await?;
+        let status = f.wait_for_states("").await?;
+        ensure!(!status["findings"].to_string().contains("5111"), "{status}");
+        Ok(())
+    }
 }

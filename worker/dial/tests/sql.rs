@@ -32,32 +32,6 @@ fn tcp(database: &Database, user: &str) -> Opts {
     OptsBuilder::from_opts(database.opts_for(user, database.password())).socket(None::<String>).into()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn full_and_cached_authentication_work_over_tls() -> Result<()> {
-    for flavor in Flavor::ALL {
-        let (database, tls) = start(flavor).await?;
-        database.create_user("somebody", database.password(), "SELECT").await?;
-        // MySQL has no cached password hash at the first login, and requires full authentication.
-        for _ in 0..2 {
-            let mut conn = connect(tcp(&database, "somebody"), Some(&tls)).await?;
-            let cipher: Option<(String, String)> =
-                conn.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'").await?;
-            assert!(!cipher.unwrap().1.is_empty());
-            let long: Option<String> = conn.query_first("SELECT REPEAT('x', 40000000)").await?;
-            assert_eq!(long.unwrap().len(), 40_000_000);
-            conn.disconnect().await?;
-        }
-        let wrong = OptsBuilder::from_opts(tcp(&database, "somebody")).pass(Some("wrong"));
-        let refused = connect(wrong, Some(&tls)).await.unwrap_err();
-        assert!(matches!(&refused, Error::Server(e) if e.code == 1045), "{refused}");
-        let clear = connect(tcp(&database, "somebody"), None).await.unwrap_err();
-        // MariaDB returns the same error as for a wrong password.
-        let expected_code = if flavor == Flavor::MySql { 3159 } else { 1045 };
-        assert!(matches!(&clear, Error::Server(e) if e.code == expected_code), "{clear}");
-    }
-    Ok(())
-}
-
 /// With TLS 1.3, the server rejects the certificate only after the handshake.
 #[tokio::test(flavor = "multi_thread")]
 async fn rejected_client_certificate_is_not_a_lost_connection() -> Result<()> {
@@ -144,4 +118,34 @@ async fn dropping_a_connection_closes_its_server_session() -> Result<()> {
         Ok(count_test_user_sessions(&mut conn).await? == 0)
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn full_and_cached_authentication_work_over_tls() -> Result<()> {
+        for flavor in Flavor::ALL {
+            let (database, tls) = start(flavor).await?;
+            database.create_user("somebody", database.password(), "SELECT").await?;
+            // MySQL has no cached password hash at the first login, and requires full authentication.
+            for _ in 0..2 {
+                let mut conn = connect(tcp(&database, "somebody"), Some(&tls)).await?;
+                let cipher: Option<(String, String)> =
+                    conn.query_first("SHOW SESSION STATUS LIKE 'Ssl_cipher'").await?;
+                assert!(!cipher.unwrap().1.is_empty());
+                let long: Option<String> = conn.query_first("SELECT REPEAT('x', 40000000)").await?;
+                assert_eq!(long.unwrap().len(), 40_000_000);
+                conn.disconnect().await?;
+            }
+            let wrong = OptsBuilder::from_opts(tcp(&database, "somebody")).pass(Some("wrong"));
+            let refused = connect(wrong, Some(&tls)).await.unwrap_err();
+            assert!(matches!(&refused, Error::Server(e) if e.code == 1045), "{refused}");
+            let clear = connect(tcp(&database, "somebody"), None).await.unwrap_err();
+            // MariaDB returns the same error as for a wrong password.
+            let expected_code = if flavor == Flavor::MySql { 3159 } else { 1045 };
+            assert!(matches!(&clear, Error::Server(e) if e.code == expected_code), "{clear}");
+        }
+        Ok(())
+    }
 }

@@ -85,11 +85,6 @@ async fn added_tables_join_a_stream_by_position() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn added_tables_join_a_stream_by_gtid() -> Result<()> {
-    add_tables_to_lagging_task(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     let (mut fixture, _) = start_paused_task(Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE TABLE late.keyless (v INT)", "CREATE TABLE shop.keyless (v INT)"]).await?;
@@ -219,4 +214,13 @@ async fn settings_that_would_lose_or_duplicate_copied_rows_are_rejected() -> Res
             .await?;
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn added_tables_join_a_stream_by_gtid() -> Result<()> {
+        add_tables_to_lagging_task(Flavor::MySql, true).await
+    }
 }

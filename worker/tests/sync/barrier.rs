@@ -137,11 +137,6 @@ async fn mysql_80_to_mariadb_position_rows_of_other_tables_continue() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_mariadb_gtid_rows_of_other_tables_continue() -> Result<()> {
-    other_tables_continue(pairs::MARIADB_TO_MARIADB, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
     other_tables_continue(pairs::MARIADB_TO_80, false).await
 }
@@ -393,4 +388,13 @@ async fn rows_that_overtake_their_tables_ddl_are_detected() -> Result<()> {
     assert_eq!(failed.errors[0].code, 36027, "{failed:?}");
     holder.query_drop("UNLOCK TABLES").await?;
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_mariadb_gtid_rows_of_other_tables_continue() -> Result<()> {
+        other_tables_continue(pairs::MARIADB_TO_MARIADB, true).await
+    }
 }

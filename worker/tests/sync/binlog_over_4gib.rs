@@ -160,20 +160,21 @@ async fn replicate_beyond_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
-async fn mysql_position_replicates_beyond_4_gib() -> Result<()> {
-    replicate_beyond_4_gib(Flavor::MySql, false).await
-}
+mod extended {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
-async fn mysql_gtid_replicates_beyond_4_gib() -> Result<()> {
-    replicate_beyond_4_gib(Flavor::MySql, true).await
-}
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_replicates_beyond_4_gib() -> Result<()> {
+        replicate_beyond_4_gib(Flavor::MySql, false).await
+    }
 
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a minute and 10 GiB of disk; run manually, one at a time"]
-async fn mariadb_position_replicates_beyond_4_gib() -> Result<()> {
-    replicate_beyond_4_gib(Flavor::MariaDb, false).await
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_replicates_beyond_4_gib() -> Result<()> {
+        replicate_beyond_4_gib(Flavor::MySql, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_replicates_beyond_4_gib() -> Result<()> {
+        replicate_beyond_4_gib(Flavor::MariaDb, false).await
+    }
 }

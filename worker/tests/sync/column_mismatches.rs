@@ -141,11 +141,6 @@ async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_narrower_column_takes_what_fits_on_mariadb() -> Result<()> {
-    assert_narrower_columns_checked(Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
     assert_narrower_columns_checked(Flavor::MySql).await
 }
@@ -373,4 +368,13 @@ async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> 
     assert!(item.message.contains("`past` cannot be replicated: the table is system-versioned"), "{item:?}");
     assert!(item.message.contains("`both` cannot be replicated: the table's engine MRG_MyISAM"), "{item:?}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_narrower_column_takes_what_fits_on_mariadb() -> Result<()> {
+        assert_narrower_columns_checked(Flavor::MariaDb).await
+    }
 }

@@ -89,11 +89,6 @@ pub async fn kill_repeatedly_during_writes(mut fixture: WorkerFixture) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_mariadb_gtid_killed_while_writing() -> Result<()> {
-    killed_while_writing(pairs::MARIADB_TO_MARIADB, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_84_gtid_killed_while_writing() -> Result<()> {
     killed_while_writing(pairs::MYSQL_57_TO_84, true).await
 }
@@ -128,4 +123,13 @@ async fn write_transaction(conn: &mut mysql_async::Conn, w: i32, n: i32) -> Resu
         conn.query_drop(format!("DELETE FROM shop.n WHERE w = {w} LIMIT 3")).await?;
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_mariadb_gtid_killed_while_writing() -> Result<()> {
+        killed_while_writing(pairs::MARIADB_TO_MARIADB, true).await
+    }
 }

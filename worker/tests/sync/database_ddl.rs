@@ -106,11 +106,6 @@ async fn database_ddl_follows_rules((source, target): Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_on_databases_follow_the_rules_of_their_tables_from_mysql_57_to_84() -> Result<()> {
-    database_ddl_follows_rules(pairs::MYSQL_57_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_to_mariadb() -> Result<()> {
     database_ddl_follows_rules(pairs::MARIADB_TO_MARIADB).await
 }
@@ -219,4 +214,13 @@ async fn load_empty_databases(source: Flavor, target: Flavor) -> Result<()> {
 async fn the_load_creates_databases_without_tables() -> Result<()> {
     load_empty_databases(Flavor::MySql, Flavor::MariaDb).await?;
     load_empty_databases(Flavor::MariaDb, Flavor::MySql).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statements_on_databases_follow_the_rules_of_their_tables_from_mysql_57_to_84() -> Result<()> {
+        database_ddl_follows_rules(pairs::MYSQL_57_TO_84).await
+    }
 }

@@ -123,11 +123,6 @@ async fn system_zones_convert_alike(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_runs_in_the_system_zone_from_mysql_57_to_80() -> Result<()> {
-    system_zones_convert_alike(pairs::MYSQL_57_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn ddl_runs_in_the_system_zone_from_mysql_80_to_mariadb() -> Result<()> {
     system_zones_convert_alike(pairs::MYSQL_80_TO_MARIADB).await
 }
@@ -377,4 +372,13 @@ async fn a_rebuild_accepts_old_dates_and_stops_before_it_truncates_text_differen
     fixture.target.run(&["UPDATE d.t SET wide = LEFT(wide, 255)"]).await?;
     resume_and_catch_up(&fixture, &leader).await?;
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ddl_runs_in_the_system_zone_from_mysql_57_to_80() -> Result<()> {
+        system_zones_convert_alike(pairs::MYSQL_57_TO_80).await
+    }
 }

@@ -40,28 +40,6 @@ async fn collations_of_mysql_are_translated_for_mariadb() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn collations_of_mariadb_are_translated_for_mysql() -> Result<()> {
-    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-    fixture
-        .source
-        .run(&[
-            "CREATE DATABASE shop COLLATE utf8mb4_uca1400_ai_ci",
-            "CREATE TABLE shop.words (id INT PRIMARY KEY, w VARCHAR(20) COLLATE utf8mb4_uca1400_as_cs) \
-             CHARSET utf8mb4 COLLATE utf8mb4_uca1400_ai_ci",
-            "INSERT INTO shop.words VALUES (1, '\u{e9}t\u{e9}'), (2, 'hiver')",
-            "ALTER TABLE shop.words ADD c VARCHAR(9) COLLATE utf8mb4_nopad_bin",
-            "UPDATE shop.words SET c = 'Y' WHERE id = 2",
-        ])
-        .await?;
-    fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
-    let found = collations(&fixture).await?;
-    assert!(found.contains("utf8mb4_0900_as_cs") && found.contains("utf8mb4_0900_bin"), "{found}");
-    Ok(())
-}
-
 /// `ALTER TABLE .. RENAME TO` obeys the same rules as RENAME TABLE.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rename_by_alter_stays_within_the_rules() -> Result<()> {
@@ -286,4 +264,30 @@ async fn names_are_case_insensitive_with_lower_case_table_names() -> Result<()> 
         assert_same_rows(&fixture, sql, sql).await?;
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn collations_of_mariadb_are_translated_for_mysql() -> Result<()> {
+        let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
+            .source
+            .run(&[
+                "CREATE DATABASE shop COLLATE utf8mb4_uca1400_ai_ci",
+                "CREATE TABLE shop.words (id INT PRIMARY KEY, w VARCHAR(20) COLLATE utf8mb4_uca1400_as_cs) \
+                 CHARSET utf8mb4 COLLATE utf8mb4_uca1400_ai_ci",
+                "INSERT INTO shop.words VALUES (1, '\u{e9}t\u{e9}'), (2, 'hiver')",
+                "ALTER TABLE shop.words ADD c VARCHAR(9) COLLATE utf8mb4_nopad_bin",
+                "UPDATE shop.words SET c = 'Y' WHERE id = 2",
+            ])
+            .await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
+        let found = collations(&fixture).await?;
+        assert!(found.contains("utf8mb4_0900_as_cs") && found.contains("utf8mb4_0900_bin"), "{found}");
+        Ok(())
+    }
 }

@@ -91,29 +91,6 @@ async fn start_fixture((source, target): Pair) -> Result<WorkerFixture> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn defaults_of_mariadb_work_on_mysql() -> Result<()> {
-    let create = [
-        "CREATE TABLE {t} (id INT PRIMARY KEY, a TEXT DEFAULT 'x''y', b BLOB DEFAULT 'b', e TEXT NOT NULL DEFAULT '', \
-         d DATE DEFAULT CURDATE(), n INT DEFAULT (id + 1), at DATETIME(3) DEFAULT NOW() ON UPDATE NOW())",
-        "INSERT INTO {t} (id) VALUES (1)",
-    ];
-    let changes = [
-        "ALTER TABLE {t} ADD f MEDIUMTEXT DEFAULT 'filled' NOT NULL, ADD g DATETIME(6) DEFAULT NOW(), ADD h INT DEFAULT ABS(-3)",
-        "ALTER TABLE {t} ALTER b SET DEFAULT 'c', ALTER COLUMN h SET DEFAULT ABS(-4)",
-        "INSERT INTO {t} (id) VALUES (2)",
-    ];
-    let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
-    for table in ["loaded", "streamed"] {
-        for server in [&fixture.source, &fixture.target] {
-            run(server, &for_table(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"]))
-                .await?;
-        }
-        assert_same(&fixture, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn options_of_mariadb_are_translated_for_mysql() -> Result<()> {
     let create = [
         "CREATE TABLE {t} (id INT PRIMARY KEY, a TEXT COMPRESSED, b INT AS (id + 1) PERSISTENT, h INT INVISIBLE, \
@@ -525,4 +502,32 @@ async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
         assert_same(&fixture, &format!("SELECT * FROM shop.{table}")).await?;
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn defaults_of_mariadb_work_on_mysql() -> Result<()> {
+        let create = [
+            "CREATE TABLE {t} (id INT PRIMARY KEY, a TEXT DEFAULT 'x''y', b BLOB DEFAULT 'b', e TEXT NOT NULL DEFAULT '', \
+             d DATE DEFAULT CURDATE(), n INT DEFAULT (id + 1), at DATETIME(3) DEFAULT NOW() ON UPDATE NOW())",
+            "INSERT INTO {t} (id) VALUES (1)",
+        ];
+        let changes = [
+            "ALTER TABLE {t} ADD f MEDIUMTEXT DEFAULT 'filled' NOT NULL, ADD g DATETIME(6) DEFAULT NOW(), ADD h INT DEFAULT ABS(-3)",
+            "ALTER TABLE {t} ALTER b SET DEFAULT 'c', ALTER COLUMN h SET DEFAULT ABS(-4)",
+            "INSERT INTO {t} (id) VALUES (2)",
+        ];
+        let (fixture, _leader) =
+            migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+        for table in ["loaded", "streamed"] {
+            for server in [&fixture.source, &fixture.target] {
+                run(server, &for_table(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"]))
+                    .await?;
+            }
+            assert_same(&fixture, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
+        }
+        Ok(())
+    }
 }

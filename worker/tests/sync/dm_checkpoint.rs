@@ -87,36 +87,6 @@ async fn assert_replicated(fixture: &WorkerFixture) -> Result<()> {
     Ok(())
 }
 
-/// DM stopped between two transactions. No change is applied twice, even to a table without a key.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_task_resumes_exactly_after_a_clean_stop_of_dm() -> Result<()> {
-    for (source, target, lines) in [
-        (Flavor::MySql, Flavor::MariaDb, "enable-gtid: true\n"),
-        (Flavor::MySql, Flavor::MySql, ""),
-        (Flavor::MariaDb, Flavor::MySql, "enable-gtid: true\n"),
-    ] {
-        let mut fixture = start_fixture(source, target).await?;
-        fixture.source_lines = lines;
-        let applied = &["INSERT INTO shop.t VALUES (1, 1, 'a')", "INSERT INTO shop.nokey VALUES (1), (1)"];
-        fixture.source.run(applied).await?;
-        fixture.target.run(applied).await?;
-        let mut at = current_location(&fixture).await?;
-        if lines.is_empty() {
-            // Without `enable-gtid`, DM does not know the complete GTID set.
-            at.2 = String::new();
-        } else {
-            at.0 = at.0.replace(".0", "|000001.0");
-        }
-        write_dm_checkpoint(&fixture, "s1", "", &at, &at).await?;
-        write_dm_checkpoint(&fixture, "s1", "t", &at, &empty_location()).await?;
-        fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)", "UPDATE shop.t SET v = 'b'"]).await?;
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        assert_replicated(&fixture).await?;
-        assert!(!std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
-    }
-    Ok(())
-}
-
 /// DM was killed or stopped uncleanly. Applying the changes after its checkpoint again has no effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_after_the_checkpoint_of_dm_are_replayed_safely() -> Result<()> {
@@ -307,4 +277,39 @@ async fn a_restart_switches_between_positions_and_gtids() -> Result<()> {
         assert!(executed[0].starts_with(&format!("'{kind}")), "{executed:?}");
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    /// DM stopped between two transactions. No change is applied twice, even to a table without a key.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_task_resumes_exactly_after_a_clean_stop_of_dm() -> Result<()> {
+        for (source, target, lines) in [
+            (Flavor::MySql, Flavor::MariaDb, "enable-gtid: true\n"),
+            (Flavor::MySql, Flavor::MySql, ""),
+            (Flavor::MariaDb, Flavor::MySql, "enable-gtid: true\n"),
+        ] {
+            let mut fixture = start_fixture(source, target).await?;
+            fixture.source_lines = lines;
+            let applied =
+                &["INSERT INTO shop.t VALUES (1, 1, 'a')", "INSERT INTO shop.nokey VALUES (1), (1)"];
+            fixture.source.run(applied).await?;
+            fixture.target.run(applied).await?;
+            let mut at = current_location(&fixture).await?;
+            if lines.is_empty() {
+                // Without `enable-gtid`, DM does not know the complete GTID set.
+                at.2 = String::new();
+            } else {
+                at.0 = at.0.replace(".0", "|000001.0");
+            }
+            write_dm_checkpoint(&fixture, "s1", "", &at, &at).await?;
+            write_dm_checkpoint(&fixture, "s1", "t", &at, &empty_location()).await?;
+            fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)", "UPDATE shop.t SET v = 'b'"]).await?;
+            let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+            assert_replicated(&fixture).await?;
+            assert!(!std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
+        }
+        Ok(())
+    }
 }

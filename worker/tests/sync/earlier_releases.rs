@@ -253,11 +253,6 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_resumes_by_gtid() -> Result<()> {
-    resume_from_each_release(MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_gtid() -> Result<()> {
     resume_from_each_release(MYSQL).await
 }
@@ -265,4 +260,13 @@ async fn mysql_resumes_by_gtid() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_position() -> Result<()> {
     resume_from_each_release(POSITIONS).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_resumes_by_gtid() -> Result<()> {
+        resume_from_each_release(MARIADB).await
+    }
 }

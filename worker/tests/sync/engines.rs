@@ -198,11 +198,6 @@ async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_on_non_transactional_tables_from_mariadb() -> Result<()> {
-    replicate_engine_ddl(Flavor::MariaDb, Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn ddl_on_non_transactional_tables_from_mysql() -> Result<()> {
     replicate_engine_ddl(Flavor::MySql, Flavor::MariaDb).await
 }
@@ -227,4 +222,13 @@ async fn the_pre_check_names_non_transactional_tables() -> Result<()> {
     fixture.source.run(&["INSERT INTO forum.a (g) VALUES (1), (2)"]).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ddl_on_non_transactional_tables_from_mariadb() -> Result<()> {
+        replicate_engine_ddl(Flavor::MariaDb, Flavor::MySql).await
+    }
 }

@@ -118,11 +118,6 @@ async fn replicate_compressed(
 const ZSTD: [&str; 1] = ["SET GLOBAL binlog_transaction_compression = ON"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compressed_transactions_of_mysql_by_gtid() -> Result<()> {
-    replicate_compressed(Flavor::MySql, Flavor::MySql, true, &ZSTD, &["Transaction_payload"]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn compressed_transactions_of_mysql_by_position_into_mariadb() -> Result<()> {
     replicate_compressed(Flavor::MySql, Flavor::MariaDb, false, &ZSTD, &["Transaction_payload"]).await
 }
@@ -221,11 +216,6 @@ async fn partial_json_into_mysql() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partial_json_into_mariadb() -> Result<()> {
-    partial_json(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn partial_json_in_compressed_transactions() -> Result<()> {
     partial_json(Flavor::MySql, true).await
 }
@@ -274,4 +264,18 @@ async fn a_two_phase_alter_runs_once() -> Result<()> {
     let definition = "SHOW CREATE TABLE shop.t";
     assert_same_rows(&fixture, definition, definition).await?;
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn compressed_transactions_of_mysql_by_gtid() -> Result<()> {
+        replicate_compressed(Flavor::MySql, Flavor::MySql, true, &ZSTD, &["Transaction_payload"]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn partial_json_into_mariadb() -> Result<()> {
+        partial_json(Flavor::MariaDb, false).await
+    }
 }

@@ -134,11 +134,6 @@ async fn shards_of_two_sources_merge_into_one_mysql_table() -> Result<()> {
     merge_two_sources(Flavor::MySql, Flavor::MariaDb, Flavor::MySql).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn shards_of_two_sources_merge_into_one_mariadb_table() -> Result<()> {
-    merge_two_sources(Flavor::MariaDb, Flavor::MySql, Flavor::MariaDb).await
-}
-
 /// The operator has to create the target table. A rename that would change the extracted values stops the
 /// task.
 #[tokio::test(flavor = "multi_thread")]
@@ -242,4 +237,13 @@ async fn the_pre_check_shows_values_and_rejects_unsuitable_columns() -> Result<(
         assert!(failed.contains(fragment), "{fragment}: {failed}");
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shards_of_two_sources_merge_into_one_mariadb_table() -> Result<()> {
+        merge_two_sources(Flavor::MariaDb, Flavor::MySql, Flavor::MariaDb).await
+    }
 }

@@ -55,41 +55,6 @@ async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_th
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row() -> Result<()> {
-    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
-    let create = |table| {
-        format!(
-            "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, m INT AS (MINUTE(ts)) STORED)"
-        )
-    };
-    let insert = |table| format!("INSERT INTO d.{table} (id, ts) VALUES (42, '2025-07-01 00:30:00')");
-    let zone = "SET time_zone = '+00:07'";
-    fixture
-        .source
-        .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
-        .await?;
-    fixture.load_first();
-    let leader = start_task(&fixture).await?;
-    for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
-        let (code, error) = wait_for_code_and_error(&leader).await?;
-        assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
-        fixture.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
-        fixture.resume(&leader).await?;
-        leader
-            .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
-                s.unit == "Sync" && s.stage() == Stage::Running
-            })
-            .await?;
-        fixture.wait_caught_up().await?;
-        assert_same(&fixture, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
-        if table == "loaded" {
-            fixture.source.run(&[zone, &insert("streamed")]).await?;
-        }
-    }
-    Ok(())
-}
-
 /// Writes one row before the load and one afterwards. Each has to stop the task before it reaches the target, and to
 /// arrive after the statement that the error advises.
 async fn assert_stops_and_recovers(
@@ -279,4 +244,46 @@ async fn an_update_of_rows_that_differ_on_the_target_passes_the_check() -> Resul
     fixture.source.run(&["UPDATE d.t SET b = b + 10"]).await?;
     fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row() -> Result<()> {
+        let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
+        let create = |table| {
+            format!(
+                "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, m INT AS (MINUTE(ts)) STORED)"
+            )
+        };
+        let insert = |table| format!("INSERT INTO d.{table} (id, ts) VALUES (42, '2025-07-01 00:30:00')");
+        let zone = "SET time_zone = '+00:07'";
+        fixture
+            .source
+            .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
+            .await?;
+        fixture.load_first();
+        let leader = start_task(&fixture).await?;
+        for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
+            let (code, error) = wait_for_code_and_error(&leader).await?;
+            assert!(
+                code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row),
+                "{error}"
+            );
+            fixture.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
+            fixture.resume(&leader).await?;
+            leader
+                .wait_for_subtask("the sync unit", CATCH_UP_TIMEOUT, |s| {
+                    s.unit == "Sync" && s.stage() == Stage::Running
+                })
+                .await?;
+            fixture.wait_caught_up().await?;
+            assert_same(&fixture, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
+            if table == "loaded" {
+                fixture.source.run(&[zone, &insert("streamed")]).await?;
+            }
+        }
+        Ok(())
+    }
 }

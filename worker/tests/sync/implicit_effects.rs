@@ -116,11 +116,6 @@ async fn replicate_cascades(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_cascade_as_on_the_source_on_mariadb() -> Result<()> {
-    replicate_cascades(Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_cascade_as_on_the_source_on_mysql() -> Result<()> {
     replicate_cascades(Flavor::MySql).await
 }
@@ -298,4 +293,13 @@ async fn rows_older_than_a_swap_of_columns_are_not_guessed() -> Result<()> {
     assert!(format!("{:?}", seen.errors).contains("fit both"), "{:?}", seen.errors);
     assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn foreign_keys_cascade_as_on_the_source_on_mariadb() -> Result<()> {
+        replicate_cascades(Flavor::MariaDb).await
+    }
 }

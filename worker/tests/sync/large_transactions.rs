@@ -146,52 +146,6 @@ async fn mariadb_large_transaction_killed_in_the_middle() -> Result<()> {
     killed_in_the_middle(Flavor::MariaDb, false).await
 }
 
-/// Rows that were rolled back to a savepoint remain in the binlog if the transaction has created a temporary
-/// table.
-#[tokio::test(flavor = "multi_thread")]
-async fn rolled_back_rows_of_a_large_transaction_are_not_applied() -> Result<()> {
-    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-    fixture.source.run(&["CREATE DATABASE shop", TABLE]).await?;
-    let mut conn = fixture.source.conn().await?;
-    let many = |from: u32, to: u32| {
-        format!(
-            "INSERT INTO shop.b (id, v) SELECT seq, REPEAT(SHA2(seq, 512), 63) FROM shop.seq_{from}_to_{to}"
-        )
-    };
-    for sql in [
-        "BEGIN",
-        &many(1, 4000),
-        "CREATE TEMPORARY TABLE shop.tmp (a INT)",
-        "SAVEPOINT s",
-        &many(4001, 9000),
-        "ROLLBACK TO SAVEPOINT s",
-        &many(5000, 6000),
-        "SAVEPOINT t",
-        &many(7000, 7001),
-        "ROLLBACK TO SAVEPOINT s",
-        &many(8000, 8999),
-        "COMMIT",
-    ] {
-        conn.query_drop(sql).await?;
-    }
-    let logged: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS LIMIT 100000").await?;
-    let info = |row: &mysql_async::Row| row.get::<String, _>("Info").unwrap_or_default();
-    assert!(
-        logged.iter().any(|row| info(row).contains("ROLLBACK TO")),
-        "the server did not log the rolled-back rows"
-    );
-    conn.disconnect().await?;
-    fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, SUMS, SUMS).await?;
-    assert_eq!(count_target_rows(&fixture).await?, 5000);
-    // The report is up to a second old.
-    wait_until(LARGE_TRANSACTION_TIMEOUT, "the spool to be empty", || async {
-        Ok(leader.reports.borrow().sources[0].subtasks[0].sync.as_ref().is_some_and(|s| s.spool_bytes == 0))
-    })
-    .await
-}
-
 /// The spool is limited to 1 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_task() -> Result<()> {
@@ -223,4 +177,57 @@ async fn rows_of_excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_tas
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, SUMS, SUMS).await?;
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    /// Rows that were rolled back to a savepoint remain in the binlog if the transaction has created a temporary
+    /// table.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rolled_back_rows_of_a_large_transaction_are_not_applied() -> Result<()> {
+        let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&["CREATE DATABASE shop", TABLE]).await?;
+        let mut conn = fixture.source.conn().await?;
+        let many = |from: u32, to: u32| {
+            format!(
+                "INSERT INTO shop.b (id, v) SELECT seq, REPEAT(SHA2(seq, 512), 63) FROM shop.seq_{from}_to_{to}"
+            )
+        };
+        for sql in [
+            "BEGIN",
+            &many(1, 4000),
+            "CREATE TEMPORARY TABLE shop.tmp (a INT)",
+            "SAVEPOINT s",
+            &many(4001, 9000),
+            "ROLLBACK TO SAVEPOINT s",
+            &many(5000, 6000),
+            "SAVEPOINT t",
+            &many(7000, 7001),
+            "ROLLBACK TO SAVEPOINT s",
+            &many(8000, 8999),
+            "COMMIT",
+        ] {
+            conn.query_drop(sql).await?;
+        }
+        let logged: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS LIMIT 100000").await?;
+        let info = |row: &mysql_async::Row| row.get::<String, _>("Info").unwrap_or_default();
+        assert!(
+            logged.iter().any(|row| info(row).contains("ROLLBACK TO")),
+            "the server did not log the rolled-back rows"
+        );
+        conn.disconnect().await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, SUMS, SUMS).await?;
+        assert_eq!(count_target_rows(&fixture).await?, 5000);
+        // The report is up to a second old.
+        wait_until(LARGE_TRANSACTION_TIMEOUT, "the spool to be empty", || async {
+            Ok(leader.reports.borrow().sources[0].subtasks[0]
+                .sync
+                .as_ref()
+                .is_some_and(|s| s.spool_bytes == 0))
+        })
+        .await
+    }
 }

@@ -2,7 +2,7 @@
 //! unchanged.
 use std::{fs, path::PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, ProcessError, Stage, SubtaskReport};
 use dm_tests::{Flavor, Program, Scratch, free_port};
 
@@ -209,28 +209,34 @@ async fn the_worker_exits_on_a_later_authority_file() -> Result<()> {
     Ok(())
 }
 
-/// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only --no-capture the_first_version_refuses`
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the programs of commit 9d37e4f, which never change"]
-async fn the_first_version_refuses_them_too() -> Result<()> {
-    println!("{}", assert_authority_file_rejected(first_worker()?).await?);
-    println!("{}", format_error(&assert_checkpoint_rejected(first_worker()?).await?.2));
-    println!("{}", format_error(&assert_relay_log_rejected(first_worker()?, true).await?));
-    assert_dump_rejected(first_worker()?).await?.iter().for_each(|error| println!("{}", format_error(error)));
-
-    // The first version also rejects the current format 2.
-    let (mut fixture, _leader) = WorkerFixture::start_replicating().await?;
-    fixture.program = first_worker()?;
-    let error = wait_for_error(&restart_and_assign(&mut fixture, 2, MetaStage::MetaCreated).await?).await?;
-    assert!(
-        format_error(&error).contains("written by a newer dm-worker: please upgrade this one"),
-        "{error:?}"
-    );
-    println!("{}", format_error(&error));
-    Ok(())
-}
-
 /// Returns the path of the worker binary of commit 9d37e4f.
 fn first_worker() -> Result<PathBuf> {
     Ok(dm_tests::earlier_programs()?.join("dm-worker"))
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_first_version_refuses_them_too() -> Result<()> {
+        println!("{}", assert_authority_file_rejected(first_worker()?).await?);
+        println!("{}", format_error(&assert_checkpoint_rejected(first_worker()?).await?.2));
+        println!("{}", format_error(&assert_relay_log_rejected(first_worker()?, true).await?));
+        assert_dump_rejected(first_worker()?)
+            .await?
+            .iter()
+            .for_each(|error| println!("{}", format_error(error)));
+
+        // The first version also rejects the current format 2.
+        let (mut fixture, _leader) = WorkerFixture::start_replicating().await?;
+        fixture.program = first_worker()?;
+        let error =
+            wait_for_error(&restart_and_assign(&mut fixture, 2, MetaStage::MetaCreated).await?).await?;
+        assert!(
+            format_error(&error).contains("written by a newer dm-worker: please upgrade this one"),
+            "{error:?}"
+        );
+        println!("{}", format_error(&error));
+        Ok(())
+    }
 }

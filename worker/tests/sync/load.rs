@@ -79,11 +79,6 @@ async fn assert_interrupted_load_resumes((source, target): Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_load_resumes_from_mariadb_to_mariadb() -> Result<()> {
-    assert_interrupted_load_resumes(pairs::MARIADB_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
     assert_interrupted_load_resumes(pairs::MYSQL_57_TO_84).await
 }
@@ -238,4 +233,13 @@ async fn loaded_definitions_survive_a_crash_before_the_sync_starts() -> Result<(
     let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT id, a, b FROM shop.t", "SELECT id, a, b FROM shop.t").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_load_resumes_from_mariadb_to_mariadb() -> Result<()> {
+        assert_interrupted_load_resumes(pairs::MARIADB_TO_MARIADB).await
+    }
 }

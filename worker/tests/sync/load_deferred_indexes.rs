@@ -18,47 +18,6 @@ fn count_in_log(fixture: &WorkerFixture, what: &str) -> Result<usize> {
     Ok(std::fs::read_to_string(fixture.log_path())?.matches(what).count())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_loaded_table_has_the_indexes_of_its_source() -> Result<()> {
-    for source in Flavor::ALL {
-        let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, true).await?;
-        fixture
-            .source
-            .run(&[
-                "CREATE DATABASE shop",
-                "CREATE TABLE shop.a (id INT PRIMARY KEY, v INT, w VARCHAR(20), t TEXT, KEY v (v), UNIQUE u (w, id), \
-                 FULLTEXT f (t), KEY w (w(5), v DESC))",
-                "CREATE TABLE shop.counted (c INT AUTO_INCREMENT, v INT, KEY c (c), KEY v (v))",
-                "CREATE TABLE shop.empty (v INT, KEY v (v))",
-                // A foreign key needs an index on both tables.
-                "CREATE TABLE shop.parent (id INT PRIMARY KEY, v INT, KEY v (v))",
-                "CREATE TABLE shop.child (p INT, KEY p (p), FOREIGN KEY (p) REFERENCES parent (id))",
-                "INSERT INTO shop.counted (v) SELECT 1 FROM information_schema.COLLATIONS a, information_schema.COLLATIONS b LIMIT 5000",
-                "INSERT INTO shop.a SELECT -c, c, 'a', 'b' FROM shop.counted",
-                "INSERT INTO shop.parent SELECT c, 1 FROM shop.counted",
-                "INSERT INTO shop.child SELECT NULLIF(c, 1) FROM shop.counted",
-                "ANALYZE TABLE shop.a, shop.counted, shop.parent, shop.child",
-            ])
-            .await?;
-        fixture.load_first();
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        assert_same_rows(&fixture, INDEXES, INDEXES).await?;
-        assert_eq!(
-            count_in_log(&fixture, CREATING_INDEXES_LOG)?,
-            2,
-            "only `a` and `counted` have deferred indexes; an empty table is created with its indexes"
-        );
-        fixture
-            .source
-            .run(&["ALTER TABLE shop.a DROP KEY v", "INSERT INTO shop.a VALUES (3, 3, 'e', 'f')"])
-            .await?;
-        fixture.wait_caught_up().await?;
-        assert_same_rows(&fixture, INDEXES, INDEXES).await?;
-        assert_same_rows(&fixture, "SELECT * FROM shop.a", "SELECT * FROM shop.a").await?;
-    }
-    Ok(())
-}
-
 /// Kills the worker before the target creates the indexes, and after it has created them but before that is
 /// recorded.
 #[tokio::test(flavor = "multi_thread")]
@@ -114,4 +73,49 @@ async fn a_target_that_cannot_sort_copies_the_table() -> Result<()> {
     assert_eq!(count_in_log(&fixture, "retrying with ALGORITHM=COPY")?, 1);
     assert_same_rows(&fixture, INDEXES, INDEXES).await?;
     assert_same_rows(&fixture, KEYED, KEYED).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_loaded_table_has_the_indexes_of_its_source() -> Result<()> {
+        for source in Flavor::ALL {
+            let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, true).await?;
+            fixture
+                .source
+                .run(&[
+                    "CREATE DATABASE shop",
+                    "CREATE TABLE shop.a (id INT PRIMARY KEY, v INT, w VARCHAR(20), t TEXT, KEY v (v), UNIQUE u (w, id), \
+                     FULLTEXT f (t), KEY w (w(5), v DESC))",
+                    "CREATE TABLE shop.counted (c INT AUTO_INCREMENT, v INT, KEY c (c), KEY v (v))",
+                    "CREATE TABLE shop.empty (v INT, KEY v (v))",
+                    // A foreign key needs an index on both tables.
+                    "CREATE TABLE shop.parent (id INT PRIMARY KEY, v INT, KEY v (v))",
+                    "CREATE TABLE shop.child (p INT, KEY p (p), FOREIGN KEY (p) REFERENCES parent (id))",
+                    "INSERT INTO shop.counted (v) SELECT 1 FROM information_schema.COLLATIONS a, information_schema.COLLATIONS b LIMIT 5000",
+                    "INSERT INTO shop.a SELECT -c, c, 'a', 'b' FROM shop.counted",
+                    "INSERT INTO shop.parent SELECT c, 1 FROM shop.counted",
+                    "INSERT INTO shop.child SELECT NULLIF(c, 1) FROM shop.counted",
+                    "ANALYZE TABLE shop.a, shop.counted, shop.parent, shop.child",
+                ])
+                .await?;
+            fixture.load_first();
+            let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+            assert_same_rows(&fixture, INDEXES, INDEXES).await?;
+            assert_eq!(
+                count_in_log(&fixture, CREATING_INDEXES_LOG)?,
+                2,
+                "only `a` and `counted` have deferred indexes; an empty table is created with its indexes"
+            );
+            fixture
+                .source
+                .run(&["ALTER TABLE shop.a DROP KEY v", "INSERT INTO shop.a VALUES (3, 3, 'e', 'f')"])
+                .await?;
+            fixture.wait_caught_up().await?;
+            assert_same_rows(&fixture, INDEXES, INDEXES).await?;
+            assert_same_rows(&fixture, "SELECT * FROM shop.a", "SELECT * FROM shop.a").await?;
+        }
+        Ok(())
+    }
 }

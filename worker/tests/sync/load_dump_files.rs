@@ -40,11 +40,6 @@ async fn a_dump_is_loaded_and_followed(source: Flavor, target: Flavor) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dump_of_mariadb_is_loaded_and_followed() -> Result<()> {
-    a_dump_is_loaded_and_followed(Flavor::MariaDb, Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
     a_dump_is_loaded_and_followed(Flavor::MySql, Flavor::MySql).await
 }
@@ -132,4 +127,13 @@ async fn mydumper_files_are_loaded_exactly_once() -> Result<()> {
     leader.wait_for_stage(Stage::Finished).await?;
     assert_eq!(query_rows(&fixture.target, "SELECT id FROM store.k").await?.len(), 0);
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dump_of_mariadb_is_loaded_and_followed() -> Result<()> {
+        a_dump_is_loaded_and_followed(Flavor::MariaDb, Flavor::MariaDb).await
+    }
 }

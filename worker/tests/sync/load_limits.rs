@@ -23,24 +23,6 @@ async fn limit_history_length(fixture: &mut WorkerFixture) -> Result<()> {
     fixture.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
 }
 
-/// At one row per second the load would take hours.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_limit_is_changed_while_the_load_runs() -> Result<()> {
-    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
-    set_load_limits(&mut fixture, "max-rows-per-second: 1");
-    let leader = assign_task(&fixture, 1).await?;
-    let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-    let seen = leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
-    assert_eq!(seen.unit, "Load");
-    assert!(seen.load.is_some_and(|l| l.rows_done < u64::from(ROWS)));
-    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
-    wait_for_sync_unit(&leader).await?;
-    let log = std::fs::read_to_string(fixture.log_path())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
-    assert_same_rows(&fixture, KEYED, KEYED).await?;
-    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
-}
-
 /// Open connections survive a password change, so a load that only throttled itself would never report the
 /// error.
 #[tokio::test(flavor = "multi_thread")]
@@ -176,4 +158,26 @@ async fn definitions_of_many_tables_fit_into_a_small_packet() -> Result<()> {
         .await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT id, v FROM shop.t7", "SELECT id, v FROM shop.t7").await
+}
+
+mod smoke {
+    use super::*;
+
+    /// At one row per second the load would take hours.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_limit_is_changed_while_the_load_runs() -> Result<()> {
+        let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
+        set_load_limits(&mut fixture, "max-rows-per-second: 1");
+        let leader = assign_task(&fixture, 1).await?;
+        let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
+        let seen = leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
+        assert_eq!(seen.unit, "Load");
+        assert!(seen.load.is_some_and(|l| l.rows_done < u64::from(ROWS)));
+        leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+        wait_for_sync_unit(&leader).await?;
+        let log = std::fs::read_to_string(fixture.log_path())?;
+        assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
+        assert_same_rows(&fixture, KEYED, KEYED).await?;
+        assert_same_rows(&fixture, KEYLESS, KEYLESS).await
+    }
 }

@@ -140,11 +140,6 @@ async fn ghost_on_mysql() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ghost_on_mariadb() -> Result<()> {
-    assert_ghost_changes_replicate(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn ghost_by_position() -> Result<()> {
     assert_ghost_changes_replicate(Flavor::MySql, false).await
 }
@@ -300,4 +295,13 @@ async fn mariadb_killed_at_every_step() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_by_position() -> Result<()> {
     kill_at_every_step(Flavor::MariaDb, false).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ghost_on_mariadb() -> Result<()> {
+        assert_ghost_changes_replicate(Flavor::MariaDb, true).await
+    }
 }

@@ -147,11 +147,6 @@ async fn assert_skip_outlives_operator(source: Flavor, gtid: bool) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
-    assert_skip_outlives_operator(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
     assert_skip_outlives_operator(Flavor::MariaDb, false).await
 }
@@ -389,4 +384,13 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         .await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
+        assert_skip_outlives_operator(Flavor::MariaDb, true).await
+    }
 }

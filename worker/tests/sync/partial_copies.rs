@@ -38,38 +38,6 @@ async fn copied_tables(fixture: &WorkerFixture) -> Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_load_copies_only_the_selected_tables_and_rows() -> Result<()> {
-    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    fixture.source.run(&TABLES).await?;
-    fixture.load_only();
-    let leader = fixture.leader(1).await?;
-    leader.assign(Vec::new()).await?;
-    for (epoch, block, expected) in [
-        (1, "where: 'id > 1', extra-args: '-B shop'", vec!["shop.a '2' '30'", "shop.tmp_b "]),
-        (
-            2,
-            "extra-args: \"-f '*.*,!shop.tmp_*' --where 'id < 3 -- few'\"",
-            vec!["log.c '1'", "shop.a '1' '2'"],
-        ),
-        (3, "chunk-filesize: 0, extra-args: '-T log.c'", vec!["log.c '1' '30'"]),
-        (4, "extra-args: '--tables-list=log.c,shop.tmp_b'", vec!["log.c '1' '30'", "shop.tmp_b "]),
-        (5, "extra-args: '--filter shop.a'", vec!["shop.a '1' '2' '30'"]),
-    ] {
-        fixture.target.run(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS log"]).await?;
-        fixture.set_rules("    mydumper-config-name: some\n", &format!("mydumpers:\n  some: {{{block}}}\n"));
-        fixture.recreate_task(&leader, epoch, |s| s.remove_meta = true).await?;
-        leader.wait_for_stage(Stage::Finished).await?;
-        assert_eq!(copied_tables(&fixture).await?, expected, "{block}");
-    }
-    fixture.set_rules("    mydumper: {where: 'nobody = 1'}\n", "");
-    fixture.recreate_task(&leader, 6, |s| s.remove_meta = true).await?;
-    let seen =
-        leader.wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty()).await?;
-    assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_subset_is_dumped_to_and_loaded_from_the_configured_directory() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture.source.run(&TABLES).await?;
@@ -163,4 +131,41 @@ async fn a_time_zone_that_the_target_does_not_know_is_named() -> Result<()> {
     let message = wait_for_error_text(&leader, 20008).await?;
     assert!(message.contains("Mars/Olympus") && message.contains("mysql_tzinfo_to_sql"), "{message}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_load_copies_only_the_selected_tables_and_rows() -> Result<()> {
+        let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+        fixture.source.run(&TABLES).await?;
+        fixture.load_only();
+        let leader = fixture.leader(1).await?;
+        leader.assign(Vec::new()).await?;
+        for (epoch, block, expected) in [
+            (1, "where: 'id > 1', extra-args: '-B shop'", vec!["shop.a '2' '30'", "shop.tmp_b "]),
+            (
+                2,
+                "extra-args: \"-f '*.*,!shop.tmp_*' --where 'id < 3 -- few'\"",
+                vec!["log.c '1'", "shop.a '1' '2'"],
+            ),
+            (3, "chunk-filesize: 0, extra-args: '-T log.c'", vec!["log.c '1' '30'"]),
+            (4, "extra-args: '--tables-list=log.c,shop.tmp_b'", vec!["log.c '1' '30'", "shop.tmp_b "]),
+            (5, "extra-args: '--filter shop.a'", vec!["shop.a '1' '2' '30'"]),
+        ] {
+            fixture.target.run(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS log"]).await?;
+            fixture
+                .set_rules("    mydumper-config-name: some\n", &format!("mydumpers:\n  some: {{{block}}}\n"));
+            fixture.recreate_task(&leader, epoch, |s| s.remove_meta = true).await?;
+            leader.wait_for_stage(Stage::Finished).await?;
+            assert_eq!(copied_tables(&fixture).await?, expected, "{block}");
+        }
+        fixture.set_rules("    mydumper: {where: 'nobody = 1'}\n", "");
+        fixture.recreate_task(&leader, 6, |s| s.remove_meta = true).await?;
+        let seen =
+            leader.wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty()).await?;
+        assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
+        Ok(())
+    }
 }

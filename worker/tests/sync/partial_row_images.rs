@@ -94,11 +94,6 @@ async fn mysql_noblob() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_minimal() -> Result<()> {
-    replicate_partial_images(Flavor::MariaDb, "MINIMAL", false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_noblob() -> Result<()> {
     replicate_partial_images(Flavor::MariaDb, "NOBLOB", false).await
 }
@@ -166,4 +161,13 @@ async fn merged_tables_need_full_row_images() -> Result<()> {
     fixture.target.run(&["CREATE TABLE shop.m (id INT PRIMARY KEY, v INT)"]).await?;
     fixture.mark_start().await?;
     assert_image_rejected(fixture, &["INSERT INTO shop.s1 VALUES (1, 1)", "DELETE FROM shop.s1"], "v").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_minimal() -> Result<()> {
+        replicate_partial_images(Flavor::MariaDb, "MINIMAL", false).await
+    }
 }

@@ -38,11 +38,6 @@ async fn check_misconfigured_source(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_misconfigured_mysql_source_is_reported() -> Result<()> {
-    check_misconfigured_source(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_misconfigured_mariadb_source_is_reported() -> Result<()> {
     check_misconfigured_source(Flavor::MariaDb).await
 }
@@ -257,4 +252,13 @@ async fn a_mysql_target_account_without_references_is_reported() -> Result<()> {
         assert_eq!(item.message.contains("lacks REFERENCES"), target == Flavor::MySql, "{item:?}");
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_misconfigured_mysql_source_is_reported() -> Result<()> {
+        check_misconfigured_source(Flavor::MySql).await
+    }
 }

@@ -143,11 +143,6 @@ async fn assert_relay_feeds_task(source: Flavor, gtid: bool) -> Result<()> {
     assert_relay_files_identical(&fixture, &leader).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_relay_feeds_its_tasks() -> Result<()> {
-    assert_relay_feeds_task(Flavor::MariaDb, true).await
-}
-
 /// MariaDB omits the transactions before the start GTID. If the relay log returned them after a switch, they would
 /// look like GTIDs that are out of order.
 #[tokio::test(flavor = "multi_thread")]
@@ -441,4 +436,13 @@ async fn the_relay_log_starts_at_the_configured_file() -> Result<()> {
     let folder = relay_dir(&fixture, &wait_for_relay_caught_up(&fixture, &leader).await?);
     assert!(folder.join("binlog.000002").exists() && !folder.join("binlog.000001").exists());
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_gtid_relay_feeds_its_tasks() -> Result<()> {
+        assert_relay_feeds_task(Flavor::MariaDb, true).await
+    }
 }

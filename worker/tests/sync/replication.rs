@@ -92,11 +92,6 @@ async fn mysql_84_to_80_with_gtids() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_57_to_84_by_position() -> Result<()> {
-    replicate_all_types(pairs::MYSQL_57_TO_84, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_mariadb_by_position() -> Result<()> {
     replicate_all_types(pairs::MYSQL_80_TO_MARIADB, false).await
 }
@@ -104,40 +99,6 @@ async fn mysql_80_to_mariadb_by_position() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_80_by_position() -> Result<()> {
     replicate_all_types(pairs::MARIADB_TO_80, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn filters_and_routes() -> Result<()> {
-    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    fixture.set_rules(
-        "    block-allow-list: only\n    route-rules: [move]\n",
-        "block-allow-list:\n  only:\n    do-dbs: [shop, marker]\n    ignore-tables:\n      - {db-name: shop, tbl-name: secret*}\n\
-         routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: all_orders\n",
-    );
-    fixture.target.run(&["CREATE DATABASE archive"]).await?;
-    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-    fixture
-        .source
-        .run(&[
-            "CREATE DATABASE shop",
-            "CREATE DATABASE other",
-            "CREATE TABLE shop.orders (id INT PRIMARY KEY, v INT)",
-            "CREATE TABLE shop.secret_a (id INT PRIMARY KEY)",
-            "CREATE TABLE shop.plain (id INT PRIMARY KEY)",
-            "CREATE TABLE other.t (id INT PRIMARY KEY)",
-            "BEGIN; INSERT INTO shop.orders VALUES (1, 1), (2, 2); INSERT INTO shop.secret_a VALUES (1); INSERT INTO \
-             shop.plain VALUES (7); INSERT INTO other.t VALUES (1); COMMIT",
-            "ALTER TABLE shop.orders ADD COLUMN w INT",
-            "UPDATE shop.orders SET w = v",
-        ])
-        .await?;
-    fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, "SELECT * FROM shop.orders", "SELECT * FROM archive.all_orders").await?;
-    assert_same_rows(&fixture, "SELECT * FROM shop.plain", "SELECT * FROM shop.plain").await?;
-    let hidden = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'secret%' OR TABLE_SCHEMA = 'other' \
-                  OR (TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'orders')";
-    assert!(crate::fixture::query_rows(&fixture.target, hidden).await?.is_empty());
-    Ok(())
 }
 
 const RESUMED_AT_POSITION_LOG: &str = "reading the binlog from the last applied position";
@@ -204,4 +165,47 @@ async fn pause_and_resume_keep_every_row() -> Result<()> {
     leader.wait_for_stage(Stage::Running).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_to_84_by_position() -> Result<()> {
+        replicate_all_types(pairs::MYSQL_57_TO_84, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn filters_and_routes() -> Result<()> {
+        let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+        fixture.set_rules(
+            "    block-allow-list: only\n    route-rules: [move]\n",
+            "block-allow-list:\n  only:\n    do-dbs: [shop, marker]\n    ignore-tables:\n      - {db-name: shop, tbl-name: secret*}\n\
+             routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: all_orders\n",
+        );
+        fixture.target.run(&["CREATE DATABASE archive"]).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
+            .source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE DATABASE other",
+                "CREATE TABLE shop.orders (id INT PRIMARY KEY, v INT)",
+                "CREATE TABLE shop.secret_a (id INT PRIMARY KEY)",
+                "CREATE TABLE shop.plain (id INT PRIMARY KEY)",
+                "CREATE TABLE other.t (id INT PRIMARY KEY)",
+                "BEGIN; INSERT INTO shop.orders VALUES (1, 1), (2, 2); INSERT INTO shop.secret_a VALUES (1); INSERT INTO \
+                 shop.plain VALUES (7); INSERT INTO other.t VALUES (1); COMMIT",
+                "ALTER TABLE shop.orders ADD COLUMN w INT",
+                "UPDATE shop.orders SET w = v",
+            ])
+            .await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.orders", "SELECT * FROM archive.all_orders").await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.plain", "SELECT * FROM shop.plain").await?;
+        let hidden = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'secret%' OR TABLE_SCHEMA = 'other' \
+                      OR (TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'orders')";
+        assert!(crate::fixture::query_rows(&fixture.target, hidden).await?.is_empty());
+        Ok(())
+    }
 }

@@ -44,19 +44,6 @@ async fn overlapping_fixture(flavor: Flavor, target: Flavor, syncer: &str) -> Re
     Ok(fixture)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()> {
-    for (source, target) in [(Flavor::MySql, Flavor::MariaDb), (Flavor::MariaDb, Flavor::MySql)] {
-        // A missing row must not pause the task either, even with `strict`.
-        let fixture = overlapping_fixture(source, target, "safe-mode: true\n    strict: true").await?;
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.wait_caught_up().await?;
-        assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        assert!(std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
-    }
-    Ok(())
-}
-
 /// Covers binary keys, prefix keys and text keys that are not UTF-8.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_found_by_binary_keys() -> Result<()> {
@@ -264,4 +251,21 @@ async fn replaying_a_partial_row_image_as_full_is_detected() -> Result<()> {
     let (source, target) = (rows(&fixture.source).await?, rows(&fixture.target).await?);
     assert_ne!(source, target, "the column should be lost");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()> {
+        for (source, target) in [(Flavor::MySql, Flavor::MariaDb), (Flavor::MariaDb, Flavor::MySql)] {
+            // A missing row must not pause the task either, even with `strict`.
+            let fixture = overlapping_fixture(source, target, "safe-mode: true\n    strict: true").await?;
+            let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+            fixture.wait_caught_up().await?;
+            assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+            assert!(std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
+        }
+        Ok(())
+    }
 }

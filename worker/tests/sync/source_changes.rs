@@ -85,11 +85,6 @@ async fn assert_reset_stops_task(source: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_reset_with_more_transactions_by_gtid() -> Result<()> {
-    assert_reset_stops_task(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_reset_with_more_transactions_by_position() -> Result<()> {
     assert_reset_stops_task(Flavor::MariaDb, false).await
 }
@@ -327,4 +322,13 @@ async fn gtids_without_strict_mode_are_used_until_they_are_out_of_order() -> Res
         .await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_reset_with_more_transactions_by_gtid() -> Result<()> {
+        assert_reset_stops_task(Flavor::MariaDb, true).await
+    }
 }

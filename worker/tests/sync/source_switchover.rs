@@ -159,11 +159,6 @@ async fn switch_to_replica(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_switched_to_a_replica_with_another_order() -> Result<()> {
-    switch_to_replica(Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_switched_to_a_replica_with_another_order() -> Result<()> {
     switch_to_replica(Flavor::MySql).await
 }
@@ -236,4 +231,13 @@ async fn an_unrelated_server_with_the_same_gtids_is_rejected() -> Result<()> {
     let message = crate::source_changes::wait_for_error_text(&leader, 51008).await?;
     assert!(message.contains("differs from the transaction with that GTID"), "{message}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_switched_to_a_replica_with_another_order() -> Result<()> {
+        switch_to_replica(Flavor::MariaDb).await
+    }
 }

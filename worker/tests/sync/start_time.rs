@@ -32,66 +32,6 @@ pub async fn query_at_next_second(fixture: &WorkerFixture, sql: &str) -> Result<
     Ok(text)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Result<()> {
-    for (flavor, gtid, sql) in [
-        (Flavor::MySql, true, "SELECT CAST(NOW() AS CHAR)"),
-        (Flavor::MySql, false, "SELECT CONCAT(REPLACE(CAST(UTC_TIMESTAMP() AS CHAR), ' ', 'T'), 'Z')"),
-        (
-            Flavor::MariaDb,
-            true,
-            "SELECT CONCAT(CAST(UTC_TIMESTAMP() + INTERVAL 90 MINUTE AS CHAR), '+01:30')",
-        ),
-    ] {
-        let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
-        let tables = &["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
-        fixture.source.run(tables).await?;
-        fixture.target.run(tables).await?;
-        let sequence: [&[&str]; 4] = [
-            &["INSERT INTO shop.t VALUES (1)", "FLUSH BINARY LOGS"],
-            &["INSERT INTO shop.t VALUES (2)"],
-            &["INSERT INTO shop.t VALUES (3)", "FLUSH BINARY LOGS"],
-            &["INSERT INTO shop.t VALUES (4)"],
-        ];
-        let mut moments = Vec::new();
-        for statements in sequence {
-            moments.push(query_at_next_second(&fixture, sql).await?);
-            fixture.source.run(statements).await?;
-        }
-        let leader = fixture.leader(1).await?;
-        leader.assign(Vec::new()).await?;
-        // The target already has a row of the range. The position in the task configuration is ignored.
-        for (epoch, from) in [(1, 3), (2, 2), (3, 4)] {
-            fixture.target.run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"]).await?;
-            let moment = moments[from - 1].clone();
-            fixture.recreate_task(&leader, epoch, |s| s.start_time = moment).await?;
-            leader
-                .wait_for_subtask("the task runs", TIMEOUT, |s| {
-                    s.stage() == Stage::Running && s.unit == "Sync"
-                })
-                .await?;
-            fixture.wait_caught_up().await?;
-            let actual = query_rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
-            let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
-            assert_eq!(actual, expected, "{flavor:?} from {from}");
-        }
-        // A resumed task uses its checkpoint instead of searching for the start time again.
-        fixture.target.run(&["DELETE FROM shop.t"]).await?;
-        fixture.pause(&leader).await?;
-        fixture.resume(&leader).await?;
-        fixture.wait_caught_up().await?;
-        assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
-        for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
-            fixture.recreate_task(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
-            let seen = leader
-                .wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty())
-                .await?;
-            assert_eq!(seen.errors[0].code, code, "{seen:?}");
-        }
-    }
-    Ok(())
-}
-
 /// Asserts that a start time before the oldest binlog is rejected. The target would otherwise silently lack
 /// the purged changes.
 async fn assert_purged_start_time_rejected(flavor: Flavor) -> Result<()> {
@@ -143,4 +83,71 @@ async fn a_start_time_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_time_before_all_binlogs_of_a_mysql_source() -> Result<()> {
     assert_purged_start_time_rejected(Flavor::MySql).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_stream_starts_with_the_first_transaction_at_the_start_time() -> Result<()> {
+        for (flavor, gtid, sql) in [
+            (Flavor::MySql, true, "SELECT CAST(NOW() AS CHAR)"),
+            (Flavor::MySql, false, "SELECT CONCAT(REPLACE(CAST(UTC_TIMESTAMP() AS CHAR), ' ', 'T'), 'Z')"),
+            (
+                Flavor::MariaDb,
+                true,
+                "SELECT CONCAT(CAST(UTC_TIMESTAMP() + INTERVAL 90 MINUTE AS CHAR), '+01:30')",
+            ),
+        ] {
+            let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+            let tables = &["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
+            fixture.source.run(tables).await?;
+            fixture.target.run(tables).await?;
+            let sequence: [&[&str]; 4] = [
+                &["INSERT INTO shop.t VALUES (1)", "FLUSH BINARY LOGS"],
+                &["INSERT INTO shop.t VALUES (2)"],
+                &["INSERT INTO shop.t VALUES (3)", "FLUSH BINARY LOGS"],
+                &["INSERT INTO shop.t VALUES (4)"],
+            ];
+            let mut moments = Vec::new();
+            for statements in sequence {
+                moments.push(query_at_next_second(&fixture, sql).await?);
+                fixture.source.run(statements).await?;
+            }
+            let leader = fixture.leader(1).await?;
+            leader.assign(Vec::new()).await?;
+            // The target already has a row of the range. The position in the task configuration is ignored.
+            for (epoch, from) in [(1, 3), (2, 2), (3, 4)] {
+                fixture
+                    .target
+                    .run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"])
+                    .await?;
+                let moment = moments[from - 1].clone();
+                fixture.recreate_task(&leader, epoch, |s| s.start_time = moment).await?;
+                leader
+                    .wait_for_subtask("the task runs", TIMEOUT, |s| {
+                        s.stage() == Stage::Running && s.unit == "Sync"
+                    })
+                    .await?;
+                fixture.wait_caught_up().await?;
+                let actual = query_rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
+                let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
+                assert_eq!(actual, expected, "{flavor:?} from {from}");
+            }
+            // A resumed task uses its checkpoint instead of searching for the start time again.
+            fixture.target.run(&["DELETE FROM shop.t"]).await?;
+            fixture.pause(&leader).await?;
+            fixture.resume(&leader).await?;
+            fixture.wait_caught_up().await?;
+            assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+            for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
+                fixture.recreate_task(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
+                let seen = leader
+                    .wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty())
+                    .await?;
+                assert_eq!(seen.errors[0].code, code, "{seen:?}");
+            }
+        }
+        Ok(())
+    }
 }

@@ -135,49 +135,6 @@ async fn fixture_with((source, target): Pair, tables: &[&str]) -> Result<WorkerF
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pre_check_names_triggers_and_enabled_events() -> Result<()> {
-    for pair in [MARIADB_TO_MARIADB, MYSQL_57_TO_80, MYSQL_80_TO_57] {
-        let mut fixture = fixture_with(pair, &TABLE).await?;
-        let event = |name: &str, state: &str, table: &str| {
-            format!(
-                "CREATE EVENT {name} ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY {state} DO DELETE FROM {table}"
-            )
-        };
-        fixture
-            .target
-            .run(&[
-                "CREATE DATABASE jobs",
-                "CREATE TABLE shop.own (v INT)",
-                "CREATE TRIGGER shop.harmless BEFORE INSERT ON shop.own FOR EACH ROW SET NEW.v = 1",
-                &event("shop.disabled", "DISABLE", "t"),
-                &event("jobs.unrelated", "ENABLE", "jobs.t"),
-            ])
-            .await?;
-        for item in ["target_triggers", "target_events", "catalog_visibility"] {
-            assert_passes(&fixture, item).await?;
-        }
-        fixture
-            .target
-            .run(&[
-                DOUBLING_TRIGGER,
-                &event("shop.inside", "ENABLE", "t"),
-                &event("jobs.outside", "ENABLE", "shop.t"),
-            ])
-            .await?;
-        let item =
-            assert_item(&fixture, "target_triggers", "failure", &["`shop`.`twice` on `shop`.`t`"]).await?;
-        assert_eq!(item.error.context("no error")?.code, 51102);
-        assert_item(&fixture, "target_events", "failure", &["`jobs`.`outside`, `shop`.`inside`"]).await?;
-
-        fixture.set_rules("", "ignore-checking-items: [target_triggers, target_events]\n");
-        assert_item(&fixture, "target_triggers", "warning", &["twice"]).await?;
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        wait_for_synced(&fixture).await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_load_writes_no_row_into_a_routed_table_with_a_trigger() -> Result<()> {
     let mut fixture = fixture_with(MARIADB_TO_MARIADB, &TABLE).await?;
     fixture
@@ -438,4 +395,51 @@ async fn an_upgraded_task_reports_a_lost_cascade_and_keeps_running() -> Result<(
     fixture.wait_caught_up().await?;
     wait_for_finding(&leader, "DELETE on `shop`.`p`").await?;
     assert_item(&fixture, "foreign_key_cascades", "warning", &["is excluded"]).await.map(drop)
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_pre_check_names_triggers_and_enabled_events() -> Result<()> {
+        for pair in [MARIADB_TO_MARIADB, MYSQL_57_TO_80, MYSQL_80_TO_57] {
+            let mut fixture = fixture_with(pair, &TABLE).await?;
+            let event = |name: &str, state: &str, table: &str| {
+                format!(
+                    "CREATE EVENT {name} ON SCHEDULE EVERY 1 DAY STARTS NOW() + INTERVAL 1 DAY {state} DO DELETE FROM {table}"
+                )
+            };
+            fixture
+                .target
+                .run(&[
+                    "CREATE DATABASE jobs",
+                    "CREATE TABLE shop.own (v INT)",
+                    "CREATE TRIGGER shop.harmless BEFORE INSERT ON shop.own FOR EACH ROW SET NEW.v = 1",
+                    &event("shop.disabled", "DISABLE", "t"),
+                    &event("jobs.unrelated", "ENABLE", "jobs.t"),
+                ])
+                .await?;
+            for item in ["target_triggers", "target_events", "catalog_visibility"] {
+                assert_passes(&fixture, item).await?;
+            }
+            fixture
+                .target
+                .run(&[
+                    DOUBLING_TRIGGER,
+                    &event("shop.inside", "ENABLE", "t"),
+                    &event("jobs.outside", "ENABLE", "shop.t"),
+                ])
+                .await?;
+            let item = assert_item(&fixture, "target_triggers", "failure", &["`shop`.`twice` on `shop`.`t`"])
+                .await?;
+            assert_eq!(item.error.context("no error")?.code, 51102);
+            assert_item(&fixture, "target_events", "failure", &["`jobs`.`outside`, `shop`.`inside`"]).await?;
+
+            fixture.set_rules("", "ignore-checking-items: [target_triggers, target_events]\n");
+            assert_item(&fixture, "target_triggers", "warning", &["twice"]).await?;
+            let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+            wait_for_synced(&fixture).await?;
+        }
+        Ok(())
+    }
 }

@@ -57,11 +57,6 @@ async fn mysql_is_loaded_and_followed_over_tls() -> Result<()> {
     load_and_sync(Flavor::MySql, Flavor::MariaDb).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_is_loaded_and_followed_over_tls() -> Result<()> {
-    load_and_sync(Flavor::MariaDb, Flavor::MySql).await
-}
-
 /// The pre-check detects each misconfiguration and explains what to change.
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_misconfigurations_are_explained() -> Result<()> {
@@ -104,4 +99,13 @@ async fn tls_misconfigurations_are_explained() -> Result<()> {
         leader.wait_for_subtask("the task stops", CATCH_UP_TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", stopped.errors).contains("the server offers no TLS"), "{stopped:?}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_is_loaded_and_followed_over_tls() -> Result<()> {
+        load_and_sync(Flavor::MariaDb, Flavor::MySql).await
+    }
 }

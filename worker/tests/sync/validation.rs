@@ -160,11 +160,6 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_on_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
-    altered_rows_are_found(pairs::MARIADB_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn rows_altered_on_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
     altered_rows_are_found(pairs::MYSQL_57_TO_84).await
 }
@@ -255,4 +250,13 @@ async fn tables_that_cannot_be_compared_are_named() -> Result<()> {
     assert!(!table("`shop`.`t`").stopped && table("`shop`.`t`").message.is_empty(), "{done:?}");
     assert_eq!(done.errors_new, 0);
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_altered_on_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
+        altered_rows_are_found(pairs::MARIADB_TO_MARIADB).await
+    }
 }

@@ -159,31 +159,6 @@ async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<(
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
-    for server in [MariaDb, MySql57, MySql84] {
-        let fixture = shop_fixture(server, MariaDb).await?;
-        fixture.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
-        assert_passes(&fixture, "other_objects").await?;
-        fixture
-            .source
-            .run(&[
-                "CREATE VIEW shop.v AS SELECT * FROM shop.a",
-                "CREATE TRIGGER shop.tr BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0",
-                "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1",
-                "CREATE PROCEDURE shop.p() SELECT 1",
-                "CREATE EVENT shop.e ON SCHEDULE EVERY 1 DAY DISABLE DO DELETE FROM shop.a",
-            ])
-            .await?;
-        let list = "views `shop`.`v`; triggers `shop`.`tr`; stored routines `shop`.`f`, `shop`.`p`; events `shop`.`e`";
-        assert_item(&fixture, "other_objects", "warning", &[list]).await?;
-        let found = doctor(&fixture).await?;
-        let listed = found.iter().find(|finding| finding.kind == "other-objects").context("not listed")?;
-        assert!(listed.summary.contains(list) && listed.severity() == Severity::Notice, "{listed:?}");
-    }
-    Ok(())
-}
-
 const HEARTBEAT: [&str; 2] = ["CREATE DATABASE other", "CREATE TABLE other.hb (id INT)"];
 const STATEMENT_FORMAT: &str = "SET SESSION binlog_format = STATEMENT";
 
@@ -315,4 +290,34 @@ async fn the_pre_check_names_the_privileges_that_only_some_loads_need() -> Resul
     run_unlogged(&fixture.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
     assert_passes(&fixture, "dump_privilege").await?;
     fixture.start_sync(1, 1, MetaStage::MetaNone).await.map(drop)
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
+        for server in [MariaDb, MySql57, MySql84] {
+            let fixture = shop_fixture(server, MariaDb).await?;
+            fixture.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
+            assert_passes(&fixture, "other_objects").await?;
+            fixture
+                .source
+                .run(&[
+                    "CREATE VIEW shop.v AS SELECT * FROM shop.a",
+                    "CREATE TRIGGER shop.tr BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0",
+                    "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1",
+                    "CREATE PROCEDURE shop.p() SELECT 1",
+                    "CREATE EVENT shop.e ON SCHEDULE EVERY 1 DAY DISABLE DO DELETE FROM shop.a",
+                ])
+                .await?;
+            let list = "views `shop`.`v`; triggers `shop`.`tr`; stored routines `shop`.`f`, `shop`.`p`; events `shop`.`e`";
+            assert_item(&fixture, "other_objects", "warning", &[list]).await?;
+            let found = doctor(&fixture).await?;
+            let listed =
+                found.iter().find(|finding| finding.kind == "other-objects").context("not listed")?;
+            assert!(listed.summary.contains(list) && listed.severity() == Severity::Notice, "{listed:?}");
+        }
+        Ok(())
+    }
 }

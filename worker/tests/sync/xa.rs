@@ -166,11 +166,6 @@ async fn mysql_position_xa_decided_after_restarts() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_xa_decided_after_restarts() -> Result<()> {
-    decided_after_restarts(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_xa_decided_after_restarts() -> Result<()> {
     decided_after_restarts(Flavor::MariaDb, false).await
 }
@@ -237,4 +232,13 @@ async fn committing_a_transaction_prepared_before_the_start_stops_the_task() -> 
     assert!(error.message.contains("X'6561726c79',X'',1"), "{error:?}");
     assert!(error.workaround.contains("dmctl binlog skip t1"), "{error:?}");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_gtid_xa_decided_after_restarts() -> Result<()> {
+        decided_after_restarts(Flavor::MariaDb, true).await
+    }
 }

@@ -29,11 +29,6 @@ impl StoreBuilder<TypeConfig, LogStore, AppliedState<Ledger>, Guard> for Builder
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openraft_storage_suite_passes() {
-    Suite::test_all(Builder).await.unwrap();
-}
-
 pub fn entry(term: u64, index: u64, bytes: usize) -> Entry {
     Entry { log_id: log_id(term, index), payload: EntryPayload::Normal(Command(vec![index as u8; bytes])) }
 }
@@ -114,4 +109,13 @@ async fn entries_found_at_a_start_may_not_be_lost_later() {
     let dir = DataDir::open(&path, "m1").unwrap();
     let refused = LogStore::open(&dir, FatalFlag::new()).map(drop).unwrap_err();
     assert!(refused.to_string().contains("entry 19 was acknowledged"), "{refused}");
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn openraft_storage_suite_passes() {
+        Suite::test_all(Builder).await.unwrap();
+    }
 }

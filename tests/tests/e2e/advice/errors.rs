@@ -153,7 +153,11 @@ async fn advice_fixes_revoked_privileges_and_a_purged_binlog() -> Result<()> {
     purged_binlog(&migration).await
 }
 
-#[tokio::test]
-async fn advice_fixes_conflicts_on_the_target() -> Result<()> {
-    Box::pin(target_conflicts(&start(pairs::MARIADB_TO_MARIADB).await?)).await
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn advice_fixes_conflicts_on_the_target() -> Result<()> {
+        Box::pin(target_conflicts(&start(pairs::MARIADB_TO_MARIADB).await?)).await
+    }
 }

@@ -127,27 +127,6 @@ async fn mysql_57_to_80_there_and_back_without_gtids() -> Result<()> {
     .await
 }
 
-/// The accounts have the privileges of the master user of Amazon RDS, which kills sessions through a procedure.
-#[tokio::test]
-async fn managed_mysql_80_to_84_there_and_back_without_super() -> Result<()> {
-    let privileges = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, RELOAD, PROCESS, REFERENCES, INDEX, ALTER, SHOW DATABASES, \
-        CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, REPLICATION SLAVE, REPLICATION CLIENT, CREATE VIEW, SHOW VIEW, \
-        CREATE ROUTINE, ALTER ROUTINE, CREATE USER, EVENT, TRIGGER";
-    with_migration(between(pairs::MYSQL_80_TO_84), async |m| {
-        for (server, user, definers) in
-            [(&m.source, "dm_source", "SET_USER_ID"), (&m.target, "dm_target", "SET_ANY_DEFINER")]
-        {
-            let grant = format!("GRANT {privileges}, {definers} ON *.* TO {user} WITH GRANT OPTION");
-            server.run(&[&grant, "CREATE PROCEDURE mysql.rds_kill(thread BIGINT) KILL thread"]).await?;
-        }
-        m.start_task().await?;
-        there_and_back(m).await?;
-        ensure!(value::<u8>(&m.source, "SELECT @@read_only").await? == 0);
-        Ok(())
-    })
-    .await
-}
-
 #[tokio::test]
 async fn switched_task_never_runs_again() -> Result<()> {
     with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
@@ -228,4 +207,29 @@ async fn event_that_falls_due_while_it_is_disabled_stays_disabled() -> Result<()
         Ok(())
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    /// The accounts have the privileges of the master user of Amazon RDS, which kills sessions through a procedure.
+    #[tokio::test]
+    async fn managed_mysql_80_to_84_there_and_back_without_super() -> Result<()> {
+        let privileges = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, RELOAD, PROCESS, REFERENCES, INDEX, ALTER, SHOW DATABASES, \
+            CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, REPLICATION SLAVE, REPLICATION CLIENT, CREATE VIEW, SHOW VIEW, \
+            CREATE ROUTINE, ALTER ROUTINE, CREATE USER, EVENT, TRIGGER";
+        with_migration(between(pairs::MYSQL_80_TO_84), async |m| {
+            for (server, user, definers) in
+                [(&m.source, "dm_source", "SET_USER_ID"), (&m.target, "dm_target", "SET_ANY_DEFINER")]
+            {
+                let grant = format!("GRANT {privileges}, {definers} ON *.* TO {user} WITH GRANT OPTION");
+                server.run(&[&grant, "CREATE PROCEDURE mysql.rds_kill(thread BIGINT) KILL thread"]).await?;
+            }
+            m.start_task().await?;
+            there_and_back(m).await?;
+            ensure!(value::<u8>(&m.source, "SELECT @@read_only").await? == 0);
+            Ok(())
+        })
+        .await
+    }
 }

@@ -9,39 +9,6 @@ use super::browser::{Browser, END, WAIT_TIMEOUT};
 /// HTML that the page must display as text when it occurs in a name or a value.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
-#[tokio::test]
-async fn task_is_managed_from_creation_to_deletion() -> Result<()> {
-    let (source, target, cluster, browser) = tokio::try_join!(
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Cluster::start(1, 1),
-        Browser::start(),
-    )?;
-    source
-        .run(&[
-            "CREATE DATABASE shop",
-            "CREATE TABLE shop.customers (id INT PRIMARY KEY, name VARCHAR(60), city VARCHAR(60))",
-            "CREATE TABLE shop.orders (id INT PRIMARY KEY, amount INT)",
-            &format!("CREATE TABLE shop.`{MARKUP}` (id INT PRIMARY KEY)"),
-            "INSERT INTO shop.customers VALUES (1, 'one', '上海'), (2, 'two', 'Köln')",
-            "INSERT INTO shop.orders SELECT seq, seq % 100 FROM shop.seq_1_to_60000",
-        ])
-        .await?;
-    let scenario = async {
-        browser.open(&format!("http://{}/", cluster.member("m1")?.addr())).await?;
-        add_source(&browser, &source).await?;
-        fill_task_form(&browser, &target).await?;
-        start_and_load(&browser).await?;
-        let differences = compare_databases(&source, &target, &["shop"]).await?;
-        ensure!(differences.is_equal(), "{differences}");
-        check_graphs(&browser, &source).await?;
-        check_validation(&browser, &source, &target).await?;
-        edit_running_task(&browser, &cluster).await?;
-        pause_and_delete(&browser, &cluster, &target).await
-    };
-    browser.screenshot_on_failure("task", scenario.await).await.inspect_err(|_| cluster.keep())
-}
-
 async fn add_source(browser: &Browser, source: &Database) -> Result<()> {
     browser.wait_for_text("main", &["Nothing needs attention", "Add a source first"]).await?;
     browser.click("main", "New source").await?;
@@ -212,4 +179,41 @@ async fn pause_and_delete(browser: &Browser, cluster: &Cluster, target: &Databas
         Ok(name.as_deref() == Some("uno"))
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn task_is_managed_from_creation_to_deletion() -> Result<()> {
+        let (source, target, cluster, browser) = tokio::try_join!(
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Cluster::start(1, 1),
+            Browser::start(),
+        )?;
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.customers (id INT PRIMARY KEY, name VARCHAR(60), city VARCHAR(60))",
+                "CREATE TABLE shop.orders (id INT PRIMARY KEY, amount INT)",
+                &format!("CREATE TABLE shop.`{MARKUP}` (id INT PRIMARY KEY)"),
+                "INSERT INTO shop.customers VALUES (1, 'one', '上海'), (2, 'two', 'Köln')",
+                "INSERT INTO shop.orders SELECT seq, seq % 100 FROM shop.seq_1_to_60000",
+            ])
+            .await?;
+        let scenario = async {
+            browser.open(&format!("http://{}/", cluster.member("m1")?.addr())).await?;
+            add_source(&browser, &source).await?;
+            fill_task_form(&browser, &target).await?;
+            start_and_load(&browser).await?;
+            let differences = compare_databases(&source, &target, &["shop"]).await?;
+            ensure!(differences.is_equal(), "{differences}");
+            check_graphs(&browser, &source).await?;
+            check_validation(&browser, &source, &target).await?;
+            edit_running_task(&browser, &cluster).await?;
+            pause_and_delete(&browser, &cluster, &target).await
+        };
+        browser.screenshot_on_failure("task", scenario.await).await.inspect_err(|_| cluster.keep())
+    }
 }

@@ -10,38 +10,6 @@ use super::sql::{count, execute, fill, keyed, sorted_rows};
 use super::writers::{commit, connect, finish_writers, start_writers};
 
 #[tokio::test]
-async fn a_repair_needs_consent_and_changes_only_the_differing_rows() -> Result<()> {
-    with_migration(any_servers(), async |m| {
-        let child = "CREATE TABLE child (id INT PRIMARY KEY, parent INT, v INT,
-                     changed TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP,
-                     FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE);";
-        // The source has an orphan, which a cascade from the target's extra parent would delete.
-        let orphan = "SET foreign_key_checks = 0; UPDATE child SET parent = 500 WHERE id = 100";
-        let rows = fill("child", 100, "n, n, n, '2020-01-01'");
-        execute(&m.source, &[&keyed("parent", 100), child, &rows, orphan].concat()).await?;
-        m.start_task().await?;
-        let script = "UPDATE parent SET v = 0 WHERE id = 1; DELETE FROM parent WHERE id = 2;
-                      INSERT INTO parent VALUES (500, 0); UPDATE child SET v = 0, changed = changed WHERE id = 3;
-                      SET GLOBAL userstat = 1";
-        execute(&m.target, script).await?;
-        let changed_rows = "SELECT CONCAT(TABLE_NAME, ' ', ROWS_CHANGED) FROM information_schema.TABLE_STATISTICS \
-                            WHERE TABLE_SCHEMA = 'shop' AND ROWS_CHANGED > 0";
-
-        // Without a terminal, nobody can confirm the repair.
-        let refused = m.cluster.dmctl(&["diff", TASK, "--repair"]).await?;
-        let advises = refused.stdout.contains("--yes") || refused.stderr.contains("--yes");
-        ensure!(refused.code == 1 && advises, "{refused:?}");
-        m.find_and_repair(&[("parent", [1, 1, 1]), ("child", [1, 0, 1])]).await?;
-        m.repair().await?.assert_repaired(&[])?;
-        m.assert_same_data().await?;
-        let changed = sorted_rows(&m.target, changed_rows).await?;
-        ensure!(changed == ["'child 2'", "'parent 3'"], "the target counted these changed rows: {changed:?}");
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
 async fn unique_values_that_are_swapped_between_distant_rows_are_repaired() -> Result<()> {
     with_migration(any_servers(), async |m| {
         let script = "ALTER TABLE t MODIFY v INT NOT NULL, ADD UNIQUE (v);
@@ -140,4 +108,40 @@ async fn the_status_after_a_repair_includes_the_tables_that_are_still_not_equal(
         Ok(())
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_repair_needs_consent_and_changes_only_the_differing_rows() -> Result<()> {
+        with_migration(any_servers(), async |m| {
+            let child = "CREATE TABLE child (id INT PRIMARY KEY, parent INT, v INT,
+                     changed TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP,
+                     FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE);";
+            // The source has an orphan, which a cascade from the target's extra parent would delete.
+            let orphan = "SET foreign_key_checks = 0; UPDATE child SET parent = 500 WHERE id = 100";
+            let rows = fill("child", 100, "n, n, n, '2020-01-01'");
+            execute(&m.source, &[&keyed("parent", 100), child, &rows, orphan].concat()).await?;
+            m.start_task().await?;
+            let script = "UPDATE parent SET v = 0 WHERE id = 1; DELETE FROM parent WHERE id = 2;
+                      INSERT INTO parent VALUES (500, 0); UPDATE child SET v = 0, changed = changed WHERE id = 3;
+                      SET GLOBAL userstat = 1";
+            execute(&m.target, script).await?;
+            let changed_rows = "SELECT CONCAT(TABLE_NAME, ' ', ROWS_CHANGED) FROM information_schema.TABLE_STATISTICS \
+                                WHERE TABLE_SCHEMA = 'shop' AND ROWS_CHANGED > 0";
+
+            // Without a terminal, nobody can confirm the repair.
+            let refused = m.cluster.dmctl(&["diff", TASK, "--repair"]).await?;
+            let advises = refused.stdout.contains("--yes") || refused.stderr.contains("--yes");
+            ensure!(refused.code == 1 && advises, "{refused:?}");
+            m.find_and_repair(&[("parent", [1, 1, 1]), ("child", [1, 0, 1])]).await?;
+            m.repair().await?.assert_repaired(&[])?;
+            m.assert_same_data().await?;
+            let changed = sorted_rows(&m.target, changed_rows).await?;
+            ensure!(changed == ["'child 2'", "'parent 3'"], "the target counted these changed rows: {changed:?}");
+            Ok(())
+        })
+        .await
+    }
 }

@@ -108,32 +108,6 @@ async fn text_keys_may_sort_differently_on_the_target() -> Result<()> {
     .await
 }
 
-#[tokio::test]
-async fn emptied_and_flooded_tables_are_counted_exactly() -> Result<()> {
-    with_migration(any_servers(), async |m| {
-        execute(
-            &m.source,
-            &[keyed("emptied", 12_000), keyed("flooded", 10), keyless("heap", 30_000)].concat(),
-        )
-        .await?;
-        m.start_task().await?;
-        execute(&m.target, "TRUNCATE emptied; DELETE FROM heap WHERE id > 5").await?;
-        execute(&m.target, &fill("flooded", 42_000, "IF(n % 2, -n, n + 10), n")).await?;
-        let damage = [("emptied", [12_000, 0, 0]), ("flooded", [0, 42_000, 0]), ("heap", [29_995, 0, 0])];
-        let report = m.diff(&[]).await?;
-        report.assert_damage(&damage)?;
-        for (table, _) in damage {
-            ensure!(report.sample_ids(table)?.len() == 10, "expected 10 samples of {table}: {report}");
-        }
-        // On a busy machine, a repair of 84,000 rows outlasts the harness's deadline for one command.
-        m.detach(&["--repair", "--yes"]).await?;
-        m.wait_status("the first repaired rows", |report| report.json["repaired"].as_u64() > Some(0)).await?;
-        m.wait_result().await?.assert_repaired(&damage)?;
-        m.assert_same_data().await
-    })
-    .await
-}
-
 /// A table, a change to its definition on the target, and the name that the difference mentions if there is one.
 const DEFINITION_CHANGES: [(&str, &str, Option<&str>); 8] = [
     ("no_column", "DROP COLUMN label", Some("label")),
@@ -209,4 +183,35 @@ async fn a_table_that_cannot_be_read_is_never_equal() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+mod heavy {
+    use super::*;
+
+    #[tokio::test]
+    async fn emptied_and_flooded_tables_are_counted_exactly() -> Result<()> {
+        with_migration(any_servers(), async |m| {
+            execute(
+                &m.source,
+                &[keyed("emptied", 12_000), keyed("flooded", 10), keyless("heap", 30_000)].concat(),
+            )
+            .await?;
+            m.start_task().await?;
+            execute(&m.target, "TRUNCATE emptied; DELETE FROM heap WHERE id > 5").await?;
+            execute(&m.target, &fill("flooded", 42_000, "IF(n % 2, -n, n + 10), n")).await?;
+            let damage = [("emptied", [12_000, 0, 0]), ("flooded", [0, 42_000, 0]), ("heap", [29_995, 0, 0])];
+            let report = m.diff(&[]).await?;
+            report.assert_damage(&damage)?;
+            for (table, _) in damage {
+                ensure!(report.sample_ids(table)?.len() == 10, "expected 10 samples of {table}: {report}");
+            }
+            // On a busy machine, a repair of 84,000 rows outlasts the harness's deadline for one command.
+            m.detach(&["--repair", "--yes"]).await?;
+            m.wait_status("the first repaired rows", |report| report.json["repaired"].as_u64() > Some(0))
+                .await?;
+            m.wait_result().await?.assert_repaired(&damage)?;
+            m.assert_same_data().await
+        })
+        .await
+    }
 }

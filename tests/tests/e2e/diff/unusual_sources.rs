@@ -124,11 +124,6 @@ async fn diff_with_a_commit_between_its_snapshots(
     .await
 }
 
-#[tokio::test]
-async fn a_commit_between_two_innodb_snapshots_is_no_difference() -> Result<()> {
-    diff_with_a_commit_between_its_snapshots("", Report::assert_equal).await
-}
-
 /// The negative control of the previous test.
 #[tokio::test]
 async fn without_windows_a_commit_between_two_innodb_snapshots_is_a_false_difference() -> Result<()> {
@@ -174,4 +169,13 @@ async fn a_pending_insert_does_not_hide_a_surplus_row_without_a_key() -> Result<
         m.find_and_repair(&[("heap", [0, 1, 0])]).await
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_commit_between_two_innodb_snapshots_is_no_difference() -> Result<()> {
+        diff_with_a_commit_between_its_snapshots("", Report::assert_equal).await
+    }
 }

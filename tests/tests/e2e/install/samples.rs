@@ -24,40 +24,44 @@ fn assert_shows_every_key<T: JsonSchema>(sample: &str) {
     }
 }
 
-#[test]
-fn master_and_worker_samples_are_valid_and_complete() {
-    let [plain, full] = original_and_uncommented(MasterFile::SAMPLE)
-        .map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
-    assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
-    // The defaults that the sample shows must be the real defaults.
-    assert_eq!(
-        (plain.heartbeat_interval, plain.master_loss_grace, plain.balance_after, plain.rpc_timeout),
-        (full.heartbeat_interval, full.master_loss_grace, full.balance_after, full.rpc_timeout)
-    );
-    assert_shows_every_key::<MasterFile>(MasterFile::SAMPLE);
+mod smoke {
+    use super::*;
 
-    let [plain, full] = original_and_uncommented(WorkerFile::SAMPLE)
-        .map(|text| WorkerFile::parse(&text).unwrap().validate().unwrap());
-    assert!(plain.tls.is_none() && full.tls.is_some());
-    assert_eq!(plain.spool_limit_bytes, full.spool_limit_bytes);
-    assert_shows_every_key::<WorkerFile>(WorkerFile::SAMPLE);
-}
+    #[test]
+    fn master_and_worker_samples_are_valid_and_complete() {
+        let [plain, full] = original_and_uncommented(MasterFile::SAMPLE)
+            .map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
+        assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
+        // The defaults that the sample shows must be the real defaults.
+        assert_eq!(
+            (plain.heartbeat_interval, plain.master_loss_grace, plain.balance_after, plain.rpc_timeout),
+            (full.heartbeat_interval, full.master_loss_grace, full.balance_after, full.rpc_timeout)
+        );
+        assert_shows_every_key::<MasterFile>(MasterFile::SAMPLE);
 
-#[test]
-fn source_and_task_samples_are_valid() {
-    let read = |file: &str| fs::read_to_string(workspace_dir().join(file)).unwrap();
-    // dmctl replaces the name of a certificate file with its content, so the file must exist.
-    let ca = dm_tests::Authority::new("ca").unwrap().pem;
-    let scratch = dm_tests::Scratch::new("samples").unwrap();
-    let file = scratch.path().join("ca.pem");
-    fs::write(&file, ca).unwrap();
-    for text in original_and_uncommented(&read("ctl/src/commands/sample-source.yaml")) {
-        let text = text.replace("source-ca.pem", file.to_str().unwrap());
-        SourceConfig::parse(&with_tls_files(&text).unwrap()).unwrap();
+        let [plain, full] = original_and_uncommented(WorkerFile::SAMPLE)
+            .map(|text| WorkerFile::parse(&text).unwrap().validate().unwrap());
+        assert!(plain.tls.is_none() && full.tls.is_some());
+        assert_eq!(plain.spool_limit_bytes, full.spool_limit_bytes);
+        assert_shows_every_key::<WorkerFile>(WorkerFile::SAMPLE);
     }
-    for file in ["deploy/samples/task.yaml", "deploy/samples/task-merge.yaml"] {
-        for text in original_and_uncommented(&read(file)) {
-            TaskConfig::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
+
+    #[test]
+    fn source_and_task_samples_are_valid() {
+        let read = |file: &str| fs::read_to_string(workspace_dir().join(file)).unwrap();
+        // dmctl replaces the name of a certificate file with its content, so the file must exist.
+        let ca = dm_tests::Authority::new("ca").unwrap().pem;
+        let scratch = dm_tests::Scratch::new("samples").unwrap();
+        let file = scratch.path().join("ca.pem");
+        fs::write(&file, ca).unwrap();
+        for text in original_and_uncommented(&read("ctl/src/commands/sample-source.yaml")) {
+            let text = text.replace("source-ca.pem", file.to_str().unwrap());
+            SourceConfig::parse(&with_tls_files(&text).unwrap()).unwrap();
+        }
+        for file in ["deploy/samples/task.yaml", "deploy/samples/task-merge.yaml"] {
+            for text in original_and_uncommented(&read(file)) {
+                TaskConfig::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
+            }
         }
     }
 }

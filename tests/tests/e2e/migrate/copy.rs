@@ -63,11 +63,6 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_accounts_migrate_from_mysql_57_to_80() -> Result<()> {
-    Box::pin(new_accounts_migrate_a_busy_source(Server::MySql57, Server::MySql80, false)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn new_accounts_migrate_from_mysql_80_to_84() -> Result<()> {
     Box::pin(new_accounts_migrate_a_busy_source(Server::MySql80, Server::MySql84, true)).await
 }
@@ -160,4 +155,13 @@ async fn a_source_without_a_row_binlog_is_copied_once() -> Result<()> {
         user.migrate(&["--copy-only"])?.expect(2, &["shop.orders", "stop the writes"]).await?;
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn new_accounts_migrate_from_mysql_57_to_80() -> Result<()> {
+        Box::pin(new_accounts_migrate_a_busy_source(Server::MySql57, Server::MySql80, false)).await
+    }
 }

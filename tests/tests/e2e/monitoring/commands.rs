@@ -30,19 +30,23 @@ pub fn check_syntax(command: &str) -> Result<()> {
         .map_err(|error| anyhow!("{command}: {}", error.kind()))
 }
 
-#[test]
-fn documents_name_commands_that_dmctl_accepts() {
-    let mut rejected = Vec::new();
-    for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
-        let document = read_repo_file(&format!("docs/{name}.md"));
-        let prose: String = document.split("```").step_by(2).collect();
-        let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
-        let commands: Vec<String> = lines.map(str::to_owned).chain(quoted_commands(&prose)).collect();
-        assert!(!commands.is_empty(), "{name} has no command");
-        rejected.extend(
-            commands.iter().filter_map(|c| check_syntax(c).err()).map(|error| format!("{name}: {error}")),
-        );
+mod smoke {
+    use super::*;
+
+    #[test]
+    fn documents_name_commands_that_dmctl_accepts() {
+        let mut rejected = Vec::new();
+        for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
+            let document = read_repo_file(&format!("docs/{name}.md"));
+            let prose: String = document.split("```").step_by(2).collect();
+            let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
+            let commands: Vec<String> = lines.map(str::to_owned).chain(quoted_commands(&prose)).collect();
+            assert!(!commands.is_empty(), "{name} has no command");
+            rejected.extend(
+                commands.iter().filter_map(|c| check_syntax(c).err()).map(|error| format!("{name}: {error}")),
+            );
+        }
+        assert!(rejected.is_empty(), "{rejected:#?}");
+        assert!(check_syntax("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
     }
-    assert!(rejected.is_empty(), "{rejected:#?}");
-    assert!(check_syntax("dmctl binlog skip").is_err(), "the parser accepts an incomplete command");
 }

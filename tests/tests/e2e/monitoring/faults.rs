@@ -5,7 +5,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dm_tests::{Disk, SOURCE_USER, TaskFile, replace_file};
 use mysql_async::prelude::Queryable as _;
 

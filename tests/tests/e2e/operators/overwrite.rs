@@ -87,11 +87,6 @@ async fn overwrite_all_kinds_of_conflicts(servers: [Server; 2]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conflicts_are_overwritten_from_mysql_57_to_80() -> Result<()> {
-    overwrite_all_kinds_of_conflicts([Server::MySql57, Server::MySql80]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn conflicts_are_overwritten_from_mysql_84_to_mariadb() -> Result<()> {
     overwrite_all_kinds_of_conflicts([Server::MySql84, Server::MariaDb]).await
 }
@@ -176,30 +171,45 @@ async fn another_row_of_the_source_is_never_overwritten() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()> {
-    let earliest = earlier_programs()?;
-    let installed = InstalledPrograms::new(&earliest)?;
-    let programs = Some(installed.path().to_owned());
-    let options = ClusterOptions { masters: 3, workers: 1, programs, ..ClusterOptions::default() };
-    let mut f = Fixture::start_with(FixtureOptions::new(options)).await?;
-    f.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    f.create_source(SOURCE).await?;
-    f.start_task(TASK, SOURCE, &["shop"]).await?;
-    installed.install("dm-master", &bin_dir()?)?;
-    installed.install("dmctl", &bin_dir()?)?;
-    let masters = f.cluster.names(true);
-    masters.iter().try_for_each(|master| f.cluster.kill9(master))?;
-    for (upgraded, advice) in [(&masters[..2], "Upgrade all masters"), (&masters[2..], "Upgrade all workers")]
-    {
-        upgraded.iter().try_for_each(|master| f.cluster.restart(master))?;
-        f.wait_replicating(TIMEOUT, TASK, SOURCE).await?;
-        wait_until(TIMEOUT, advice, async || {
-            let response = f.cluster.dmctl(&["binlog", "overwrite", TASK, "-b", "binlog.999999:4"]).await?;
-            Ok(response.stdout.contains(advice))
-        })
-        .await?;
-        assert!(!has_operators(&f).await?);
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn conflicts_are_overwritten_from_mysql_57_to_80() -> Result<()> {
+        overwrite_all_kinds_of_conflicts([Server::MySql57, Server::MySql80]).await
     }
-    Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()> {
+        let earliest = earlier_programs()?;
+        let installed = InstalledPrograms::new(&earliest)?;
+        let programs = Some(installed.path().to_owned());
+        let options = ClusterOptions { masters: 3, workers: 1, programs, ..ClusterOptions::default() };
+        let mut f = Fixture::start_with(FixtureOptions::new(options)).await?;
+        f.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        f.create_source(SOURCE).await?;
+        f.start_task(TASK, SOURCE, &["shop"]).await?;
+        installed.install("dm-master", &bin_dir()?)?;
+        installed.install("dmctl", &bin_dir()?)?;
+        let masters = f.cluster.names(true);
+        masters.iter().try_for_each(|master| f.cluster.kill9(master))?;
+        for (upgraded, advice) in
+            [(&masters[..2], "Upgrade all masters"), (&masters[2..], "Upgrade all workers")]
+        {
+            upgraded.iter().try_for_each(|master| f.cluster.restart(master))?;
+            f.wait_replicating(TIMEOUT, TASK, SOURCE).await?;
+            wait_until(TIMEOUT, advice, async || {
+                let response =
+                    f.cluster.dmctl(&["binlog", "overwrite", TASK, "-b", "binlog.999999:4"]).await?;
+                Ok(response.stdout.contains(advice))
+            })
+            .await?;
+            assert!(!has_operators(&f).await?);
+        }
+        Ok(())
+    }
 }

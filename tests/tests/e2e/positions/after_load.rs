@@ -46,28 +46,6 @@ async fn follow_load(f: &Fixture, load: &Json, safe_mode: bool) -> Result<()> {
     f.wait_equal(TIMEOUT, &["shop"]).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_incremental_task_follows_a_finished_load() -> Result<()> {
-    for (server, gtid, variable) in [
-        (Server::MySql84, true, "gtid_executed"),
-        (Server::MySql57, false, "gtid_executed"),
-        (Server::MariaDb, false, "gtid_binlog_pos"),
-    ] {
-        let mut f = prepare(server, gtid).await?;
-        f.cluster.create_source(&SourceFile { gtid, ..f.source_file(SOURCE) }).await?;
-        f.cluster.start_task(&full_task(&f)).await?;
-        let status = finished_status(&mut f).await?;
-        assert_eq!(
-            status["load"]["metaBinlogGTID"],
-            query(&f.source, &format!("SELECT @@GLOBAL.{variable}")).await?
-        );
-        assert!(!has_code(&status["findings"], 51147), "{status}");
-        run(&f.source, "INSERT INTO shop.log VALUES (1)").await?;
-        follow_load(&f, &status["load"], false).await?;
-    }
-    Ok(())
-}
-
 /// Kills the worker during a full load of the table `big`, changes the table, and lets the load finish.
 async fn load_from_two_snapshots(key: &str) -> Result<(Fixture, Json)> {
     let mut f = prepare(Server::MariaDb, true).await?;
@@ -110,4 +88,30 @@ async fn a_resumed_load_without_a_key_is_followed_only_by_its_own_task() -> Resu
     run(&f.source, "INSERT INTO shop.big (id, v) VALUES (-1, 0)").await?;
     dmctl(&f, &["stop-task", TASK]).await?;
     replicate(&f).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_incremental_task_follows_a_finished_load() -> Result<()> {
+        for (server, gtid, variable) in [
+            (Server::MySql84, true, "gtid_executed"),
+            (Server::MySql57, false, "gtid_executed"),
+            (Server::MariaDb, false, "gtid_binlog_pos"),
+        ] {
+            let mut f = prepare(server, gtid).await?;
+            f.cluster.create_source(&SourceFile { gtid, ..f.source_file(SOURCE) }).await?;
+            f.cluster.start_task(&full_task(&f)).await?;
+            let status = finished_status(&mut f).await?;
+            assert_eq!(
+                status["load"]["metaBinlogGTID"],
+                query(&f.source, &format!("SELECT @@GLOBAL.{variable}")).await?
+            );
+            assert!(!has_code(&status["findings"], 51147), "{status}");
+            run(&f.source, "INSERT INTO shop.log VALUES (1)").await?;
+            follow_load(&f, &status["load"], false).await?;
+        }
+        Ok(())
+    }
 }

@@ -84,11 +84,6 @@ async fn values_are_exact(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test]
-async fn values_are_exact_without_column_metadata() -> Result<()> {
-    values_are_exact(pairs::MYSQL_57_TO_80).await
-}
-
-#[tokio::test]
 async fn values_are_exact_with_column_metadata() -> Result<()> {
     values_are_exact(pairs::MYSQL_80_TO_MARIADB).await
 }
@@ -111,4 +106,13 @@ async fn the_advice_continues_after_a_filtered_column_is_dropped() -> Result<()>
     task.synced().await?;
     assert_eq!(column(&task.target, "SELECT id FROM shop.t").await?, "2 3");
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_are_exact_without_column_metadata() -> Result<()> {
+        values_are_exact(pairs::MYSQL_57_TO_80).await
+    }
 }

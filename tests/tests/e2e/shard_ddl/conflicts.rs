@@ -11,11 +11,6 @@ const SECOND: Table = ("t", &[11]);
 const UPDATE: &str = "UPDATE $t SET v = v + 1";
 
 #[tokio::test]
-async fn the_operator_resolves_pessimistic_conflicts() -> Result<()> {
-    run([MySql57, MySql80, MySql80], "pessimistic", &[]).await
-}
-
-#[tokio::test]
 async fn the_operator_resolves_optimistic_conflicts() -> Result<()> {
     run([MariaDb; 3], "optimistic", &["-s", "s1", "-d", "shop", "-t", "t_11", "--action", "exec"]).await
 }
@@ -119,4 +114,13 @@ async fn sources_that_wait_for_each_other_conflict(merge: &Merge) -> Result<()> 
     merge.follow(&advice.replace("SQL;", "ALTER TABLE shop.t_11 CHANGE v w INT;"), "binlog replace").await?;
     merge.run(ALL, &["UPDATE $t SET w = w + 1"]).await?;
     merge.check_equal(ALL).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_operator_resolves_pessimistic_conflicts() -> Result<()> {
+        run([MySql57, MySql80, MySql80], "pessimistic", &[]).await
+    }
 }

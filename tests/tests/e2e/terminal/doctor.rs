@@ -258,56 +258,61 @@ async fn check_member_faults(cluster: &mut Cluster, authority: &Authority, dir: 
     .await
 }
 
-#[tokio::test]
-async fn minimal_cluster_gets_warnings_and_a_hung_database_hides_no_findings() -> Result<()> {
-    let without_gtids = DatabaseOptions { gtid: false, ..Default::default() };
-    let (mut fixture, mysql) =
-        tokio::try_join!(Fixture::start(1, 1), Database::start(Flavor::MySql, without_gtids))?;
-    mysql
-        .run(&[
-            "CREATE DATABASE old",
-            "CREATE TABLE old.log (a INT)",
-            "CREATE TABLE old.t (a INT PRIMARY KEY)",
-        ])
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn minimal_cluster_gets_warnings_and_a_hung_database_hides_no_findings() -> Result<()> {
+        let without_gtids = DatabaseOptions { gtid: false, ..Default::default() };
+        let (mut fixture, mysql) =
+            tokio::try_join!(Fixture::start(1, 1), Database::start(Flavor::MySql, without_gtids))?;
+        mysql
+            .run(&[
+                "CREATE DATABASE old",
+                "CREATE TABLE old.log (a INT)",
+                "CREATE TABLE old.t (a INT PRIMARY KEY)",
+            ])
+            .await?;
+        start_shop(&fixture).await?;
+        fixture.cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s2", &mysql) }).await?;
+        fixture.start_task("old", "s2", &["old"]).await?;
+        fixture.wait_replicating(WAIT_TIMEOUT, "old", "s2").await?;
+        let s2_findings = [
+            ("Warning", "source-durability", "source s2"),
+            ("Warning", "gtid-off", "source s2"),
+            ("Warning", "table-keys", "a key: `old`.`log`"),
+        ];
+        let shared = ("Warning", "target-durability", "target");
+        let alone =
+            [("Warning", "no-spare-master", "one master"), ("Warning", "no-secret-key", "m1"), shared];
+        wait_for_findings(&fixture.cluster, &[&s2_findings[..], &alone].concat()).await?;
+
+        fixture.source.freeze()?;
+        let hung = ("Critical", "source-connection", "source s1");
+        wait_for_findings(&fixture.cluster, &[&s2_findings[..], &[hung, shared]].concat()).await?;
+        let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 24).await?;
+        terminal.start_command("dmctl doctor").await?;
+        let (text, code) = terminal.wait_for_exit().await?;
+        ensure!(
+            code == 2 && text.starts_with("CRITICAL") && text.lines().all(|line| display_width(line) <= 80),
+            "{text}"
+        );
+        find_line(text.lines().last().unwrap_or_default(), &["Found: ", " critical, ", " warnings"])?;
+        fixture.source.thaw()?;
+
+        fixture.cluster.kill9("w1")?;
+        wait_for_findings(
+            &fixture.cluster,
+            &[("Warning", "not-examined", "source s1, s2"), ("Critical", "no-worker", "s1")],
+        )
         .await?;
-    start_shop(&fixture).await?;
-    fixture.cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s2", &mysql) }).await?;
-    fixture.start_task("old", "s2", &["old"]).await?;
-    fixture.wait_replicating(WAIT_TIMEOUT, "old", "s2").await?;
-    let s2_findings = [
-        ("Warning", "source-durability", "source s2"),
-        ("Warning", "gtid-off", "source s2"),
-        ("Warning", "table-keys", "a key: `old`.`log`"),
-    ];
-    let shared = ("Warning", "target-durability", "target");
-    let alone = [("Warning", "no-spare-master", "one master"), ("Warning", "no-secret-key", "m1"), shared];
-    wait_for_findings(&fixture.cluster, &[&s2_findings[..], &alone].concat()).await?;
-
-    fixture.source.freeze()?;
-    let hung = ("Critical", "source-connection", "source s1");
-    wait_for_findings(&fixture.cluster, &[&s2_findings[..], &[hung, shared]].concat()).await?;
-    let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 24).await?;
-    terminal.start_command("dmctl doctor").await?;
-    let (text, code) = terminal.wait_for_exit().await?;
-    ensure!(
-        code == 2 && text.starts_with("CRITICAL") && text.lines().all(|line| display_width(line) <= 80),
-        "{text}"
-    );
-    find_line(text.lines().last().unwrap_or_default(), &["Found: ", " critical, ", " warnings"])?;
-    fixture.source.thaw()?;
-
-    fixture.cluster.kill9("w1")?;
-    wait_for_findings(
-        &fixture.cluster,
-        &[("Warning", "not-examined", "source s1, s2"), ("Critical", "no-worker", "s1")],
-    )
-    .await?;
-    if Disk::check_mount_permitted().is_ok() {
-        let disk = Disk::mount(&fixture.cluster.dir().join("w2"), 32)?;
-        fixture.cluster.add_worker("w2", &[]).await?;
-        disk.fill()?;
-        wait_for_findings(&fixture.cluster, &[("Warning", "disk-low", "worker w2")]).await?;
-        fixture.cluster.kill9("w2")?;
+        if Disk::check_mount_permitted().is_ok() {
+            let disk = Disk::mount(&fixture.cluster.dir().join("w2"), 32)?;
+            fixture.cluster.add_worker("w2", &[]).await?;
+            disk.fill()?;
+            wait_for_findings(&fixture.cluster, &[("Warning", "disk-low", "worker w2")]).await?;
+            fixture.cluster.kill9("w2")?;
+        }
+        Ok(())
     }
-    Ok(())
 }

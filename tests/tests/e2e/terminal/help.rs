@@ -18,31 +18,6 @@ pub fn command_paths() -> Vec<String> {
     paths
 }
 
-#[tokio::test]
-async fn help_is_grouped_and_its_examples_parse() -> Result<()> {
-    let terminal = Terminal::open("", 80, 24).await?;
-    let overview = terminal.run("dmctl").await?;
-    let titles: Vec<&str> =
-        overview.lines().filter(|line| line.ends_with(':') && !line.starts_with(' ')).collect();
-    ensure!(
-        titles[0] == "Migrate a database:" && titles.ends_with(&["Global flags:", "Examples:"]),
-        "{titles:?}"
-    );
-    ensure!(overview == terminal.run("dmctl --help").await?);
-    find_line(&terminal.run("! echo list-member | dmctl").await?, &["--master-addr not provided"])?;
-    for path in command_paths() {
-        let help = terminal.run(&format!("dmctl {path} --help")).await?;
-        let (own, global) = help.split_once("Global flags").context("no global flags")?;
-        ensure!(own.contains(&format!("Usage: dmctl {path}")), "{help}");
-        ensure!(global.contains("--ssl-cert") && !own.contains("--ssl-cert"), "{help}");
-        let examples = check_help(&help)?;
-        ensure!(path.contains(' ') || (examples > 0 && overview.contains(&format!("\n  {path} "))), "{path}");
-    }
-    ensure!(check_help(&overview)? > 0);
-    ensure!(terminal.run("dmctl help binlog skip").await? == terminal.run("dmctl binlog skip -h").await?);
-    Ok(())
-}
-
 /// Checks the width of a help text, parses its examples and returns their number.
 fn check_help(help: &str) -> Result<usize> {
     ensure!(help.lines().all(|line| line.chars().count() <= 80), "too wide:\n{help}");
@@ -111,4 +86,36 @@ async fn check_urls_are_masked(terminal: &Terminal) -> Result<()> {
         ensure!(text.matches("Error: ").count() == 4 && !text.contains("hunter2"), "{command}: {text}");
     }
     Ok(())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn help_is_grouped_and_its_examples_parse() -> Result<()> {
+        let terminal = Terminal::open("", 80, 24).await?;
+        let overview = terminal.run("dmctl").await?;
+        let titles: Vec<&str> =
+            overview.lines().filter(|line| line.ends_with(':') && !line.starts_with(' ')).collect();
+        ensure!(
+            titles[0] == "Migrate a database:" && titles.ends_with(&["Global flags:", "Examples:"]),
+            "{titles:?}"
+        );
+        ensure!(overview == terminal.run("dmctl --help").await?);
+        find_line(&terminal.run("! echo list-member | dmctl").await?, &["--master-addr not provided"])?;
+        for path in command_paths() {
+            let help = terminal.run(&format!("dmctl {path} --help")).await?;
+            let (own, global) = help.split_once("Global flags").context("no global flags")?;
+            ensure!(own.contains(&format!("Usage: dmctl {path}")), "{help}");
+            ensure!(global.contains("--ssl-cert") && !own.contains("--ssl-cert"), "{help}");
+            let examples = check_help(&help)?;
+            ensure!(
+                path.contains(' ') || (examples > 0 && overview.contains(&format!("\n  {path} "))),
+                "{path}"
+            );
+        }
+        ensure!(check_help(&overview)? > 0);
+        ensure!(terminal.run("dmctl help binlog skip").await? == terminal.run("dmctl binlog skip -h").await?);
+        Ok(())
+    }
 }

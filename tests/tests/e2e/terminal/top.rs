@@ -8,62 +8,6 @@ use super::{
     tmux::{Terminal, display_width, find_line},
 };
 
-#[tokio::test]
-async fn top_shows_faults_live_and_restores_the_terminal() -> Result<()> {
-    let mut fixture = Fixture::start(3, 2).await?;
-    start_shop(&fixture).await?;
-    start_slow_load(&fixture, "copy").await?;
-    let leader = fixture.cluster.leader().await?;
-    // dmctl gets only the leader's address and must discover the other masters.
-    let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 110, 40).await?;
-    check_terminal_is_restored(&terminal).await?;
-
-    terminal.start_command("dmctl top").await?;
-    terminal.wait_for_line(&["shop", "s1", "replicating", "0 s"]).await?;
-    find_line(&terminal.wait_for_line(&["PROGRESS", "LEFT"]).await?, &["copy on s1", "█", "%"])?;
-    terminal.wait_for_line(&["3/3 masters, 2/2 workers"]).await?;
-
-    let worker = fixture.cluster.bound_worker("s1").await?.context("a worker")?;
-    fixture.cluster.kill9(&worker)?;
-    terminal.wait_for_line(&["s1", &worker, "worker lost"]).await?;
-    terminal.wait_for_line(&["shop", "s1", "replicating"]).await?;
-    break_shop(&fixture, "twice").await?;
-    let screen = terminal.wait_for_line(&["CRITICAL", "task shop on source s1"]).await?;
-    ensure!(
-        screen.find("CRITICAL") < screen.find("WARNING") && screen.find("WARNING") < screen.find("TASK"),
-        "{screen}"
-    );
-
-    find_line(&screen, &["Duplicate"])?;
-
-    fixture.cluster.kill9(&leader)?;
-    terminal.wait_for_line(&["2/3 masters"]).await?;
-    check_resize_and_scroll(&terminal).await?;
-
-    // The remaining master has no quorum.
-    let second = fixture.cluster.leader().await?;
-    fixture.cluster.freeze(&second)?;
-    let age = |screen: &str| {
-        let header = find_line(screen, &["NO RESPONSE"]).ok()?.strip_suffix(" s ago")?;
-        header.rsplit(' ').next()?.parse::<u64>().ok()
-    };
-    let first = age(&terminal.wait_for_screen("the age", |screen| age(screen).is_some()).await?);
-    let screen = terminal.wait_for_screen("a greater age", |screen| age(screen) > first).await?;
-    ensure!(
-        screen.contains("TASK") && screen.contains("MASTER"),
-        "the last data must remain visible:\n{screen}"
-    );
-    ensure!(!terminal.screen_with_colours().await?.contains("\u{1b}[32m"), "stale data must not be green");
-    fixture.cluster.thaw(&second)?;
-    terminal.wait_for_line(&["2/3 masters"]).await?;
-    terminal.press("q").await?;
-    ensure!(terminal.wait_for_exit().await?.1 == 0);
-
-    let piped = fixture.cluster.dmctl(&["top"]).await?;
-    ensure!(piped.code == 0 && !piped.stdout.contains('\u{1b}'), "{piped:?}");
-    find_line(&piped.stdout, &["shop", "s1"]).map(drop)
-}
-
 async fn check_terminal_is_restored(terminal: &Terminal) -> Result<()> {
     let modes = terminal.run("stty -g").await?;
     for exit_method in ["q", "C-c", "SIGTERM"] {
@@ -118,4 +62,67 @@ async fn check_resize_and_scroll(terminal: &Terminal) -> Result<()> {
         })
         .await
         .map(drop)
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn top_shows_faults_live_and_restores_the_terminal() -> Result<()> {
+        let mut fixture = Fixture::start(3, 2).await?;
+        start_shop(&fixture).await?;
+        start_slow_load(&fixture, "copy").await?;
+        let leader = fixture.cluster.leader().await?;
+        // dmctl gets only the leader's address and must discover the other masters.
+        let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 110, 40).await?;
+        check_terminal_is_restored(&terminal).await?;
+
+        terminal.start_command("dmctl top").await?;
+        terminal.wait_for_line(&["shop", "s1", "replicating", "0 s"]).await?;
+        find_line(&terminal.wait_for_line(&["PROGRESS", "LEFT"]).await?, &["copy on s1", "█", "%"])?;
+        terminal.wait_for_line(&["3/3 masters, 2/2 workers"]).await?;
+
+        let worker = fixture.cluster.bound_worker("s1").await?.context("a worker")?;
+        fixture.cluster.kill9(&worker)?;
+        terminal.wait_for_line(&["s1", &worker, "worker lost"]).await?;
+        terminal.wait_for_line(&["shop", "s1", "replicating"]).await?;
+        break_shop(&fixture, "twice").await?;
+        let screen = terminal.wait_for_line(&["CRITICAL", "task shop on source s1"]).await?;
+        ensure!(
+            screen.find("CRITICAL") < screen.find("WARNING") && screen.find("WARNING") < screen.find("TASK"),
+            "{screen}"
+        );
+
+        find_line(&screen, &["Duplicate"])?;
+
+        fixture.cluster.kill9(&leader)?;
+        terminal.wait_for_line(&["2/3 masters"]).await?;
+        check_resize_and_scroll(&terminal).await?;
+
+        // The remaining master has no quorum.
+        let second = fixture.cluster.leader().await?;
+        fixture.cluster.freeze(&second)?;
+        let age = |screen: &str| {
+            let header = find_line(screen, &["NO RESPONSE"]).ok()?.strip_suffix(" s ago")?;
+            header.rsplit(' ').next()?.parse::<u64>().ok()
+        };
+        let first = age(&terminal.wait_for_screen("the age", |screen| age(screen).is_some()).await?);
+        let screen = terminal.wait_for_screen("a greater age", |screen| age(screen) > first).await?;
+        ensure!(
+            screen.contains("TASK") && screen.contains("MASTER"),
+            "the last data must remain visible:\n{screen}"
+        );
+        ensure!(
+            !terminal.screen_with_colours().await?.contains("\u{1b}[32m"),
+            "stale data must not be green"
+        );
+        fixture.cluster.thaw(&second)?;
+        terminal.wait_for_line(&["2/3 masters"]).await?;
+        terminal.press("q").await?;
+        ensure!(terminal.wait_for_exit().await?.1 == 0);
+
+        let piped = fixture.cluster.dmctl(&["top"]).await?;
+        ensure!(piped.code == 0 && !piped.stdout.contains('\u{1b}'), "{piped:?}");
+        find_line(&piped.stdout, &["shop", "s1"]).map(drop)
+    }
 }

@@ -15,42 +15,6 @@ pub async fn start_workload(m: &Migration) -> Result<Workload> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn values_are_loaded_and_replicated() -> Result<()> {
-    with_each_target(async |m| {
-        let texts = async |table: &str, key: &str| {
-            let rows = format!("INSERT INTO {table} (k, g, r, w, u, m, e) VALUES ('café €', {TEXT_VALUES}), ('thé', {TEXT_VALUES})");
-            m.run_on_source(&[&format!("CREATE TABLE {table} ({TEXT_COLUMNS}{key})"), &rows]).await
-        };
-        texts("loaded", ", PRIMARY KEY (k), KEY (m)").await?;
-        texts("keyless", "").await?;
- m.run_on_source(&["SET sql_generate_invisible_primary_key = ON", "CREATE TABLE hidden (v INT)", "INSERT INTO hidden VALUES (1)"]).await?;
-        m.run_on_source(&[
-            "CREATE TABLE types (id BIGINT UNSIGNED PRIMARY KEY, d DECIMAL(30,10), f DOUBLE, b BIT(9), x VARBINARY(9), y YEAR, \
-             t TIMESTAMP(6) NULL, z DATETIME, h TIME(3), s SET('a','b'), j JSON, twice DECIMAL(31,10) AS (d * 2))",
-            "SET sql_mode = ''",
-            "INSERT INTO types VALUES (18446744073709551615, -12345678901234567890.0123456789, 0.5, b'100000001', X'00FF275C', 2155, \
-             '2038-01-18 03:14:07.999999', '0000-00-00', '-838:59:58.5', 'a,b', '{\"a\": [1, \"é\", null]}', DEFAULT)",
-        ])
-        .await?;
-        m.start_task_with("", "").await?;
-        m.assert_tables_equal(&["loaded", "keyless", "types"]).await?;
-        texts("followed", ", PRIMARY KEY (k)").await?;
-        for table in ["loaded", "keyless", "followed"] {
-            let update = format!("UPDATE {table} SET k = 'crème', g = '世界', r = 'мир' WHERE k = 'café €'");
-            m.run_on_source(&[&update, &format!("DELETE FROM {table} WHERE k = 'thé'")]).await?;
-        }
-        m.run_on_source(&["SET sql_mode = ''", "INSERT INTO types (id, d, f, b, x, y, t, z, h, s, j) SELECT 0, d, f, b, x, y, t, z, h, s, j FROM types"]).await?;
-        m.assert_tables_equal(&["loaded", "keyless", "followed", "types"]).await?;
-        m.run_on_source(&["UPDATE hidden SET v = 2"]).await?;
- m.assert_same_rows("SELECT my_row_id, v FROM ~.hidden", "SELECT my_row_id, v FROM ~.hidden").await?;
-        // Columns that are case-insensitive on the source are also case-insensitive on the target.
-        let found = "SELECT k FROM ~.followed WHERE u = 'ä' AND m LIKE 'IT%'";
-        m.assert_same_rows(found, found).await
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn ddl_has_the_same_effect_as_on_the_source() -> Result<()> {
     with_each_target(async |m| {
         m.start_task_with("", "").await?;
@@ -81,33 +45,6 @@ async fn ddl_has_the_same_effect_as_on_the_source() -> Result<()> {
         let keys = "SELECT TABLE_NAME, INDEX_NAME, COLUMN_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = '~'";
         m.assert_same_rows(keys, keys).await?;
         m.assert_same_rows("SHOW TABLES FROM ~", "SHOW TABLES FROM ~").await
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_and_frozen_workers_neither_lose_nor_repeat_a_row() -> Result<()> {
-    with_each_target(async |m| {
-        let workload = start_workload(m).await?;
-        let rows_arrive = async |m: &Migration| {
-            let enough = format!("SELECT COUNT(*) > {} FROM ~.ledger", workload.committed());
-            wait_until(TIMEOUT, "new rows on the target", async || {
-                Ok(m.query_target(&enough).await? == ["'1'"])
-            })
-            .await
-        };
-        m.start_task_with("", "").await?;
-        rows_arrive(m).await?;
-        m.kill_worker().await?;
-        rows_arrive(m).await?;
-        let frozen = m.bound_worker().await?;
-        m.cluster.freeze(&frozen)?;
-        m.wait_for_takeover_from(&frozen).await?;
-        rows_arrive(m).await?;
-        m.cluster.thaw(&frozen)?;
-        rows_arrive(m).await?;
-        workload.stop().await?;
-        m.assert_tables_equal(&WORKLOAD_TABLES).await
     })
     .await
 }
@@ -171,4 +108,75 @@ async fn validation_finds_the_row_that_differs_and_no_other() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn values_are_loaded_and_replicated() -> Result<()> {
+        with_each_target(async |m| {
+            let texts = async |table: &str, key: &str| {
+                let rows = format!("INSERT INTO {table} (k, g, r, w, u, m, e) VALUES ('café €', {TEXT_VALUES}), ('thé', {TEXT_VALUES})");
+                m.run_on_source(&[&format!("CREATE TABLE {table} ({TEXT_COLUMNS}{key})"), &rows]).await
+            };
+            texts("loaded", ", PRIMARY KEY (k), KEY (m)").await?;
+            texts("keyless", "").await?;
+     m.run_on_source(&["SET sql_generate_invisible_primary_key = ON", "CREATE TABLE hidden (v INT)", "INSERT INTO hidden VALUES (1)"]).await?;
+            m.run_on_source(&[
+                "CREATE TABLE types (id BIGINT UNSIGNED PRIMARY KEY, d DECIMAL(30,10), f DOUBLE, b BIT(9), x VARBINARY(9), y YEAR, \
+                 t TIMESTAMP(6) NULL, z DATETIME, h TIME(3), s SET('a','b'), j JSON, twice DECIMAL(31,10) AS (d * 2))",
+                "SET sql_mode = ''",
+                "INSERT INTO types VALUES (18446744073709551615, -12345678901234567890.0123456789, 0.5, b'100000001', X'00FF275C', 2155, \
+                 '2038-01-18 03:14:07.999999', '0000-00-00', '-838:59:58.5', 'a,b', '{\"a\": [1, \"é\", null]}', DEFAULT)",
+            ])
+            .await?;
+            m.start_task_with("", "").await?;
+            m.assert_tables_equal(&["loaded", "keyless", "types"]).await?;
+            texts("followed", ", PRIMARY KEY (k)").await?;
+            for table in ["loaded", "keyless", "followed"] {
+                let update = format!("UPDATE {table} SET k = 'crème', g = '世界', r = 'мир' WHERE k = 'café €'");
+                m.run_on_source(&[&update, &format!("DELETE FROM {table} WHERE k = 'thé'")]).await?;
+            }
+            m.run_on_source(&["SET sql_mode = ''", "INSERT INTO types (id, d, f, b, x, y, t, z, h, s, j) SELECT 0, d, f, b, x, y, t, z, h, s, j FROM types"]).await?;
+            m.assert_tables_equal(&["loaded", "keyless", "followed", "types"]).await?;
+            m.run_on_source(&["UPDATE hidden SET v = 2"]).await?;
+     m.assert_same_rows("SELECT my_row_id, v FROM ~.hidden", "SELECT my_row_id, v FROM ~.hidden").await?;
+            // Columns that are case-insensitive on the source are also case-insensitive on the target.
+            let found = "SELECT k FROM ~.followed WHERE u = 'ä' AND m LIKE 'IT%'";
+            m.assert_same_rows(found, found).await
+        })
+        .await
+    }
+}
+
+mod heavy {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killed_and_frozen_workers_neither_lose_nor_repeat_a_row() -> Result<()> {
+        with_each_target(async |m| {
+            let workload = start_workload(m).await?;
+            let rows_arrive = async |m: &Migration| {
+                let enough = format!("SELECT COUNT(*) > {} FROM ~.ledger", workload.committed());
+                wait_until(TIMEOUT, "new rows on the target", async || {
+                    Ok(m.query_target(&enough).await? == ["'1'"])
+                })
+                .await
+            };
+            m.start_task_with("", "").await?;
+            rows_arrive(m).await?;
+            m.kill_worker().await?;
+            rows_arrive(m).await?;
+            let frozen = m.bound_worker().await?;
+            m.cluster.freeze(&frozen)?;
+            m.wait_for_takeover_from(&frozen).await?;
+            rows_arrive(m).await?;
+            m.cluster.thaw(&frozen)?;
+            rows_arrive(m).await?;
+            workload.stop().await?;
+            m.assert_tables_equal(&WORKLOAD_TABLES).await
+        })
+        .await
+    }
 }

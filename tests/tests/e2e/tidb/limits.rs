@@ -99,21 +99,6 @@ async fn the_pre_check_reports_unsupported_table_features() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commits_that_fail_or_have_an_unknown_outcome_apply_each_row_once() -> Result<()> {
-    let (_mysql, tidb, opts) = start_stand_in(Switch::ALL).await?;
-    with_target(opts, async |m| {
-        let workload = start_workload(m).await?;
-        m.start_task_with("", "").await?;
-        wait_until(TIMEOUT, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6))
-            .await?;
-        workload.stop().await?;
-        ensure!(tidb.hits(Switch::CommitConflicts) >= 3);
-        m.assert_tables_equal(&WORKLOAD_TABLES).await
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn large_transactions_go_in_parts_and_oversized_rows_are_reported() -> Result<()> {
     let (_mysql, tidb, opts) =
         start_stand_in(&[Switch::tidb_8(), vec![Switch::TransactionLimit]].concat()).await?;
@@ -130,22 +115,6 @@ async fn large_transactions_go_in_parts_and_oversized_rows_are_reported() -> Res
         tidb.set(Switch::RowLimit, false);
         m.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
         m.assert_tables_equal(&["t"]).await
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn definitions_of_more_than_the_row_size_limit_are_stored() -> Result<()> {
-    let (_mysql, _tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
-    with_target(opts, async |m| {
-        let columns: String =
-            (0..900).map(|n| format!(", c{n} INT COMMENT '{}'", "x".repeat(1000))).collect();
-        for table in 0..8 {
-            m.run_on_source(&[&format!("CREATE TABLE t{table} (id INT PRIMARY KEY{columns})")]).await?;
-        }
-        m.start_task_with("", "").await?;
-        m.run_on_source(&["INSERT INTO t7 (id) VALUES (1)"]).await?;
-        m.assert_tables_equal(&["t7"]).await
     })
     .await
 }
@@ -202,4 +171,39 @@ async fn cascades_that_the_source_does_not_log_reach_another_database() -> Resul
     ])
     .await?;
     m.assert_tables_equal(&["c"]).await
+}
+
+mod heavy {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commits_that_fail_or_have_an_unknown_outcome_apply_each_row_once() -> Result<()> {
+        let (_mysql, tidb, opts) = start_stand_in(Switch::ALL).await?;
+        with_target(opts, async |m| {
+            let workload = start_workload(m).await?;
+            m.start_task_with("", "").await?;
+            wait_until(TIMEOUT, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6))
+                .await?;
+            workload.stop().await?;
+            ensure!(tidb.hits(Switch::CommitConflicts) >= 3);
+            m.assert_tables_equal(&WORKLOAD_TABLES).await
+        })
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn definitions_of_more_than_the_row_size_limit_are_stored() -> Result<()> {
+        let (_mysql, _tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
+        with_target(opts, async |m| {
+            let columns: String =
+                (0..900).map(|n| format!(", c{n} INT COMMENT '{}'", "x".repeat(1000))).collect();
+            for table in 0..8 {
+                m.run_on_source(&[&format!("CREATE TABLE t{table} (id INT PRIMARY KEY{columns})")]).await?;
+            }
+            m.start_task_with("", "").await?;
+            m.run_on_source(&["INSERT INTO t7 (id) VALUES (1)"]).await?;
+            m.assert_tables_equal(&["t7"]).await
+        })
+        .await
+    }
 }

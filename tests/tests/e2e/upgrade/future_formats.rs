@@ -264,48 +264,56 @@ async fn every_later_format_is_rejected_without_changing_a_file() -> Result<()> 
     Ok(())
 }
 
-#[tokio::test]
-async fn the_earliest_release_gives_correct_advice_at_the_barrier() -> Result<()> {
-    let programs = earlier_programs()?;
-    let mut master = StoppedMaster::new(programs).await?;
-    for (change, advice) in FormatChange::ALL {
-        master.restore_with_change(change).await?;
-        let message = master.startup_error().await?;
-        println!("{change:?}: {message:?}");
-        let as_documented = match (&message, advice) {
-            (Some(message), Some(WIPE_ADVICE)) => message.contains(WIPE_ADVICE),
-            (Some(message), Some(advice)) => has_correct_advice(message, advice),
-            (message, advice) => message.is_none() && advice.is_none(),
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_earliest_release_gives_correct_advice_at_the_barrier() -> Result<()> {
+        let programs = earlier_programs()?;
+        let mut master = StoppedMaster::new(programs).await?;
+        for (change, advice) in FormatChange::ALL {
+            master.restore_with_change(change).await?;
+            let message = master.startup_error().await?;
+            println!("{change:?}: {message:?}");
+            let as_documented = match (&message, advice) {
+                (Some(message), Some(WIPE_ADVICE)) => message.contains(WIPE_ADVICE),
+                (Some(message), Some(advice)) => has_correct_advice(message, advice),
+                (message, advice) => message.is_none() && advice.is_none(),
+            };
+            ensure!(as_documented, "{change:?}: {message:?}");
+        }
+
+        // Apply the complete rule: write the barrier, store the later formats under new names, and keep the old
+        // files.
+        master.restore_with_change(FormatChange::Barrier).await?;
+        fs::create_dir(master.dir.join("format-2"))?;
+        fs::write(master.dir.join("format-2/member.json"), r#"{"format": 2}"#)?;
+        let files_except_log = |dir: &Path| {
+            let mut files = directory_contents(dir)?;
+            files.retain(|path, _| !path.starts_with(dir.join("log")));
+            anyhow::Ok(files)
         };
-        ensure!(as_documented, "{change:?}: {message:?}");
-    }
+        let before = files_except_log(&master.dir)?;
+        for message in
+            [master.startup_error().await?.context("the master started")?, master.recover_error(&[])?]
+        {
+            ensure!(has_correct_advice(&message, EARLIEST_RELEASE_ADVICE), "{message}");
+        }
+        ensure!(files_except_log(&master.dir)? == before, "files have changed");
 
-    // Apply the complete rule: write the barrier, store the later formats under new names, and keep the old
-    // files.
-    master.restore_with_change(FormatChange::Barrier).await?;
-    fs::create_dir(master.dir.join("format-2"))?;
-    fs::write(master.dir.join("format-2/member.json"), r#"{"format": 2}"#)?;
-    let files_except_log = |dir: &Path| {
-        let mut files = directory_contents(dir)?;
-        files.retain(|path, _| !path.starts_with(dir.join("log")));
-        anyhow::Ok(files)
-    };
-    let before = files_except_log(&master.dir)?;
-    for message in [master.startup_error().await?.context("the master started")?, master.recover_error(&[])?]
-    {
-        ensure!(has_correct_advice(&message, EARLIEST_RELEASE_ADVICE), "{message}");
+        // The earliest dmctl does not read `format.json`, but its error quotes an unknown key.
+        master.restore_with_change(FormatChange::Sentinel).await?;
+        master.cluster.restart("m1")?;
+        master.cluster.wait_ready().await?;
+        let export = master.cluster.dir().join("export");
+        fs::create_dir_all(export.join("sources"))?;
+        fs::write(export.join("sources/later-version.yaml"), format!("\"{LATER_VERSION_ADVICE}\": 2\n"))?;
+        let imported =
+            master.cluster.dmctl(&["config", "import", "--path", &export.display().to_string()]).await?;
+        ensure!(
+            imported.code != 0 && has_correct_advice(&imported.stderr, LATER_VERSION_ADVICE),
+            "{imported:?}"
+        );
+        Ok(())
     }
-    ensure!(files_except_log(&master.dir)? == before, "files have changed");
-
-    // The earliest dmctl does not read `format.json`, but its error quotes an unknown key.
-    master.restore_with_change(FormatChange::Sentinel).await?;
-    master.cluster.restart("m1")?;
-    master.cluster.wait_ready().await?;
-    let export = master.cluster.dir().join("export");
-    fs::create_dir_all(export.join("sources"))?;
-    fs::write(export.join("sources/later-version.yaml"), format!("\"{LATER_VERSION_ADVICE}\": 2\n"))?;
-    let imported =
-        master.cluster.dmctl(&["config", "import", "--path", &export.display().to_string()]).await?;
-    ensure!(imported.code != 0 && has_correct_advice(&imported.stderr, LATER_VERSION_ADVICE), "{imported:?}");
-    Ok(())
 }

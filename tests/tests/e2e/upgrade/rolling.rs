@@ -201,19 +201,24 @@ impl RollingUpgrade {
     }
 }
 
-#[tokio::test]
-async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-    let earliest = earlier_programs()?;
-    let installed = InstalledPrograms::new(&earliest)?;
-    let programs = Some(installed.path().to_owned());
-    let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
-    let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
-    let mut workloads = Vec::new();
-    for name in NAMES {
-        let options = WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
-        workloads.push(Workload::start(fixture.source.opts(), options).await?);
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
+        let earliest = earlier_programs()?;
+        let installed = InstalledPrograms::new(&earliest)?;
+        let programs = Some(installed.path().to_owned());
+        let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
+        let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
+        let mut workloads = Vec::new();
+        for name in NAMES {
+            let options =
+                WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
+            workloads.push(Workload::start(fixture.source.opts(), options).await?);
+        }
+        let mut rolling = RollingUpgrade { fixture, installed, earliest, workloads, tables: 0 };
+        let outcome = rolling.upgrade().await;
+        rolling.fixture.cluster.attach_logs(outcome)
     }
-    let mut rolling = RollingUpgrade { fixture, installed, earliest, workloads, tables: 0 };
-    let outcome = rolling.upgrade().await;
-    rolling.fixture.cluster.attach_logs(outcome)
 }

@@ -157,15 +157,6 @@ async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path) -> Result
         .await
 }
 
-#[tokio::test]
-async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
-    // The archives use the same ports, so they are checked one after the other.
-    for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8)] {
-        Box::pin(check_archive(release, cluster_version)).await.context(release)?;
-    }
-    Ok(())
-}
-
 async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     let (environment, source, target) = ArchiveEnvironment::start().await?;
     let unpacked = environment.scratch.path();
@@ -177,4 +168,17 @@ async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     check_archived_data_dir(&mut fixture, unpacked).await.with_context(|| fixture.cluster.log_tails())?;
     let mut fixture = fixture.replace_cluster(environment.cluster_options(None)).await?;
     check_archived_export(&mut fixture, unpacked).await.with_context(|| fixture.cluster.log_tails())
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
+        // The archives use the same ports, so they are checked one after the other.
+        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8)] {
+            Box::pin(check_archive(release, cluster_version)).await.context(release)?;
+        }
+        Ok(())
+    }
 }

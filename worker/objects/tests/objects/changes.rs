@@ -6,21 +6,6 @@ use dm_worker_objects::prepare_switch;
 
 use crate::commands::{ObjectCommands as _, TASK, TIMEOUT, with_migration};
 
-#[tokio::test]
-async fn objects_follow_the_source() -> Result<()> {
-    with_migration(pairs::MARIADB_TO_80, 1, async |m| {
-        m.grant_everything().await?;
-        m.source.run(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"]).await?;
-        m.start_task().await?;
-        m.target.run(&["CREATE VIEW shop.theirs AS SELECT 'kept' AS c"]).await?;
-        Box::pin(create_alter_and_drop(m)).await?;
-        Box::pin(exchange_tables_and_views(m)).await?;
-        Box::pin(report_damage(m)).await?;
-        Box::pin(report_obstacles(m)).await
-    })
-    .await
-}
-
 async fn create_alter_and_drop(m: &Migration) -> Result<()> {
     m.change(&[
         "CREATE FUNCTION f() RETURNS INT DETERMINISTIC RETURN 1",
@@ -102,4 +87,25 @@ async fn report_obstacles(m: &Migration) -> Result<()> {
     let outcome = format!("{:?}", prepare_switch(&source, &subtask).await);
     ensure!(outcome.contains("rejects trigger `shop`.`loops`"), "{outcome}");
     m.assert_target("CALL shop.loops()", "ported").await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn objects_follow_the_source() -> Result<()> {
+        with_migration(pairs::MARIADB_TO_80, 1, async |m| {
+            m.grant_everything().await?;
+            m.source
+                .run(&["CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"])
+                .await?;
+            m.start_task().await?;
+            m.target.run(&["CREATE VIEW shop.theirs AS SELECT 'kept' AS c"]).await?;
+            Box::pin(create_alter_and_drop(m)).await?;
+            Box::pin(exchange_tables_and_views(m)).await?;
+            Box::pin(report_damage(m)).await?;
+            Box::pin(report_obstacles(m)).await
+        })
+        .await
+    }
 }

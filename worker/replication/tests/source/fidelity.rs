@@ -223,11 +223,6 @@ async fn assert_every_type_decodes(flavor: Flavor, metadata: &str) {
 }
 
 #[tokio::test]
-async fn every_type_of_mysql() {
-    assert_every_type_decodes(Flavor::MySql, "MINIMAL").await;
-}
-
-#[tokio::test]
 async fn every_type_of_mysql_with_full_metadata() {
     assert_every_type_decodes(Flavor::MySql, "FULL").await;
 }
@@ -333,4 +328,13 @@ async fn formats_specific_to_mariadb() {
     }
     let codes: Vec<u8> = stream.raw.iter().map(|e| e[4]).collect();
     assert!(codes.iter().any(|c| (165..=171).contains(c)), "no compressed event: {codes:?}");
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_type_of_mysql() {
+        assert_every_type_decodes(Flavor::MySql, "MINIMAL").await;
+    }
 }

@@ -68,21 +68,8 @@ async fn frozen_worker(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_worker_is_rejected_on_mariadb() {
-    frozen_worker(Flavor::MariaDb).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_worker_is_rejected_on_mysql() {
     frozen_worker(Flavor::MySql).await;
-}
-
-/// Negative control: without the fence, the thawed worker must corrupt the target.
-#[tokio::test(flavor = "multi_thread")]
-async fn without_the_fence_a_frozen_worker_corrupts() {
-    let (output, right) =
-        freeze_and_take_over(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
-    assert!(!right, "{output}");
 }
 
 async fn frozen_before_ddl(flavor: Flavor) {
@@ -242,4 +229,21 @@ async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mariadb()
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mysql() {
     check_blocked_request_is_killed(Flavor::MySql).await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_frozen_worker_is_rejected_on_mariadb() {
+        frozen_worker(Flavor::MariaDb).await;
+    }
+
+    /// Negative control: without the fence, the thawed worker must corrupt the target.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn without_the_fence_a_frozen_worker_corrupts() {
+        let (output, right) =
+            freeze_and_take_over(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
+        assert!(!right, "{output}");
+    }
 }

@@ -93,7 +93,6 @@ impl HaProxy {
 }
 
 #[tokio::test]
-#[ignore = "downloads Debian 12's packages of Kea and HAProxy"]
 async fn hook_is_idempotent_and_survives_restarts() -> Result<()> {
     let spec = (Server::MariaDb, DatabaseOptions::default());
     let (source, target) = Box::pin(start_source_and_target(spec.clone(), spec)).await?;

@@ -15,19 +15,16 @@ use super::{SOURCE, TIMEOUT};
 const TASK: &str = "kea";
 
 #[tokio::test]
-#[ignore = "downloads Debian 12's packages of Kea and HAProxy"]
 async fn kea_moves_from_mariadb_to_80_and_back() -> Result<()> {
     Box::pin(migrate_kea(pairs::MARIADB_TO_80, "accounts")).await
 }
 
 #[tokio::test]
-#[ignore = "downloads Debian 12's packages of Kea and HAProxy"]
 async fn kea_moves_from_mysql_57_to_80_and_back() -> Result<()> {
     Box::pin(migrate_kea(pairs::MYSQL_57_TO_80, "accounts")).await
 }
 
 #[tokio::test]
-#[ignore = "downloads Debian 12's packages of Kea and HAProxy"]
 async fn kea_is_stopped_by_the_hook_from_mysql_80_to_84_and_back() -> Result<()> {
     Box::pin(migrate_kea(pairs::MYSQL_80_TO_84, "hook")).await
 }

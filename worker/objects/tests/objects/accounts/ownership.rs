@@ -57,11 +57,6 @@ async fn only_held_accounts_follow_on_mysql() {
 }
 
 #[tokio::test]
-async fn only_held_accounts_follow_on_mariadb() {
-    Box::pin(only_held_accounts_follow(Server::MariaDb)).await;
-}
-
-#[tokio::test]
 async fn existing_accounts_are_neither_changed_nor_shadowed() {
     let f = Fixture::start(Server::MySql57, Server::MariaDb).await;
     create_users(&f.source, "app admin@127.0.0.1").await;
@@ -166,4 +161,13 @@ async fn a_password_that_the_operator_has_set_becomes_outdated() {
     assert!(line_with(&lines, "has changed on the source").is_blocker());
     follow_advice(&f.target, &lines).await;
     f.task.assert_converges().await;
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_held_accounts_follow_on_mariadb() {
+        Box::pin(only_held_accounts_follow(Server::MariaDb)).await;
+    }
 }

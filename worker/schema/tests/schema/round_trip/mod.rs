@@ -353,11 +353,6 @@ fn normalise_json(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn every_type_mysql_to_mariadb() -> Result<()> {
-    replicate_every_type(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test]
 async fn every_type_mariadb_to_mysql() -> Result<()> {
     replicate_every_type((Server::MariaDb, Server::MySql84)).await
 }
@@ -457,4 +452,13 @@ async fn keyless_rows_are_matched_exactly_mariadb() -> Result<()> {
 #[tokio::test]
 async fn keyless_rows_are_matched_exactly_mysql() -> Result<()> {
     keyless_rows_are_matched_exactly(Flavor::MySql).await
+}
+
+mod smoke {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_type_mysql_to_mariadb() -> Result<()> {
+        replicate_every_type(pairs::MYSQL_80_TO_MARIADB).await
+    }
 }
