@@ -4,8 +4,7 @@
 #
 #   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's target directory), replacing its previous release
 #   deploy/release.sh [--out DIR] --from-build CARGO-COMMAND...
-#                                      for tests: from the libraries of that build, such as `cargo build --bins`.
-#                                      Only the three main.rs are compiled, and the build's own programs stay.
+#                                      for tests: compiles with that command, such as `cargo build --bins`
 #   deploy/release.sh [--out DIR] --programs DIR
 #                                      for tests: from the static programs in DIR, without compiling
 set -euo pipefail
@@ -33,9 +32,9 @@ work=$(mktemp -d)
 # Without root, buildah's files belong to other user ids.
 trap 'if [ "$(id -u)" -ne 0 ] && [ -d "$work/storage" ]; then buildah unshare rm -rf "$work"; else rm -rf "$work"; fi' EXIT
 mkdir "$work/bin" "$work/out"
-cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" >"$work/metadata.json"
-cargo metadata --no-deps --format-version 1 --manifest-path deploy/raft-dm/Cargo.toml | jq '.packages[0]' >"$work/crate.json"
-version=$(jq -r .version "$work/crate.json")
+host=$(rustc --print host-tuple)
+cargo metadata --locked --format-version 1 --filter-platform "$host" >"$work/metadata.json"
+version=$(jq -r '.packages[] | select(.name == "dmctl") | .version' "$work/metadata.json")
 out=${out:-$(jq -r .target_directory "$work/metadata.json")/dist}
 mkdir -p "$out"
 name=raft-dm-$version-linux-$(uname -m)

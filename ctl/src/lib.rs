@@ -32,7 +32,10 @@ use dm_proto::config::normalize_long_flags;
 use failure::Failure;
 use interrupts::Interrupts;
 use output::{write_stderr, write_stdout};
-use std::io::{IsTerminal, Write};
+use std::{
+    io::{IsTerminal, Write},
+    process::ExitCode,
+};
 use terminal::{Line, Progress, Screen, Tone, is_interactive_job};
 use tokio::signal::unix::SignalKind;
 
@@ -44,8 +47,23 @@ const ERROR_CODE: u8 = 1;
 /// The exit code of `diff` and `migrate` for an error or a signal, because 0 means equal and 1 means different.
 const DIFF_ERROR_CODE: u8 = 2;
 
+/// Runs dmctl with the arguments of this process.
+pub fn main() -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            eprintln!("Error: {error}");
+            return ExitCode::from(2);
+        }
+    };
+    let code = runtime.block_on(run(std::env::args().skip(1).collect()));
+    // A runtime thread may still be blocked reading standard input, so do not wait for it.
+    runtime.shutdown_background();
+    ExitCode::from(code)
+}
+
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
-pub async fn run(words: Vec<String>) -> u8 {
+async fn run(words: Vec<String>) -> u8 {
     let words = normalise_bool_flags(
         normalize_long_flags(words, |flag| SINGLE_DASH_FLAGS.contains(&flag)),
         &Root::command(),

@@ -1,5 +1,4 @@
-//! Tests `cargo install --git` up to the point where it would compile. `deploy/release.sh` builds from the
-//! crate raft-dm alone, which shows that its dependencies are complete.
+//! Tests `cargo install --git` up to the point where it would compile.
 use std::{env, fs, path::PathBuf};
 
 use dm_tests::Scratch;
