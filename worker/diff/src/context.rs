@@ -7,7 +7,10 @@ use dm_worker_db::failure::Failure;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use super::{
-    compare::MethodChooser, progress::Progress, repair::ScriptGuard, servers::Servers, snapshots::PairHistory,
+    compare::{MethodChooser, repair::ScriptGuard},
+    progress::Progress,
+    servers::Servers,
+    snapshots::PairHistory,
 };
 
 /// Each inspection keeps rows in memory.

@@ -18,7 +18,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, future::try_join_all, stream};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    compare::survey_small_tables,
+    compare::{repair::finish_script, survey_small_tables},
     context::{DiffContext, acquire, spawn},
     error::{Interruption, TableResult},
     objects::compare_objects,
@@ -27,7 +27,6 @@ use super::{
         listing::{hidden_tables, list_groups},
     },
     progress::{Progress, TableRecord},
-    repair::finish_script,
     servers::Servers,
     table::TableRun,
 };

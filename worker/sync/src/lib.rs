@@ -6,12 +6,15 @@
 mod apply_state;
 mod checkpoint;
 mod ddl;
+mod failed_transaction;
 mod hold;
 mod operators;
+mod pending_operators;
 mod pipeline;
 mod rows;
 mod shard_report;
 mod start;
+mod stop_point;
 mod target;
 mod unit;
 mod validate;

@@ -47,9 +47,10 @@ use super::{
     checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
     ddl::{DdlExecutor, DdlOrigins, register_shards},
     hold::HoldPoint,
-    operators::{pending::PendingOperators, stop::with_stop_point},
+    pending_operators::PendingOperators,
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::StreamStart,
+    stop_point::with_stop_point,
     target::{SyncTarget, with_detail},
 };
 

@@ -31,10 +31,11 @@ use tracing::{info, warn};
 
 use super::{
     checkpoint::writer::CheckpointWriter,
-    operators::{failed::describe_failed_transaction, stop::with_stop_point},
+    failed_transaction::describe_failed_transaction,
     pipeline::Pipeline,
     rows::batcher::base_row_limit,
     start::{StreamStart, resume::prepare_stream_start},
+    stop_point::with_stop_point,
     target::{SyncTarget, with_detail},
 };
 use crate::validate::{SyncOrigin, ValidationTask};

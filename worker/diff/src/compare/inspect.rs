@@ -17,10 +17,10 @@ use super::{
     verdict::{Doubt, Evidence, confirm, find_differences},
 };
 use crate::{
+    compare::repair::{self, RepairOutcome},
     context::acquire,
     error::{Interruption, TableResult},
     plan::Chunk,
-    repair::{self, RepairOutcome},
     snapshots::{Pair, Unsettled, read_applied},
 };
 

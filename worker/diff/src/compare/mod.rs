@@ -3,6 +3,7 @@ mod collisions;
 mod inspect;
 mod method;
 mod read;
+pub mod repair;
 mod samples;
 mod split;
 mod spool;

@@ -41,7 +41,7 @@ use super::{
 use crate::{
     apply_state::ApplyState,
     checkpoint::writer::CheckpointWriter,
-    operators::pending::{PendingOperators, is_operator_step},
+    pending_operators::{PendingOperators, is_operator_step},
     rows::applier::{RowApplier, is_ddl_ordering_disabled},
     target::with_detail,
 };

@@ -21,7 +21,6 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
-use super::pending::{PendingOperators, operator_step_ordinal};
 use super::risks::operator_risks;
 use crate::{
     apply_state::ApplyState,
@@ -29,6 +28,7 @@ use crate::{
         Coordination, DdlEvent, DdlExecutor, Plan, catalog_changes_of_skipped_event, no_catalog_changes,
         set_event_position,
     },
+    pending_operators::{PendingOperators, operator_step_ordinal},
     rows::applier::RowApplier,
 };
 

@@ -2,8 +2,5 @@
 //! `dmctl binlog-schema`.
 pub(super) mod binlog_schema;
 pub(super) mod executor;
-pub(super) mod failed;
 mod given_definition;
-pub mod pending;
 mod risks;
-pub(super) mod stop;

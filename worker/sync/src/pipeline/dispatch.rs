@@ -10,10 +10,7 @@ use dm_worker_core::transaction::{
 use dm_worker_db::failure::Failure;
 
 use super::Pipeline;
-use crate::{
-    ddl::DdlEvent,
-    operators::{executor::OperatorExecutor, stop::with_stop_point},
-};
+use crate::{ddl::DdlEvent, operators::executor::OperatorExecutor, stop_point::with_stop_point};
 
 impl Pipeline<'_> {
     /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a

@@ -22,7 +22,7 @@ use super::{
     begin::{start_from_dm_checkpoint, start_new_stream},
     unfinished_ddl::{DdlRecovery, recover_unfinished_ddl, resolve_pending_definitions},
 };
-use crate::{operators::stop::with_stop_point, rows::safe_mode::SafeMode};
+use crate::{rows::safe_mode::SafeMode, stop_point::with_stop_point};
 
 /// Returns the pipeline's initial state from the checkpoint, after resolving any unfinished DDL and checking
 /// the source. Starts a new stream if there is no checkpoint, or if DM's checkpoint is ahead.

@@ -12,7 +12,7 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 use tracing::{info, warn};
 
-use crate::operators::pending::{PendingOperators, is_step_of_operator};
+use crate::pending_operators::{PendingOperators, is_step_of_operator};
 
 /// The result of recovering an unfinished DDL statement.
 pub enum DdlRecovery {

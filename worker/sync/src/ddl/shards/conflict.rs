@@ -10,7 +10,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::Failure;
 
-use crate::operators::{failed::describe_blocked_ddl, stop::with_stop_point};
+use crate::{failed_transaction::describe_blocked_ddl, stop_point::with_stop_point};
 
 /// Builds the error for a blocked statement, with the statements of the other shards.
 pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {

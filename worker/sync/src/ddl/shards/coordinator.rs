@@ -30,7 +30,7 @@ use crate::{
             request::{altered_shard, build_request},
         },
     },
-    operators::pending::PendingOperators,
+    pending_operators::PendingOperators,
 };
 
 /// How often a blocked statement rereads the target table, which the operator may have altered manually.

@@ -15,7 +15,7 @@ use crate::{
         facts::{Facts, RuleError},
         plan::Plan,
     },
-    operators::pending::is_operator_step,
+    pending_operators::is_operator_step,
 };
 
 /// A shard's DDL statement that awaits a decision.

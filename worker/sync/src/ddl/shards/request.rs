@@ -12,7 +12,7 @@ use super::decision::{ShardDdlRequest, creates_table, stored_merge_state};
 use crate::{
     apply_state::ApplyState,
     ddl::{plan::Plan, session::source::SessionVariable},
-    operators::pending::is_operator_step,
+    pending_operators::is_operator_step,
     shard_report::is_ahead_of_stream,
 };
 

@@ -12,8 +12,7 @@ use dm_worker_core::{context::SubtaskContext, tables::registry::TableRegistry, t
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
-use super::stop::with_failed_transaction;
-use crate::validate::explain_duplicate_key;
+use crate::{stop_point::with_failed_transaction, validate::explain_duplicate_key};
 
 /// MySQL's error number `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
