@@ -154,7 +154,8 @@ async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()>
         .await?;
     wait_for_blocking_ddl(&leader, "ADD COLUMN").await?;
     assert_b_replicates(&fixture, 1..20).await?;
-    let applied = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.transactions >= before + 38);
+    // The first of the 19 UPDATEs matches no row, so the source logs 37 transactions.
+    let applied = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.transactions >= before + 37);
     let report = leader.wait_for_subtask("later rows are counted", CATCH_UP_TIMEOUT, applied).await?;
     let progress = report.sync.context("no progress")?;
     assert!(progress.seconds_behind >= 5000 && !progress.synced, "{progress:?}");
