@@ -10,7 +10,7 @@
 //! A long run exceeds nextest's time limit, so use `cargo test`:
 //!
 //! ```text
-//! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test -p dm-worker --test sync -- --nocapture random_migrations
+//! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test --test sync -- --nocapture random_migrations
 //! ```
 mod casts;
 mod full_row_match;

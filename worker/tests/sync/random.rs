@@ -80,7 +80,7 @@ async fn run_history_with_faults(seed: u64, case: Case) -> Result<()> {
     let seed = env_number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
     let faults = env_number("RAFT_DM_RANDOM_FAULTS")?.unwrap_or(FAULTS);
     println!(
-        "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo nextest run --features dm-worker/test-switches -p dm-worker random::"
+        "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo test --test sync random::"
     );
     let mut random = StdRng::seed_from_u64(seed);
     let mut fixture = start_fixture(&case).await?;

@@ -33,7 +33,7 @@ impl Outcome {
 /// Returns the shell command that reproduces a run.
 pub fn replay_line(seed: u64, switch: Switch) -> String {
     format!(
-        "RAFT_DM_SIM_SEED={seed} RAFT_DM_SIM_SWITCH={} RAFT_DM_SIM_LOG=info cargo test -p dm-sim --test sim -- replay \
+        "RAFT_DM_SIM_SEED={seed} RAFT_DM_SIM_SWITCH={} RAFT_DM_SIM_LOG=info cargo test --test sim -- replay \
          --exact --ignored --nocapture",
         switch.name()
     )
