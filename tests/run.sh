@@ -100,12 +100,12 @@ if [ -n "$install" ]; then
     fi
     if [ -n "$test" ] && [ -n "$full" ]; then
         ./deploy/server-root.sh mysql mariadb-10.5 mariadb-11.8
-        ./deploy/schemathesis.sh
     fi
     if [ -n "$test" ] && [ -n "$extended" ]; then
         ./deploy/install-deps.sh --extended
         ./deploy/server-root.sh
         ./deploy/earlier-build.sh
+        ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
     fi
     end

@@ -50,48 +50,52 @@ async fn attack(
     Ok((ended.code(), text))
 }
 
-/// The masters in this test require client certificates.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_users_own_cluster_is_attacked() -> Result<()> {
-    let (authority, certificates) = (Authority::new("ours")?, Scratch::new("certificates")?);
-    replace_file(&certificates.path().join("ca.pem"), &authority.pem)?;
-    authority.write_node_certificate(certificates.path(), "node", "dm")?;
-    authority.write_client_certificate(certificates.path(), "ada")?;
-    let certificates = Some(certificates.path().to_owned());
-    let cluster = ClusterOptions { masters: 3, workers: 2, certificates, ..ClusterOptions::default() };
-    let deployment =
-        Deployment::start_cluster(pairs::MARIADB_TO_MARIADB, cluster, DatabaseOptions::default()).await?;
-    // A pattern that matches no table yet is a warning.
-    deployment.source.run(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
-    let mut conn = deployment.source.conn().await?;
-    create_table(&mut conn, SCHEMA).await?;
-    conn.disconnect().await?;
-    deployment.start_task(&[SCHEMA]).await?;
-    deployment.wait_syncing(WAIT_TIMEOUT).await?;
-    let (mut faults, mut heal) = ("[faults]\n".to_owned(), "[heal]\n".to_owned());
-    for (name, member) in
-        [("leader", deployment.cluster.leader().await?), ("worker", deployment.worker().await?)]
-    {
-        let pid = deployment.cluster.member(&member)?.pid()?;
-        faults += &format!("freeze-{name} = 'kill -STOP {pid}; sleep 5'\n");
-        heal += &format!("freeze-{name} = 'kill -CONT {pid}'\n");
-    }
-    let (code, text) = attack(&deployment, "healthy", &format!("{faults}{heal}"), "120").await?;
-    ensure!(code == Some(0) && text.contains("freeze-"), "{text}");
-    let report = std::fs::read_to_string(deployment.cluster.dir().join("healthy-report/report.json"))?;
-    ensure!(
-        report.contains("is reported as the leader") || report.contains("is offline"),
-        "the report has no member event"
-    );
+mod extended {
+    use super::*;
 
-    // The ledger check must detect a row that is deleted from the target.
-    let lose = format!(
-        "[faults]\nlose-a-row = '''mariadb --no-defaults --protocol=tcp -h127.0.0.1 -P{} -uroot -p{} -e 'DELETE FROM \
-         {SCHEMA}.ledger ORDER BY writer, serial LIMIT 1' '''\n",
-        deployment.target.port(),
-        deployment.target.password()
-    );
-    let (code, text) = attack(&deployment, "broken", &lose, "10").await?;
-    ensure!(code == Some(1) && text.contains("on the target: writer"), "{text}");
-    Ok(())
+    /// The masters in this test require client certificates.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_users_own_cluster_is_attacked() -> Result<()> {
+        let (authority, certificates) = (Authority::new("ours")?, Scratch::new("certificates")?);
+        replace_file(&certificates.path().join("ca.pem"), &authority.pem)?;
+        authority.write_node_certificate(certificates.path(), "node", "dm")?;
+        authority.write_client_certificate(certificates.path(), "ada")?;
+        let certificates = Some(certificates.path().to_owned());
+        let cluster = ClusterOptions { masters: 3, workers: 2, certificates, ..ClusterOptions::default() };
+        let deployment =
+            Deployment::start_cluster(pairs::MARIADB_TO_MARIADB, cluster, DatabaseOptions::default()).await?;
+        // A pattern that matches no table yet is a warning.
+        deployment.source.run(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
+        let mut conn = deployment.source.conn().await?;
+        create_table(&mut conn, SCHEMA).await?;
+        conn.disconnect().await?;
+        deployment.start_task(&[SCHEMA]).await?;
+        deployment.wait_syncing(WAIT_TIMEOUT).await?;
+        let (mut faults, mut heal) = ("[faults]\n".to_owned(), "[heal]\n".to_owned());
+        for (name, member) in
+            [("leader", deployment.cluster.leader().await?), ("worker", deployment.worker().await?)]
+        {
+            let pid = deployment.cluster.member(&member)?.pid()?;
+            faults += &format!("freeze-{name} = 'kill -STOP {pid}; sleep 5'\n");
+            heal += &format!("freeze-{name} = 'kill -CONT {pid}'\n");
+        }
+        let (code, text) = attack(&deployment, "healthy", &format!("{faults}{heal}"), "120").await?;
+        ensure!(code == Some(0) && text.contains("freeze-"), "{text}");
+        let report = std::fs::read_to_string(deployment.cluster.dir().join("healthy-report/report.json"))?;
+        ensure!(
+            report.contains("is reported as the leader") || report.contains("is offline"),
+            "the report has no member event"
+        );
+
+        // The ledger check must detect a row that is deleted from the target.
+        let lose = format!(
+            "[faults]\nlose-a-row = '''mariadb --no-defaults --protocol=tcp -h127.0.0.1 -P{} -uroot -p{} -e 'DELETE FROM \
+             {SCHEMA}.ledger ORDER BY writer, serial LIMIT 1' '''\n",
+            deployment.target.port(),
+            deployment.target.password()
+        );
+        let (code, text) = attack(&deployment, "broken", &lose, "10").await?;
+        ensure!(code == Some(1) && text.contains("on the target: writer"), "{text}");
+        Ok(())
+    }
 }

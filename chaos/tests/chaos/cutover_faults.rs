@@ -98,17 +98,6 @@ async fn exit_code_0_after_an_undo_is_detected() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn benchmark_measures_pauses_and_recoveries() -> Result<()> {
-    let args = ["bench-cutover", "--tps=50", "--tables=5", "--triggers=3", "--switches=2", "--failures=1"];
-    let (succeeded, text) = run_command(&bin_dir()?, &args).await?;
-    ensure!(
-        succeeded && text.contains("application saw | 2 |") && text.matches("next write | 1 |").count() == 2,
-        "{text}"
-    );
-    Ok(())
-}
-
 #[test]
 fn the_schedule_has_every_hold_point() -> Result<()> {
     let protocol =
@@ -117,4 +106,22 @@ fn the_schedule_has_every_hold_point() -> Result<()> {
         protocol.split("hold(\"").skip(1).filter_map(|rest| rest.split('"').next()).collect();
     assert_eq!(points, SWITCH_POINTS.into_iter().chain(UNDO_POINTS).chain([FINISH_POINT]).collect());
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn benchmark_measures_pauses_and_recoveries() -> Result<()> {
+        let args =
+            ["bench-cutover", "--tps=50", "--tables=5", "--triggers=3", "--switches=2", "--failures=1"];
+        let (succeeded, text) = run_command(&bin_dir()?, &args).await?;
+        ensure!(
+            succeeded
+                && text.contains("application saw | 2 |")
+                && text.matches("next write | 1 |").count() == 2,
+            "{text}"
+        );
+        Ok(())
+    }
 }

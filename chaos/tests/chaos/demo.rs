@@ -134,48 +134,52 @@ async fn demo_migrates_survives_kills_and_compares() -> Result<()> {
     demo.attach_output(outcome)
 }
 
-#[tokio::test]
-async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
-    let mut demo = Demo::start(&["--keep"])?;
-    let outcome = async {
-        let (output, process) = (demo.output.clone(), &mut demo.process);
-        let began = Instant::now();
-        let typed = wait_until_value(DEMO_TIMEOUT, "the command to type", || {
-            let ended = process.try_wait();
-            let printed = std::fs::read_to_string(&output);
-            async move {
-                // Stop waiting. The check below fails on this text, because it is not a command.
-                if let Some(status) = ended? {
-                    return Ok(Some(format!("the demo exited by itself with {status}")));
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
+        let mut demo = Demo::start(&["--keep"])?;
+        let outcome = async {
+            let (output, process) = (demo.output.clone(), &mut demo.process);
+            let began = Instant::now();
+            let typed = wait_until_value(DEMO_TIMEOUT, "the command to type", || {
+                let ended = process.try_wait();
+                let printed = std::fs::read_to_string(&output);
+                async move {
+                    // Stop waiting. The check below fails on this text, because it is not a command.
+                    if let Some(status) = ended? {
+                        return Ok(Some(format!("the demo exited by itself with {status}")));
+                    }
+                    let text = printed?;
+                    let commands = text.find("export PATH=").zip(text.find("dmctl top"));
+                    Ok(commands.map(|(start, end)| text[start..end].trim().to_owned()))
                 }
-                let text = printed?;
-                let commands = text.find("export PATH=").zip(text.find("dmctl top"));
-                Ok(commands.map(|(start, end)| text[start..end].trim().to_owned()))
-            }
-        })
-        .await?;
-        ensure!(typed.ends_with(" list-member"), "not a command: {typed}");
-        println!("after {:?}: {typed}", began.elapsed());
-        // Run the command as a user would, from another directory and with an empty environment.
-        let shell = tokio::process::Command::new("sh")
-            .args(["-c", &typed])
-            .env_clear()
-            .current_dir("/")
-            .kill_on_drop(true)
-            .output();
-        let answer = tokio::time::timeout(COMMAND_TIMEOUT, shell).await.context("dmctl timed out")??;
-        let members = String::from_utf8_lossy(&answer.stdout);
-        ensure!(answer.status.success() && members.contains("\"m3\""), "{typed}: {answer:?}");
-        ensure!(
-            demo.printed()?.contains("until you press Ctrl-C"),
-            "the output does not say for how long it runs"
-        );
-        let status = demo.process.stop(COMMAND_TIMEOUT).await?;
-        ensure!(status.success(), "the demo exited with {status} after SIGTERM");
-        ensure!(demo.printed()?.trim_end().ends_with("\nOK"), "the output does not end with OK");
-        demo.check_output()?;
-        demo.check_remaining_files()
+            })
+            .await?;
+            ensure!(typed.ends_with(" list-member"), "not a command: {typed}");
+            println!("after {:?}: {typed}", began.elapsed());
+            // Run the command as a user would, from another directory and with an empty environment.
+            let shell = tokio::process::Command::new("sh")
+                .args(["-c", &typed])
+                .env_clear()
+                .current_dir("/")
+                .kill_on_drop(true)
+                .output();
+            let answer = tokio::time::timeout(COMMAND_TIMEOUT, shell).await.context("dmctl timed out")??;
+            let members = String::from_utf8_lossy(&answer.stdout);
+            ensure!(answer.status.success() && members.contains("\"m3\""), "{typed}: {answer:?}");
+            ensure!(
+                demo.printed()?.contains("until you press Ctrl-C"),
+                "the output does not say for how long it runs"
+            );
+            let status = demo.process.stop(COMMAND_TIMEOUT).await?;
+            ensure!(status.success(), "the demo exited with {status} after SIGTERM");
+            ensure!(demo.printed()?.trim_end().ends_with("\nOK"), "the output does not end with OK");
+            demo.check_output()?;
+            demo.check_remaining_files()
+        }
+        .await;
+        demo.attach_output(outcome)
     }
-    .await;
-    demo.attach_output(outcome)
 }

@@ -149,25 +149,29 @@ async fn connections_share_the_bandwidth_of_the_thin_link() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_diff_benchmark_runs_every_case() -> Result<()> {
-    let scratch = Scratch::new("bench-diff")?;
-    let printed = scratch.path().join("printed");
-    let args = ["bench-diff", "--rows=2000", "--tables=40", "--repetitions=1", "--default-servers"];
-    let mut process = Program::new(dm_chaos()).args(args).output_to(&printed).start()?;
-    let ended = process.wait_for_exit(3 * WAIT_TIMEOUT).await;
-    let text = std::fs::read_to_string(&printed)?;
-    ensure!(ended.as_ref().is_ok_and(|status| status.success()), "{ended:?}: {text}");
-    for row in [
-        "nearby servers",
-        "100 Mbit/s",
-        "30 ms round trip: share",
-        "ten times the rows",
-        "ten times the tables",
-        "all 1000 rows differ, with a key",
-        "all 1000 rows differ, without a key",
-    ] {
-        ensure!(text.contains(&format!("\n| {row}")), "the table lacks {row:?}: {text}");
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_diff_benchmark_runs_every_case() -> Result<()> {
+        let scratch = Scratch::new("bench-diff")?;
+        let printed = scratch.path().join("printed");
+        let args = ["bench-diff", "--rows=2000", "--tables=40", "--repetitions=1", "--default-servers"];
+        let mut process = Program::new(dm_chaos()).args(args).output_to(&printed).start()?;
+        let ended = process.wait_for_exit(3 * WAIT_TIMEOUT).await;
+        let text = std::fs::read_to_string(&printed)?;
+        ensure!(ended.as_ref().is_ok_and(|status| status.success()), "{ended:?}: {text}");
+        for row in [
+            "nearby servers",
+            "100 Mbit/s",
+            "30 ms round trip: share",
+            "ten times the rows",
+            "ten times the tables",
+            "all 1000 rows differ, with a key",
+            "all 1000 rows differ, without a key",
+        ] {
+            ensure!(text.contains(&format!("\n| {row}")), "the table lacks {row:?}: {text}");
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -56,14 +56,6 @@ async fn run(
     Ok((ended.code(), text, report))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn worker_faults_find_nothing_on_the_tidb_stand_in() -> Result<()> {
-    let (code, text, report) = run("worker", 4000, 4, &["--target=tidb-stand-in"], "").await?;
-    ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
-    ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
-    Ok(())
-}
-
 /// Injects faults into every component. For a longer run, use `dm-chaos run --minutes 30`.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_find_nothing() -> Result<()> {
@@ -90,29 +82,6 @@ async fn mixed_faults_find_nothing() -> Result<()> {
     Ok(())
 }
 
-/// Two faults between masters at each of three distances. For all kinds of fault: `dm-chaos run --scenario masters --minutes 6`.
-#[tokio::test(flavor = "multi_thread")]
-async fn faults_between_masters_find_nothing() -> Result<()> {
-    let (code, text, report) = run(
-        "masters",
-        4,
-        6,
-        &["--distances=0,30,200", "--sources=mysql-5.7,mariadb", "--target=mysql-8.0"],
-        "",
-    )
-    .await?;
-    println!("{text}");
-    ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
-    ensure!(
-        text.contains("--sources mysql-5.7,mariadb --target mysql-8.0") && text.contains("are 200 ms apart"),
-        "{text}"
-    );
-    let injected = report["injected"].as_array().context("no faults")?;
-    ensure!(injected.len() >= 6, "only {} faults", injected.len());
-    ensure!(injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
-    Ok(())
-}
-
 /// Only the target's fence stops a thawed worker from repeating its successor's writes, so a run without the
 /// fence must find duplicates. Several seeds are tried, because a freeze may happen when no request is in
 /// flight.
@@ -132,4 +101,40 @@ async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
         }
     }
     anyhow::bail!("three runs without a fence found nothing")
+}
+
+mod extended {
+    use super::*;
+
+    /// Two faults between masters at each of three distances. For all kinds of fault: `dm-chaos run --scenario masters --minutes 6`.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn faults_between_masters_find_nothing() -> Result<()> {
+        let (code, text, report) = run(
+            "masters",
+            4,
+            6,
+            &["--distances=0,30,200", "--sources=mysql-5.7,mariadb", "--target=mysql-8.0"],
+            "",
+        )
+        .await?;
+        println!("{text}");
+        ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+        ensure!(
+            text.contains("--sources mysql-5.7,mariadb --target mysql-8.0")
+                && text.contains("are 200 ms apart"),
+            "{text}"
+        );
+        let injected = report["injected"].as_array().context("no faults")?;
+        ensure!(injected.len() >= 6, "only {} faults", injected.len());
+        ensure!(injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn worker_faults_find_nothing_on_the_tidb_stand_in() -> Result<()> {
+        let (code, text, report) = run("worker", 4000, 4, &["--target=tidb-stand-in"], "").await?;
+        ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+        ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
+        Ok(())
+    }
 }

@@ -145,11 +145,6 @@ async fn load_during_writes(source: Flavor, target: Flavor, interrupt: bool) -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {
-    load_during_writes(Flavor::MariaDb, Flavor::MySql, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn non_transactional_tables_are_copied_from_mysql() -> Result<()> {
     load_during_writes(Flavor::MySql, Flavor::MariaDb, false).await
 }
@@ -230,5 +225,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn ddl_on_non_transactional_tables_from_mariadb() -> Result<()> {
         replicate_engine_ddl(Flavor::MariaDb, Flavor::MySql).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {
+        load_during_writes(Flavor::MariaDb, Flavor::MySql, false).await
     }
 }

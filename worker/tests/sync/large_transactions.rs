@@ -136,16 +136,6 @@ async fn mysql_large_transaction_killed_in_the_middle() -> Result<()> {
     killed_in_the_middle(Flavor::MySql, false).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_large_compressed_transaction_killed_in_the_middle() -> Result<()> {
-    killed_in_the_middle(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_large_transaction_killed_in_the_middle() -> Result<()> {
-    killed_in_the_middle(Flavor::MariaDb, false).await
-}
-
 /// The spool is limited to 1 MiB.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_task() -> Result<()> {
@@ -229,5 +219,19 @@ mod smoke {
                 .is_some_and(|s| s.spool_bytes == 0))
         })
         .await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_large_transaction_killed_in_the_middle() -> Result<()> {
+        killed_in_the_middle(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_large_compressed_transaction_killed_in_the_middle() -> Result<()> {
+        killed_in_the_middle(Flavor::MySql, true).await
     }
 }

@@ -172,18 +172,8 @@ async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_mariadb_gtid_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(pairs::MARIADB_TO_MARIADB, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_84_gtid_killed_at_every_step() -> Result<()> {
     killed_at_every_step(pairs::MYSQL_80_TO_84, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_80_position_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(pairs::MARIADB_TO_80, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -468,4 +458,18 @@ async fn a_merged_table_is_never_emptied() -> Result<()> {
     leader.wait_for_stage(Stage::Paused).await?;
     assert!(!query_rows(&fixture.target, "SELECT 1 FROM shop.both").await?.is_empty());
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_80_position_killed_at_every_step() -> Result<()> {
+        killed_at_every_step(pairs::MARIADB_TO_80, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_mariadb_gtid_killed_at_every_step() -> Result<()> {
+        killed_at_every_step(pairs::MARIADB_TO_MARIADB, true).await
+    }
 }

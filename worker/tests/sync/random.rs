@@ -79,9 +79,7 @@ async fn compare_tables(fixture: &WorkerFixture, merges: bool) -> Result<()> {
 async fn run_history_with_faults(seed: u64, case: Case) -> Result<()> {
     let seed = env_number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
     let faults = env_number("RAFT_DM_RANDOM_FAULTS")?.unwrap_or(FAULTS);
-    println!(
-        "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo test --test sync random::"
-    );
+    println!("repeat with: RAFT_DM_RANDOM_SEED={seed} cargo test --test sync random::");
     let mut random = StdRng::seed_from_u64(seed);
     let mut fixture = start_fixture(&case).await?;
     let lanes = random.random_range(1..=8);
@@ -127,23 +125,6 @@ async fn mariadb_position_to_mariadb() -> Result<()> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let (source, target) = (Flavor::MariaDb, Flavor::MariaDb);
     run_history_with_faults(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_with_minimal_images() -> Result<()> {
-    let collations = ("utf8mb4_general_ci", "utf8mb4_general_ci");
-    let (source, target) = (Flavor::MySql, Flavor::MariaDb);
-    run_history_with_faults(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_to_mariadb() -> Result<()> {
-    let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci");
-    run_history_with_faults(
-        4,
-        Case { source: Flavor::MySql, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" },
-    )
-    .await
 }
 
 /// Applies backlogs with the test switch `broken` until one of them reveals the defect.
@@ -206,4 +187,25 @@ async fn tokens_that_ignore_secondary_keys_are_detected() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_that_ignore_collations_are_detected() -> Result<()> {
     assert_defect_detected("tokens_bytes").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_to_mariadb() -> Result<()> {
+        let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci");
+        run_history_with_faults(
+            4,
+            Case { source: Flavor::MySql, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" },
+        )
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_with_minimal_images() -> Result<()> {
+        let collations = ("utf8mb4_general_ci", "utf8mb4_general_ci");
+        let (source, target) = (Flavor::MySql, Flavor::MariaDb);
+        run_history_with_faults(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
+    }
 }

@@ -112,12 +112,6 @@ async fn reset_while_running(source: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_reset_under_a_running_task() -> Result<()> {
-    reset_while_running(Flavor::MariaDb, true).await?;
-    reset_while_running(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_reset_under_a_running_task() -> Result<()> {
     reset_while_running(Flavor::MySql, true).await?;
     reset_while_running(Flavor::MySql, false).await
@@ -330,5 +324,15 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_reset_with_more_transactions_by_gtid() -> Result<()> {
         assert_reset_stops_task(Flavor::MariaDb, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_reset_under_a_running_task() -> Result<()> {
+        reset_while_running(Flavor::MariaDb, true).await?;
+        reset_while_running(Flavor::MariaDb, false).await
     }
 }

@@ -97,16 +97,20 @@ async fn a_mysql_server_that_is_read_only_offline_or_has_no_connection_left() ->
     assert_same_rows(&fixture, ROWS, ROWS).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_mariadb_server_that_is_read_only_or_has_no_connection_left() -> Result<()> {
-    let (fixture, leader) = unprivileged_fixture(Flavor::MariaDb).await?;
-    let read_only = ("SET GLOBAL read_only = ON", "SET GLOBAL read_only = OFF", 1290);
-    assert_recovers_from_fault(&fixture, &leader, &fixture.target, "narrow", read_only).await?;
-    let few = (
-        "ALTER USER narrow WITH MAX_USER_CONNECTIONS 1",
-        "ALTER USER narrow WITH MAX_USER_CONNECTIONS 0",
-        1226,
-    );
-    assert_recovers_from_fault(&fixture, &leader, &fixture.target, "narrow", few).await?;
-    assert_recovers_from_fault(&fixture, &leader, &fixture.source, "narrow", few).await
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_mariadb_server_that_is_read_only_or_has_no_connection_left() -> Result<()> {
+        let (fixture, leader) = unprivileged_fixture(Flavor::MariaDb).await?;
+        let read_only = ("SET GLOBAL read_only = ON", "SET GLOBAL read_only = OFF", 1290);
+        assert_recovers_from_fault(&fixture, &leader, &fixture.target, "narrow", read_only).await?;
+        let few = (
+            "ALTER USER narrow WITH MAX_USER_CONNECTIONS 1",
+            "ALTER USER narrow WITH MAX_USER_CONNECTIONS 0",
+            1226,
+        );
+        assert_recovers_from_fault(&fixture, &leader, &fixture.target, "narrow", few).await?;
+        assert_recovers_from_fault(&fixture, &leader, &fixture.source, "narrow", few).await
+    }
 }

@@ -10,7 +10,7 @@
 //! real. The product syncs them before it continues, so a crash cannot lose them.
 //!
 //! Each seed runs in its own process, so that global state cannot make two runs differ. `RAFT_DM_SIM_SEEDS`
-//! sets the number of seeds (200 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
+//! sets the number of seeds (40 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
 mod hosts;
@@ -26,6 +26,8 @@ mod world;
 
 use runner::{Outcome, replay_line, run_all, run_one};
 use switch::Switch;
+
+const DEFAULT_SEEDS: u64 = 40;
 
 fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
@@ -45,7 +47,10 @@ fn replay() {
 
 #[test]
 fn invariants_hold_under_every_seed() {
-    let (from, count) = (env_number("RAFT_DM_SIM_FROM", 1), env_number("RAFT_DM_SIM_SEEDS", 200));
+    assert_invariants_hold(env_number("RAFT_DM_SIM_FROM", 1), env_number("RAFT_DM_SIM_SEEDS", DEFAULT_SEEDS));
+}
+
+fn assert_invariants_hold(from: u64, count: u64) {
     let begun = std::time::Instant::now();
     let outcomes = run_all(from..from + count, Switch::None, |_| false);
     let failed: Vec<&Outcome> = outcomes.iter().filter(|o| o.violation.is_some()).collect();
@@ -138,11 +143,20 @@ fn assert_harmless(switch: Switch, seeds: u64) {
 }
 
 #[test]
-fn a_lease_that_is_ignored_breaks_nothing() {
-    assert_harmless(Switch::LeaseIgnored, 6);
-}
-
-#[test]
 fn wrong_clocks_break_nothing() {
     assert_harmless(Switch::ClocksWrong, 15);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn further_seeds_keep_the_invariants() {
+        assert_invariants_hold(DEFAULT_SEEDS + 1, 160);
+    }
+
+    #[test]
+    fn a_lease_that_is_ignored_breaks_nothing() {
+        assert_harmless(Switch::LeaseIgnored, 6);
+    }
 }

@@ -102,18 +102,6 @@ async fn there_and_back(m: &Migration) -> Result<()> {
 }
 
 #[tokio::test]
-async fn mariadb_there_and_back_with_relay_log_and_validation() -> Result<()> {
-    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
-        m.grant_everything().await?;
-        m.start_task().await?;
-        m.cluster.dmctl(&["start-relay", "-s", SOURCES[0]]).await?.success()?;
-        m.cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
-        there_and_back(m).await
-    })
-    .await
-}
-
-#[tokio::test]
 async fn mysql_57_to_80_there_and_back_without_gtids() -> Result<()> {
     let mut options = between(pairs::MYSQL_57_TO_80);
     (options.source.1.gtid, options.target.1.gtid) = (false, false);
@@ -229,6 +217,22 @@ mod smoke {
             there_and_back(m).await?;
             ensure!(value::<u8>(&m.source, "SELECT @@read_only").await? == 0);
             Ok(())
+        })
+        .await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn mariadb_there_and_back_with_relay_log_and_validation() -> Result<()> {
+        with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+            m.grant_everything().await?;
+            m.start_task().await?;
+            m.cluster.dmctl(&["start-relay", "-s", SOURCES[0]]).await?.success()?;
+            m.cluster.dmctl(&["validation", "start", TASK]).await?.success()?;
+            there_and_back(m).await
         })
         .await
     }

@@ -133,29 +133,6 @@ async fn check_objects_key(api: &TaskApi) -> Result<()> {
     api.send(200, "POST", "/start", Value::Null).await.map(drop)
 }
 
-#[tokio::test]
-async fn page_cutover_undoes_switches_and_finishes() -> Result<()> {
-    let dir = Scratch::new("hook")?;
-    let hook = dir.path().join("hook");
-    fs::write(&hook, HOOK)?;
-    fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
-    let shop = Box::pin(start_shop(vec![format!("--cutover-hook={}", hook.display())]));
-    let (fixture, browser) = tokio::try_join!(shop, Browser::start())?;
-    let scenario = async {
-        let page = format!("http://{}/dashboard/#/tasks/shop", fixture.cluster.member("m1")?.addr());
-        check_objects(&fixture, &browser, &page).await?;
-        browser.open(&page).await?;
-        browser.click("main", "Cutover").await?;
-        check_undo(&browser, &dir).await?;
-        check_switch(&fixture, &browser).await?;
-        browser.open(&page).await?;
-        browser.wait_for_text("main .state", &["Switched"]).await?;
-        browser.click(".finding", "Cutover").await?;
-        check_back_and_finish(&fixture, &browser).await
-    };
-    browser.screenshot_on_failure("cutover", Box::pin(scenario).await).await
-}
-
 async fn check_objects(fixture: &Fixture, browser: &Browser, page: &str) -> Result<()> {
     fixture.target.run(&["CREATE VIEW shop.`<b>stray` AS SELECT 1"]).await?;
     fixture.source.run(&["CREATE VIEW shop.`<b>stray` AS SELECT 2"]).await?;
@@ -234,4 +211,31 @@ async fn check_back_and_finish(fixture: &Fixture, browser: &Browser) -> Result<(
     browser.wait_for_text(SUMMARY, &["已完成", "当前以上游为准"]).await?;
     browser.screenshot("cutover-chinese").await?;
     check_in_charge(&fixture.source, &fixture.target).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn page_cutover_undoes_switches_and_finishes() -> Result<()> {
+        let dir = Scratch::new("hook")?;
+        let hook = dir.path().join("hook");
+        fs::write(&hook, HOOK)?;
+        fs::set_permissions(&hook, fs::Permissions::from_mode(0o755))?;
+        let shop = Box::pin(start_shop(vec![format!("--cutover-hook={}", hook.display())]));
+        let (fixture, browser) = tokio::try_join!(shop, Browser::start())?;
+        let scenario = async {
+            let page = format!("http://{}/dashboard/#/tasks/shop", fixture.cluster.member("m1")?.addr());
+            check_objects(&fixture, &browser, &page).await?;
+            browser.open(&page).await?;
+            browser.click("main", "Cutover").await?;
+            check_undo(&browser, &dir).await?;
+            check_switch(&fixture, &browser).await?;
+            browser.open(&page).await?;
+            browser.wait_for_text("main .state", &["Switched"]).await?;
+            browser.click(".finding", "Cutover").await?;
+            check_back_and_finish(&fixture, &browser).await
+        };
+        browser.screenshot_on_failure("cutover", Box::pin(scenario).await).await
+    }
 }

@@ -9,29 +9,6 @@ use mysql_async::prelude::Queryable as _;
 
 use super::browser::{Browser, ENTER, ESCAPE, WAIT_TIMEOUT};
 
-#[tokio::test]
-async fn incidents_are_shown_and_resolved_on_the_page() -> Result<()> {
-    // Source `east` is the first source server, and `west` is the extra one.
-    let options = FixtureOptions {
-        extra_sources: vec![(Server::MariaDb, DatabaseOptions::default())],
-        ..FixtureOptions::new(ClusterOptions { masters: 3, workers: 2, ..ClusterOptions::default() })
-    };
-    let (mut fixture, browser) = tokio::try_join!(Fixture::start_with(options), Browser::start())?;
-    let leader = fixture.cluster.leader().await?;
-    // This master serves the page.
-    let follower =
-        fixture.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
-    let scenario = async {
-        start_tasks_and_open_page(&fixture, &browser, &follower).await?;
-        check_resume_replace_and_skip(&fixture, &browser).await?;
-        check_shard_lock(&fixture, &browser).await?;
-        check_transfers_and_failovers(&mut fixture, &browser).await?;
-        check_master_failures(&mut fixture, &browser, follower).await
-    };
-    let outcome = scenario.await;
-    browser.screenshot_on_failure("incidents", outcome).await.inspect_err(|_| fixture.cluster.keep())
-}
-
 async fn start_tasks_and_open_page(fixture: &Fixture, browser: &Browser, follower: &str) -> Result<()> {
     for (id, source, key) in [("east", &fixture.source, 1), ("west", &fixture.extra_sources[0], 2)] {
         let row = format!("INSERT INTO shop.orders_1 VALUES ({key}, 0)");
@@ -290,4 +267,31 @@ async fn check_master_failures(fixture: &mut Fixture, browser: &Browser, mut fol
     browser.open(&format!("http://{}/", fixture.cluster.member(&follower)?.addr())).await?;
     browser.wait_for_text(".quorum table", &[&leader, &third, "Unreachable", " ago"]).await?;
     browser.screenshot("no-quorum").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn incidents_are_shown_and_resolved_on_the_page() -> Result<()> {
+        // Source `east` is the first source server, and `west` is the extra one.
+        let options = FixtureOptions {
+            extra_sources: vec![(Server::MariaDb, DatabaseOptions::default())],
+            ..FixtureOptions::new(ClusterOptions { masters: 3, workers: 2, ..ClusterOptions::default() })
+        };
+        let (mut fixture, browser) = tokio::try_join!(Fixture::start_with(options), Browser::start())?;
+        let leader = fixture.cluster.leader().await?;
+        // This master serves the page.
+        let follower =
+            fixture.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
+        let scenario = async {
+            start_tasks_and_open_page(&fixture, &browser, &follower).await?;
+            check_resume_replace_and_skip(&fixture, &browser).await?;
+            check_shard_lock(&fixture, &browser).await?;
+            check_transfers_and_failovers(&mut fixture, &browser).await?;
+            check_master_failures(&mut fixture, &browser, follower).await
+        };
+        let outcome = scenario.await;
+        browser.screenshot_on_failure("incidents", outcome).await.inspect_err(|_| fixture.cluster.keep())
+    }
 }

@@ -147,12 +147,16 @@ async fn every_type_from_mysql_57_to_84() -> Result<()> {
     check_every_type(pairs::MYSQL_57_TO_84).await
 }
 
-#[tokio::test]
-async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
-    check_every_type(pairs::MYSQL_80_TO_MARIADB).await
-}
+mod extended {
+    use super::*;
 
-#[tokio::test]
-async fn every_type_from_mariadb_to_80() -> Result<()> {
-    check_every_type(pairs::MARIADB_TO_80).await
+    #[tokio::test]
+    async fn every_type_from_mariadb_to_80() -> Result<()> {
+        check_every_type(pairs::MARIADB_TO_80).await
+    }
+
+    #[tokio::test]
+    async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
+        check_every_type(pairs::MYSQL_80_TO_MARIADB).await
+    }
 }

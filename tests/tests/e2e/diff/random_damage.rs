@@ -261,14 +261,18 @@ async fn exactly_the_damage_is_found_from_mysql_by_gtid() -> Result<()> {
     check_random_damage(between(pairs::MYSQL_80_TO_84), "auto", 1).await
 }
 
-#[tokio::test]
-async fn exactly_the_damage_is_found_from_mariadb() -> Result<()> {
-    check_random_damage(between(pairs::MARIADB_TO_MARIADB), "checksum", 2).await
-}
+mod extended {
+    use super::*;
 
-#[tokio::test]
-async fn exactly_the_damage_is_found_from_mysql_by_position() -> Result<()> {
-    let mut options = between(pairs::MYSQL_57_TO_80);
-    options.source.1.gtid = false;
-    check_random_damage(options, "rows", 3).await
+    #[tokio::test]
+    async fn exactly_the_damage_is_found_from_mysql_by_position() -> Result<()> {
+        let mut options = between(pairs::MYSQL_57_TO_80);
+        options.source.1.gtid = false;
+        check_random_damage(options, "rows", 3).await
+    }
+
+    #[tokio::test]
+    async fn exactly_the_damage_is_found_from_mariadb() -> Result<()> {
+        check_random_damage(between(pairs::MARIADB_TO_MARIADB), "checksum", 2).await
+    }
 }

@@ -57,13 +57,6 @@ async fn slow_commits_cause_no_false_result_by_gtid() -> Result<()> {
 }
 
 #[tokio::test]
-async fn slow_commits_cause_no_false_result_by_position() -> Result<()> {
-    let mut options = between(pairs::MYSQL_57_TO_80);
-    options.source.1.gtid = false;
-    check_slow_commits(options).await
-}
-
-#[tokio::test]
 async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log() -> Result<()> {
     with_migration(any_servers(), async |m| {
         m.command(&["start-relay", "-s", SOURCES[0]]).await?;
@@ -177,5 +170,16 @@ mod smoke {
     #[tokio::test]
     async fn a_commit_between_two_innodb_snapshots_is_no_difference() -> Result<()> {
         diff_with_a_commit_between_its_snapshots("", Report::assert_equal).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn slow_commits_cause_no_false_result_by_position() -> Result<()> {
+        let mut options = between(pairs::MYSQL_57_TO_80);
+        options.source.1.gtid = false;
+        check_slow_commits(options).await
     }
 }

@@ -5,37 +5,6 @@ use dm_tests::Scratch;
 
 use super::{PROGRAMS, command::run_shell, workspace_dir};
 
-#[tokio::test]
-async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
-    let scratch = Scratch::new("cargo").unwrap();
-    let dir = scratch.path();
-    let home = env::var_os("CARGO_HOME").map(PathBuf::from);
-    let home = home.unwrap_or_else(|| PathBuf::from(env::var("HOME").unwrap()).join(".cargo"));
-    // Commit the working tree to a new repository. Use a separate Cargo home that shares the registry, so
-    // that the clone is not left in the real one.
-    let prepare = format!(
-        "git init -q repository; git -C '{workspace}' ls-files -z | tar -C '{workspace}' --null -T - -c | tar -C repository -x
-         git -C repository add .; git -C repository -c user.name=test -c user.email=test@example.invalid commit -qm all
-         mkdir home; for part in '{home}'/{{registry,config.toml}}; do [ ! -e \"$part\" ] || ln -s \"$part\" home; done",
-        workspace = workspace_dir().display(),
-        home = home.display()
-    );
-    run_shell(dir, &prepare).await.unwrap();
-
-    let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
-    for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
-        // Given an unknown program, cargo resolves the lock file and lists the crate's programs.
-        let install = format!(
-            "CARGO_HOME=$PWD/home CARGO_TARGET_DIR=$PWD/target \
-             cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
-        );
-        let output = run_shell(dir, &install).await.unwrap_err().to_string();
-        assert!(!output.contains("no Cargo.lock"), "{output}");
-        let listed = output.split_once("available bin targets:").unwrap_or_else(|| panic!("{output}")).1;
-        assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{output}");
-    }
-}
-
 /// Returns the manifest's lines between `from` and `to`, without comments and without the settings of the
 /// test tools.
 fn manifest_settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
@@ -63,4 +32,39 @@ async fn no_two_crates_of_the_workspace_build_the_same_program() {
                 | jq -r '.packages[].targets[] | select(.kind == [\"bin\"]) | .name' | sort";
     let programs = run_shell(&workspace_dir(), list).await.unwrap();
     assert_eq!(programs.lines().collect::<Vec<_>>(), ["dm-chaos", "dm-master", "dm-worker", "dmctl"]);
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
+        let scratch = Scratch::new("cargo").unwrap();
+        let dir = scratch.path();
+        let home = env::var_os("CARGO_HOME").map(PathBuf::from);
+        let home = home.unwrap_or_else(|| PathBuf::from(env::var("HOME").unwrap()).join(".cargo"));
+        // Commit the working tree to a new repository. Use a separate Cargo home that shares the registry, so
+        // that the clone is not left in the real one.
+        let prepare = format!(
+            "git init -q repository; git -C '{workspace}' ls-files -z | tar -C '{workspace}' --null -T - -c | tar -C repository -x
+         git -C repository add .; git -C repository -c user.name=test -c user.email=test@example.invalid commit -qm all
+         mkdir home; for part in '{home}'/{{registry,config.toml}}; do [ ! -e \"$part\" ] || ln -s \"$part\" home; done",
+            workspace = workspace_dir().display(),
+            home = home.display()
+        );
+        run_shell(dir, &prepare).await.unwrap();
+
+        let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
+        for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
+            // Given an unknown program, cargo resolves the lock file and lists the crate's programs.
+            let install = format!(
+                "CARGO_HOME=$PWD/home CARGO_TARGET_DIR=$PWD/target \
+                 cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
+            );
+            let output = run_shell(dir, &install).await.unwrap_err().to_string();
+            assert!(!output.contains("no Cargo.lock"), "{output}");
+            let listed = output.split_once("available bin targets:").unwrap_or_else(|| panic!("{output}")).1;
+            assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{output}");
+        }
+    }
 }

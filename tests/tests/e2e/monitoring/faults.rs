@@ -14,15 +14,6 @@ use super::{TIMEOUT, dashboards, monitored_cluster::MonitoredCluster, prometheus
 /// The number of rows in each shard before the task starts.
 const INITIAL_ROWS: u32 = 40_000;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_alert_fires_and_resolves_and_every_panel_has_data() -> Result<()> {
-    Disk::check_mount_permitted()?;
-    prometheus::check_files()?;
-    let mut watched = MonitoredCluster::start().await?;
-    let outcome = scenario(&mut watched).await;
-    watched.cluster.attach_logs(outcome)
-}
-
 async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).map(|time| time.as_secs());
     let began = now()?;
@@ -277,4 +268,17 @@ async fn check_master_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
     masters.iter().try_for_each(|master| w.cluster.restart(master))?;
     w.wait_for_value("sum(dm_master_is_leader)", 1.0).await?;
     w.wait_for_alerts(&[]).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_alert_fires_and_resolves_and_every_panel_has_data() -> Result<()> {
+        Disk::check_mount_permitted()?;
+        prometheus::check_files()?;
+        let mut watched = MonitoredCluster::start().await?;
+        let outcome = scenario(&mut watched).await;
+        watched.cluster.attach_logs(outcome)
+    }
 }

@@ -21,11 +21,6 @@ async fn pessimistic_shards_recreate_a_column() -> Result<()> {
     run([MySql57, MySql80, MySql84], "pessimistic").await
 }
 
-#[tokio::test]
-async fn optimistic_shards_recreate_a_column() -> Result<()> {
-    run([MariaDb, MySql57, MySql57], "optimistic").await
-}
-
 async fn run(servers: [Server; 3], mode: &str) -> Result<()> {
     let mut merge = Merge::start(servers, mode, &[PAIR, MANY, UNEVEN, SPLIT]).await?;
     let outcome = async {
@@ -115,4 +110,13 @@ async fn unlock_cannot_restore_old_values(merge: &Merge) -> Result<()> {
     merge.wait_synced().await?;
     merge.follow(advice, "diff").await?;
     merge.check_equal(SPLIT).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn optimistic_shards_recreate_a_column() -> Result<()> {
+        run([MariaDb, MySql57, MySql57], "optimistic").await
+    }
 }

@@ -48,29 +48,33 @@ async fn assert_stops_only_for_differing_values(pair: Pair, casts: &[Cast]) -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_80_to_mariadb() -> Result<()> {
-    let from_mysql = [
-        ("JSON", "DECIMAL(5,1)", "'true'", "'1.5'"),
-        ("DATETIME(6)", "DATETIME", "'9999-12-31 23:59:59.9'", "'2025-12-31 23:59:59.9'"),
-        ("DATETIME(6)", "TIMESTAMP(1) NULL", "'1000-01-01 00:00:00.9'", "'2025-12-31 23:59:59.9'"),
-    ];
-    assert_stops_only_for_differing_values(
-        pairs::MYSQL_80_TO_MARIADB,
-        &[&BETWEEN_FAMILIES[..], &from_mysql].concat(),
-    )
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_80() -> Result<()> {
-    assert_stops_only_for_differing_values(
-        pairs::MARIADB_TO_80,
-        &[&BETWEEN_FAMILIES[..], &WITH_MYSQL_8].concat(),
-    )
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_80() -> Result<()> {
     assert_stops_only_for_differing_values(pairs::MYSQL_57_TO_80, &WITH_MYSQL_8).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_80() -> Result<()> {
+        assert_stops_only_for_differing_values(
+            pairs::MARIADB_TO_80,
+            &[&BETWEEN_FAMILIES[..], &WITH_MYSQL_8].concat(),
+        )
+        .await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_80_to_mariadb() -> Result<()> {
+        let from_mysql = [
+            ("JSON", "DECIMAL(5,1)", "'true'", "'1.5'"),
+            ("DATETIME(6)", "DATETIME", "'9999-12-31 23:59:59.9'", "'2025-12-31 23:59:59.9'"),
+            ("DATETIME(6)", "TIMESTAMP(1) NULL", "'1000-01-01 00:00:00.9'", "'2025-12-31 23:59:59.9'"),
+        ];
+        assert_stops_only_for_differing_values(
+            pairs::MYSQL_80_TO_MARIADB,
+            &[&BETWEEN_FAMILIES[..], &from_mysql].concat(),
+        )
+        .await
+    }
 }

@@ -41,45 +41,6 @@ const MARKS: [(u32, u32); 10] = [
     (0x1d165, 0x1d169),
 ];
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn folds_follow_from_the_weights() -> Result<()> {
-    let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
-    let (mysql, mariadb) = tokio::try_join!(
-        Database::start(Flavor::MySql, options.clone()),
-        Database::start(Flavor::MariaDb, options)
-    )?;
-    let (mut my, mut maria) = (WeightOracle::open(&mysql).await?, WeightOracle::open(&mariadb).await?);
-    tokio::try_join!(my.create_tables(), maria.create_tables())?;
-    let mut columns = Vec::new();
-    for (_, collation, flavor) in FAMILIES {
-        let oracle = if flavor == Flavor::MySql { &mut my } else { &mut maria };
-        columns.push(fold_characters(&oracle.weights(collation).await?, weight_digits(collation)));
-    }
-    let table = table_text(&columns);
-    if std::env::var_os("RAFT_DM_WRITE_FOLDS").is_some() {
-        std::fs::write(std::env::var("CARGO_MANIFEST_DIR")? + "/src/collation/folds.tsv", &table)?;
-    }
-    ensure!(
-        table == include_str!("../../../src/collation/folds.tsv"),
-        "folds.tsv does not match the servers' weights"
-    );
-    let (one, two) = tokio::try_join!(my.verify_collations(), maria.verify_collations())?;
-    let never: Vec<_> = names().filter(|n| !one.contains(n) && !two.contains(n)).collect();
-    ensure!(never.is_empty(), "no server has {never:?}");
-    // Negative controls: 'á' equals 'a', 'ß' is one letter or two, and UCA 4 lacks characters of UCA 9.
-    for (fold, collation) in [
-        (Fold::Ascii, "utf8mb4_general_ci"),
-        (Fold::General, "utf8mb4_unicode_520_ci"),
-        (Fold::Uca900, "utf8mb4_unicode_ci"),
-        (Fold::Swedish, "latin1_german1_ci"),
-        (Fold::Ascii, "gbk_chinese_ci"),
-    ] {
-        ensure!(my.verify_fold(fold, collation).await.is_err(), "{fold:?} passes for {collation}");
-    }
-    println!("{} collations on MySQL, {} on MariaDB", one.len(), two.len());
-    Ok(())
-}
-
 fn names() -> impl Iterator<Item = &'static str> {
     COLLATIONS.iter().flat_map(|(_, names)| names.iter().copied())
 }
@@ -290,4 +251,47 @@ fn fold_text(fold: Fold, collation: &str, text: &str) -> String {
         _ => fold.push_folded(CharEncoding::Utf8, text.as_bytes(), &mut kept),
     }
     String::from_utf8(kept).unwrap()
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn folds_follow_from_the_weights() -> Result<()> {
+        let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
+        let (mysql, mariadb) = tokio::try_join!(
+            Database::start(Flavor::MySql, options.clone()),
+            Database::start(Flavor::MariaDb, options)
+        )?;
+        let (mut my, mut maria) = (WeightOracle::open(&mysql).await?, WeightOracle::open(&mariadb).await?);
+        tokio::try_join!(my.create_tables(), maria.create_tables())?;
+        let mut columns = Vec::new();
+        for (_, collation, flavor) in FAMILIES {
+            let oracle = if flavor == Flavor::MySql { &mut my } else { &mut maria };
+            columns.push(fold_characters(&oracle.weights(collation).await?, weight_digits(collation)));
+        }
+        let table = table_text(&columns);
+        if std::env::var_os("RAFT_DM_WRITE_FOLDS").is_some() {
+            std::fs::write(std::env::var("CARGO_MANIFEST_DIR")? + "/src/collation/folds.tsv", &table)?;
+        }
+        ensure!(
+            table == include_str!("../../../src/collation/folds.tsv"),
+            "folds.tsv does not match the servers' weights"
+        );
+        let (one, two) = tokio::try_join!(my.verify_collations(), maria.verify_collations())?;
+        let never: Vec<_> = names().filter(|n| !one.contains(n) && !two.contains(n)).collect();
+        ensure!(never.is_empty(), "no server has {never:?}");
+        // Negative controls: 'á' equals 'a', 'ß' is one letter or two, and UCA 4 lacks characters of UCA 9.
+        for (fold, collation) in [
+            (Fold::Ascii, "utf8mb4_general_ci"),
+            (Fold::General, "utf8mb4_unicode_520_ci"),
+            (Fold::Uca900, "utf8mb4_unicode_ci"),
+            (Fold::Swedish, "latin1_german1_ci"),
+            (Fold::Ascii, "gbk_chinese_ci"),
+        ] {
+            ensure!(my.verify_fold(fold, collation).await.is_err(), "{fold:?} passes for {collation}");
+        }
+        println!("{} collations on MySQL, {} on MariaDB", one.len(), two.len());
+        Ok(())
+    }
 }

@@ -41,29 +41,6 @@ async fn mysql_80_agrees_with_us() -> Result<()> {
     Ok(())
 }
 
-/// Together these two servers accept every statement that the corpus demands.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mysql_97_and_mariadb_agree_with_us() -> Result<()> {
-    let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
-    let (mysql, mariadb) = tokio::try_join!(
-        Database::start(Server::MySql97, options.clone()),
-        Database::start(Flavor::MariaDb, options)
-    )?;
-    let cases = Arc::new(corpus());
-    assert!(cases.len() >= 400, "{}", cases.len());
-    let (one, two) = tokio::try_join!(run_corpus(&mysql, &cases), run_corpus(&mariadb, &cases))?;
-    let mut wrong = one.wrong;
-    wrong.extend(two.wrong);
-    for (index, case) in cases.iter().enumerate().filter(|(_, c)| c.demanded) {
-        if !one.accepted.contains(&index) && !two.accepted.contains(&index) {
-            wrong.push(format!("{} no server accepts: {}", case.place, case.sql));
-        }
-    }
-    println!("{} statements, MySQL took {}, MariaDB {}", cases.len(), one.accepted.len(), two.accepted.len());
-    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
-    Ok(())
-}
-
 #[derive(Default)]
 struct Outcome {
     accepted: BTreeSet<usize>,
@@ -356,4 +333,36 @@ fn never_panics(case: &Case) {
     let table = "CREATE TABLE t (id INT PRIMARY KEY, a INT, b TEXT, KEY i (a))";
     let mut model = TableModel::parse_create(table, SqlMode::default(), "d", &defaults).unwrap();
     let _ = model.apply_alter(&case.sql, case.mode);
+}
+
+mod extended {
+    use super::*;
+
+    /// Together these two servers accept every statement that the corpus demands.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn mysql_97_and_mariadb_agree_with_us() -> Result<()> {
+        let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
+        let (mysql, mariadb) = tokio::try_join!(
+            Database::start(Server::MySql97, options.clone()),
+            Database::start(Flavor::MariaDb, options)
+        )?;
+        let cases = Arc::new(corpus());
+        assert!(cases.len() >= 400, "{}", cases.len());
+        let (one, two) = tokio::try_join!(run_corpus(&mysql, &cases), run_corpus(&mariadb, &cases))?;
+        let mut wrong = one.wrong;
+        wrong.extend(two.wrong);
+        for (index, case) in cases.iter().enumerate().filter(|(_, c)| c.demanded) {
+            if !one.accepted.contains(&index) && !two.accepted.contains(&index) {
+                wrong.push(format!("{} no server accepts: {}", case.place, case.sql));
+            }
+        }
+        println!(
+            "{} statements, MySQL took {}, MariaDB {}",
+            cases.len(),
+            one.accepted.len(),
+            two.accepted.len()
+        );
+        assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+        Ok(())
+    }
 }

@@ -112,19 +112,24 @@ async fn replicate_corpus(
     Ok(followed)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn words_that_only_the_target_reserves_are_names() -> Result<()> {
-    let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
-    let (mysql, mariadb) = tokio::try_join!(
-        Database::start(Flavor::MySql, options.clone()),
-        Database::start(Flavor::MariaDb, options)
-    )?;
-    let cases = corpus();
-    let (mut one, mut two) = (mariadb.conn().await?, mysql.conn().await?);
-    let to_mysql =
-        replicate_corpus(&mut one, &mut two, &cases, &BY_MYSQL).await.context("from MariaDB to MySQL")?;
-    let to_mariadb =
-        replicate_corpus(&mut two, &mut one, &cases, &BY_MARIADB).await.context("from MySQL to MariaDB")?;
-    assert!(to_mysql > 120 && to_mariadb > 100, "{to_mysql} {to_mariadb}");
-    Ok(())
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn words_that_only_the_target_reserves_are_names() -> Result<()> {
+        let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
+        let (mysql, mariadb) = tokio::try_join!(
+            Database::start(Flavor::MySql, options.clone()),
+            Database::start(Flavor::MariaDb, options)
+        )?;
+        let cases = corpus();
+        let (mut one, mut two) = (mariadb.conn().await?, mysql.conn().await?);
+        let to_mysql =
+            replicate_corpus(&mut one, &mut two, &cases, &BY_MYSQL).await.context("from MariaDB to MySQL")?;
+        let to_mariadb = replicate_corpus(&mut two, &mut one, &cases, &BY_MARIADB)
+            .await
+            .context("from MySQL to MariaDB")?;
+        assert!(to_mysql > 120 && to_mariadb > 100, "{to_mysql} {to_mariadb}");
+        Ok(())
+    }
 }

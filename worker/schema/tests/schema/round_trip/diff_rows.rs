@@ -304,11 +304,6 @@ async fn every_type_mysql_57_to_84() -> Result<()> {
 }
 
 #[tokio::test]
-async fn every_type_mysql_80_to_57() -> Result<()> {
-    compare_and_repair_every_type(pairs::MYSQL_80_TO_57).await
-}
-
-#[tokio::test]
 async fn every_type_mysql_80_to_mariadb() -> Result<()> {
     compare_and_repair_every_type(pairs::MYSQL_80_TO_MARIADB).await
 }
@@ -318,12 +313,21 @@ async fn every_type_mariadb_to_80() -> Result<()> {
     compare_and_repair_every_type(pairs::MARIADB_TO_80).await
 }
 
-#[tokio::test]
-async fn every_type_mariadb() -> Result<()> {
-    compare_and_repair_every_type(pairs::MARIADB_TO_MARIADB).await
-}
+mod extended {
+    use super::*;
 
-#[tokio::test]
-async fn every_type_mysql_97() -> Result<()> {
-    compare_and_repair_every_type((Server::MySql97, Server::MySql97)).await
+    #[tokio::test]
+    async fn every_type_mysql_97() -> Result<()> {
+        compare_and_repair_every_type((Server::MySql97, Server::MySql97)).await
+    }
+
+    #[tokio::test]
+    async fn every_type_mariadb() -> Result<()> {
+        compare_and_repair_every_type(pairs::MARIADB_TO_MARIADB).await
+    }
+
+    #[tokio::test]
+    async fn every_type_mysql_80_to_57() -> Result<()> {
+        compare_and_repair_every_type(pairs::MYSQL_80_TO_57).await
+    }
 }
