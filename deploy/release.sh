@@ -43,8 +43,6 @@ programs=(dm-master dm-worker dmctl)
 packages=("${programs[@]/#/--package=}")
 # Files get the commit's timestamp. Exporting the variable would make cargo rebuild all C code and its dependents.
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-level=9
-[ -z "$prebuilt${build[*]}" ] || level=1
 
 # shellcheck source=deploy/release/programs.sh
 . deploy/release/programs.sh

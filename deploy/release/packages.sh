@@ -41,14 +41,13 @@ make_tarball() {
     sed -i 's|=/usr/bin/|=/usr/local/bin/|' "$top"/lib/systemd/system/*
     mv "$top"/share/zsh/{vendor-completions,site-functions}
     tar -C "$work/top" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$epoch" -c "$name" \
-        | gzip -n "-$level" >"$work/out/$name.tar.gz"
+        | gzip -n >"$work/out/$name.tar.gz"
 }
 
 make_debian_package() {
-    local root=$work/debian architecture maintainer compression=xz
+    local root=$work/debian architecture maintainer
     architecture=$(dpkg --print-architecture)
     maintainer=${RAFT_DM_MAINTAINER:-raft-dm maintainers <raft-dm@example.invalid>}
-    [ "$level" -ne 1 ] || compression=gzip
     mkdir -p "$root"/{DEBIAN,etc/raft-dm,var/lib/raft-dm}
     cp -rl "$work/$name" "$root/usr"
     cp "$root"/usr/share/raft-dm/samples/*.toml "$root/etc/raft-dm"
@@ -57,7 +56,8 @@ make_debian_package() {
     sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@GLIBC@|$glibc|; s|@MAINTAINER@|$maintainer|" \
         -e "s|@SIZE@|$(du -sk "$root" | cut -f 1)|" deploy/debian/control >"$root/DEBIAN/control"
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
-    SOURCE_DATE_EPOCH=$epoch dpkg-deb --root-owner-group "-Z$compression" "-z$level" --build "$root" \
+    # Higher levels of xz take more than a minute.
+    SOURCE_DATE_EPOCH=$epoch dpkg-deb --root-owner-group -Zxz -z1 --build "$root" \
         "$work/out/raft-dm_${version}_$architecture.deb" >/dev/null
 }
 
