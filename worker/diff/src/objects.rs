@@ -18,7 +18,7 @@ const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Returns a summary in which only the fields about objects are set.
 pub async fn compare_objects(context: &SubtaskContext) -> Result<DiffProgress, Failure> {
     let switched = context.desired.borrow().as_ref().is_some_and(|desired| desired.switched);
-    let compare = || Box::pin(diff_objects(&context.source, &context.subtask, switched));
+    let compare = || diff_objects(&context.source, &context.subtask, switched);
     let (mut objects, mut differences) = compare().await?;
     if !differences.is_empty() && context.status.stage() == Stage::Running {
         let (status, deadline) = (&context.status, Instant::now() + CATCH_UP_TIMEOUT);

@@ -94,7 +94,7 @@ impl<'a> ObjectWriter<'a> {
             return Ok(Vec::new());
         }
         let definers = SourceObjects::definers(&mut self.source, self.subtask).await?;
-        let copied = Box::pin(copy_accounts(self.config, self.subtask, &definers)).await;
+        let copied = copy_accounts(self.config, self.subtask, &definers).await;
         Ok(copied.unwrap_or_else(|failure| vec![from_failure(&failure)]))
     }
 

@@ -44,7 +44,7 @@ pub fn diff_objects<'a>(
             (comparison.objects.len() + comparison.obsolete.len() + comparison.hidden.len()) as u64;
         if groups.contains(&ObjectGroup::Accounts) {
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
-            let (accounts, different) = Box::pin(diff_accounts(source, subtask, &definers)).await?;
+            let (accounts, different) = diff_accounts(source, subtask, &definers).await?;
             count += accounts;
             // A missing definer is the cause of other differences.
             differences.splice(..0, different);

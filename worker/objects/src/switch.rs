@@ -42,7 +42,7 @@ pub fn review_objects<'a>(
         }
         if subtask.objects.contains(&ObjectGroup::Accounts) {
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
-            lines.extend(Box::pin(review_accounts(source, subtask, &definers)).await?);
+            lines.extend(review_accounts(source, subtask, &definers).await?);
         }
         for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
             line.set_state(CutoverCheckState::CutoverCheckWarning);
@@ -75,7 +75,7 @@ pub async fn preview_accounts(
         return Ok(Vec::new());
     }
     let definers = SourceObjects::definers(conn, subtask).await?;
-    let lines = Box::pin(review_accounts(source, subtask, &definers)).await?;
+    let lines = review_accounts(source, subtask, &definers).await?;
     Ok(lines.iter().filter(|line| line.is_blocker()).map(to_failure).collect())
 }
 

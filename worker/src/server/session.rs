@@ -100,7 +100,7 @@ impl WorkerSession for SessionService {
         &self,
         request: Request<AssignedCutover>,
     ) -> Result<Response<CheckCutoverResponse>, Status> {
-        Ok(Response::new(Box::pin(check_cutover(&self.process, request.get_ref())).await))
+        Ok(Response::new(check_cutover(&self.process, request.get_ref()).await))
     }
 
     async fn diff_details(

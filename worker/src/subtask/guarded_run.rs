@@ -34,7 +34,7 @@ pub async fn run_with_guards(
     let streams = watch.streams();
     let objects = async {
         if streams {
-            context.drain.run_until_cancelled(Box::pin(keep_objects_current(context))).await;
+            context.drain.run_until_cancelled(keep_objects_current(context)).await;
         }
         pending::<Infallible>().await
     };

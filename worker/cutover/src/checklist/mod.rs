@@ -99,7 +99,7 @@ impl Checklist {
         servers::compare_servers(topology, &mut list);
         closing::describe_closing(topology, &mut list);
         for channel in topology.channels() {
-            let reviewed = Box::pin(review_objects(&channel.source, &channel.subtask)).await;
+            let reviewed = review_objects(&channel.source, &channel.subtask).await;
             list.checks.extend(reviewed.unwrap_or_else(|failure| vec![blocker("objects", &failure)]));
         }
         list.checks.push(check_hook(process, list.plan.uses_hook));

@@ -155,7 +155,7 @@ async fn pre_check(
         ..CheckRequest::default()
     };
     let resolved = BTreeSet::from([Hazard::Triggers.item(), Hazard::Events.item(), "target_read_only"]);
-    let items = Box::pin(run_pre_check(&request, &ProfileCache::default())).await.items;
+    let items = run_pre_check(&request, &ProfileCache::default()).await.items;
     let checks = items.into_iter().filter(|item| !resolved.contains(item.name.as_str())).filter_map(|item| {
         let message = format!("the reverse task, in which source and target are swapped: {}", item.message);
         match CheckState::parse(&item.state)? {

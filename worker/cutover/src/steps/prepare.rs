@@ -65,7 +65,7 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
     for channel in topology.channels() {
         // The objects are copied on other connections, which a successor does not kill.
         steps.gate(&channel.to)?.verify().await?;
-        let mut triggers = Box::pin(prepare_switch(&channel.source, &channel.subtask)).await?;
+        let mut triggers = prepare_switch(&channel.source, &channel.subtask).await?;
         if !channel.subtask.objects.contains(&ObjectGroup::Triggers)
             && steps.plan.idle.contains_key(&channel.to)
         {

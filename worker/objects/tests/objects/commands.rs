@@ -84,7 +84,7 @@ pub impl Migration {
 
     async fn blockers(&self) -> Result<Vec<CutoverCheck>> {
         let (source, subtask) = self.configs()?;
-        let lines = Box::pin(review_objects(&source, &subtask)).await?;
+        let lines = review_objects(&source, &subtask).await?;
         Ok(lines.into_iter().filter(CutoverCheck::is_blocker).collect())
     }
 

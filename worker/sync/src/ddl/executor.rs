@@ -119,7 +119,7 @@ impl<'a> DdlExecutor<'a> {
         let statement = &self.runner.run(state, |facts| skip_view_renames(facts, statement)).await?;
         let event = DdlEvent { statement, ..event };
         self.report_stored_objects(state.catalog(), statement);
-        let names_lock = Box::pin(release_names(self.context, &state.catalog().rules, statement)).await?;
+        let names_lock = release_names(self.context, &state.catalog().rules, statement).await?;
         let removals = row_removals(state.catalog(), &statement.statements)?;
         let mut plan = self.plan(state, event).await?;
 
