@@ -87,37 +87,6 @@ async fn server_settings_do_not_prevent_a_transfer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
-    let cluster = Cluster::start(3).await;
-    let one = FakeWorker::join(&cluster, "w1", 101).await;
-    cluster.run_task().await;
-    let two = FakeWorker::join(&cluster, "w2", 102).await;
-    two.with(|s| s.check = vec![failing_check()]);
-    let error = failing_check().error;
-    one.with(|s| s.source_error.clone_from(&error));
-    let wait_for_message = async |fragment: &str| {
-        until(fragment, || async {
-            let response = cluster.status("t1").await.sources.remove(0);
-            (response.msg.contains("code=10001") && response.msg.contains(fragment)).then_some(())
-        })
-        .await;
-    };
-    wait_for_message("dm-worker w2 cannot use it either").await;
-    assert!(one.epoch("s1").is_some() && two.epoch("s1").is_none(), "nobody can do better");
-
-    let three = FakeWorker::join(&cluster, "w3", 103).await;
-    three.with(|s| s.source_error = error);
-    three.wait_epoch_above("s1", 0).await;
-    wait_for_message("the source was moved to this worker because dm-worker w1 could not connect to it")
-        .await;
-    one.with(|s| s.source_error = None);
-    // Wait longer than the first move took.
-    let pings = three.with(|s| s.pings);
-    until("many pings", || async { three.with(|s| (s.pings > pings + 30).then_some(())) }).await;
-    assert!(three.epoch("s1").is_some());
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker() {
     let cluster = Cluster::start(3).await;
     let one = FakeWorker::join(&cluster, "w1", 101).await;
@@ -138,4 +107,39 @@ async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker()
     let pings = two.with(|s| s.pings);
     until("many pings", || async { two.with(|s| (s.pings > pings + 30).then_some(())) }).await;
     assert_eq!((one.epoch("s1"), two.epoch("s1")), (epoch, None));
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_unreachable_source_moves_once_and_then_reports_why_it_stays() {
+        let cluster = Cluster::start(3).await;
+        let one = FakeWorker::join(&cluster, "w1", 101).await;
+        cluster.run_task().await;
+        let two = FakeWorker::join(&cluster, "w2", 102).await;
+        two.with(|s| s.check = vec![failing_check()]);
+        let error = failing_check().error;
+        one.with(|s| s.source_error.clone_from(&error));
+        let wait_for_message = async |fragment: &str| {
+            until(fragment, || async {
+                let response = cluster.status("t1").await.sources.remove(0);
+                (response.msg.contains("code=10001") && response.msg.contains(fragment)).then_some(())
+            })
+            .await;
+        };
+        wait_for_message("dm-worker w2 cannot use it either").await;
+        assert!(one.epoch("s1").is_some() && two.epoch("s1").is_none(), "nobody can do better");
+
+        let three = FakeWorker::join(&cluster, "w3", 103).await;
+        three.with(|s| s.source_error = error);
+        three.wait_epoch_above("s1", 0).await;
+        wait_for_message("the source was moved to this worker because dm-worker w1 could not connect to it")
+            .await;
+        one.with(|s| s.source_error = None);
+        // Wait longer than the first move took.
+        let pings = three.with(|s| s.pings);
+        until("many pings", || async { three.with(|s| (s.pings > pings + 30).then_some(())) }).await;
+        assert!(three.epoch("s1").is_some());
+    }
 }

@@ -22,61 +22,6 @@ fn token_file_flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> 
     Ok(format!("--join-token-path={}", path.display()))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
-    let (source, target, mut cluster) = tokio::try_join!(
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Cluster::start(3, 2),
-    )?;
-    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    cluster.create_source(&SourceFile::new("s1", &source)).await?;
-    cluster.start_task(&TaskFile::new("t1", "s1", &target, &["shop"])).await?;
-    let scratch = Scratch::new("tokens")?;
-    let (old, new) = (token_file_flag(&scratch, "old", OLD)?, token_file_flag(&scratch, "new", NEW)?);
-    let both = token_file_flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
-    let outcome = async {
-        let mut id = 0;
-        // The test cluster's own dmctl calls have no token, and are read-only.
-        for (flags, dmctl_flag) in [
-            (vec![old.as_str(), "--join-token-optional"], &old),
-            (vec![&old], &old),
-            (vec![&both], &old),
-            (vec![&new], &new),
-        ] {
-            for name in ["m1", "w1", "m2", "w2", "m3"] {
-                cluster.stop(name).await?;
-                cluster
-                    .member_mut(name)?
-                    .change_command(|program| program.without_args("--join-token").args(&flags));
-                cluster.restart(name)?;
-                cluster.wait_ready().await?;
-                for master in ["m1", "m2", "m3"] {
-                    let listed = async || {
-                        let command = [dmctl_flag, "operate-source", "show"];
-                        cluster.dmctl_via(&[master], &command).await?.success().map(|_| true)
-                    };
-                    wait_until(TIMEOUT, &format!("{master} after {name} got {flags:?}"), listed).await?;
-                }
-                id += 1;
-                source.run(&[&format!("INSERT INTO shop.t VALUES ({id})")]).await?;
-                wait_until(TIMEOUT, "the row to arrive", async || {
-                    Ok(target.conn().await?.query_first("SELECT COUNT(*) FROM shop.t").await? == Some(id))
-                })
-                .await?;
-            }
-        }
-        for name in [cluster.names(true), cluster.names(false)].concat() {
-            let log = cluster.member(&name)?.log_text()?;
-            ensure!(!log.contains("code=51054"), "{name} logged a rejected join token");
-        }
-        let rejected = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
-        ensure!((rejected.stdout + &rejected.stderr).contains("has a different join token"));
-        cluster.dmctl(&[&new, "pause-task", "t1"]).await?.success().map(drop)
-    };
-    outcome.await.with_context(|| cluster.log_tails())
-}
-
 /// Checks what dmctl and HTTP clients may do with and without the join token. `token` is dmctl's flag for it.
 async fn check_client_access(cluster: &Cluster, token: &str) -> Result<()> {
     let exported = cluster.dir().join("exported").display().to_string();
@@ -194,6 +139,65 @@ mod smoke {
             .await?;
             ensure!(worker.log_tail(5).contains("too short"));
             Ok(())
+        };
+        outcome.await.with_context(|| cluster.log_tails())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_token_is_added_and_rotated_while_a_task_runs() -> Result<()> {
+        let (source, target, mut cluster) = tokio::try_join!(
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+            Cluster::start(3, 2),
+        )?;
+        source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        cluster.create_source(&SourceFile::new("s1", &source)).await?;
+        cluster.start_task(&TaskFile::new("t1", "s1", &target, &["shop"])).await?;
+        let scratch = Scratch::new("tokens")?;
+        let (old, new) = (token_file_flag(&scratch, "old", OLD)?, token_file_flag(&scratch, "new", NEW)?);
+        let both = token_file_flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
+        let outcome = async {
+            let mut id = 0;
+            // The test cluster's own dmctl calls have no token, and are read-only.
+            for (flags, dmctl_flag) in [
+                (vec![old.as_str(), "--join-token-optional"], &old),
+                (vec![&old], &old),
+                (vec![&both], &old),
+                (vec![&new], &new),
+            ] {
+                for name in ["m1", "w1", "m2", "w2", "m3"] {
+                    cluster.stop(name).await?;
+                    cluster
+                        .member_mut(name)?
+                        .change_command(|program| program.without_args("--join-token").args(&flags));
+                    cluster.restart(name)?;
+                    cluster.wait_ready().await?;
+                    for master in ["m1", "m2", "m3"] {
+                        let listed = async || {
+                            let command = [dmctl_flag, "operate-source", "show"];
+                            cluster.dmctl_via(&[master], &command).await?.success().map(|_| true)
+                        };
+                        wait_until(TIMEOUT, &format!("{master} after {name} got {flags:?}"), listed).await?;
+                    }
+                    id += 1;
+                    source.run(&[&format!("INSERT INTO shop.t VALUES ({id})")]).await?;
+                    wait_until(TIMEOUT, "the row to arrive", async || {
+                        Ok(target.conn().await?.query_first("SELECT COUNT(*) FROM shop.t").await? == Some(id))
+                    })
+                    .await?;
+                }
+            }
+            for name in [cluster.names(true), cluster.names(false)].concat() {
+                let log = cluster.member(&name)?.log_text()?;
+                ensure!(!log.contains("code=51054"), "{name} logged a rejected join token");
+            }
+            let rejected = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
+            ensure!((rejected.stdout + &rejected.stderr).contains("has a different join token"));
+            cluster.dmctl(&[&new, "pause-task", "t1"]).await?.success().map(drop)
         };
         outcome.await.with_context(|| cluster.log_tails())
     }

@@ -139,33 +139,6 @@ async fn batches_keep_the_usual_size_until_the_speed_of_the_target_is_known() ->
     remote.wait_for_row_count(4001).await
 }
 
-/// With the usual batch size of 1000 transactions, the backlog would take at least 12 requests.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_backlog_uses_larger_batches_and_a_rejected_transaction_is_still_identified() -> Result<()> {
-    let remote = RemoteTarget::start(1).await?;
-    // Reduce the latency, because up to 1000 transactions will be sent one by one.
-    remote.proxy.set_round_trip(Duration::from_millis(10));
-    remote.start_task_with_one_lane().await?;
-    remote.warm_up().await?;
-    let before = remote.count_requests().await?;
-    remote.create_backlog(12_000, 32_000).await?;
-    remote.wait_for_row_count(12_000).await?;
-    let requests = remote.count_requests().await? - before;
-    ensure!(requests < 6, "{requests} requests");
-
-    remote.warm_up().await?;
-    remote.target.run(&["INSERT INTO shop.t0 VALUES (8020, 0)"]).await?;
-    remote.create_backlog(12_000, 64_000).await?;
-    let stopped = wait_until_value(TIMEOUT, "the task to stop", async || {
-        Ok(remote.cluster.subtask(TASK, SOURCE).await?.filter(|status| status["stage"] == "Paused"))
-    });
-    let error = stopped.await.with_context(|| remote.cluster.log_tails())?["result"]["errors"].to_string();
-    ensure!(error.contains("'8020'") && error.contains("startLocation"), "{error}");
-    // All transactions before the rejected one are applied, and none after it.
-    ensure!(remote.query_target_number("SELECT COUNT(*) FROM shop.t0").await? == 8020);
-    Ok(())
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_names_the_rejected_table_in_a_batch_of_create_statements() -> Result<()> {
     let remote = RemoteTarget::start(3).await?;
@@ -178,4 +151,36 @@ async fn the_error_names_the_rejected_table_in_a_batch_of_create_statements() ->
     let error = format!("{:#}", remote.wait_replicating().await.err().context("the task has not stopped")?);
     ensure!(error.contains("create `shop`.`t1` on the target"), "{error}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    /// With the usual batch size of 1000 transactions, the backlog would take at least 12 requests.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_backlog_uses_larger_batches_and_a_rejected_transaction_is_still_identified() -> Result<()> {
+        let remote = RemoteTarget::start(1).await?;
+        // Reduce the latency, because up to 1000 transactions will be sent one by one.
+        remote.proxy.set_round_trip(Duration::from_millis(10));
+        remote.start_task_with_one_lane().await?;
+        remote.warm_up().await?;
+        let before = remote.count_requests().await?;
+        remote.create_backlog(12_000, 32_000).await?;
+        remote.wait_for_row_count(12_000).await?;
+        let requests = remote.count_requests().await? - before;
+        ensure!(requests < 6, "{requests} requests");
+
+        remote.warm_up().await?;
+        remote.target.run(&["INSERT INTO shop.t0 VALUES (8020, 0)"]).await?;
+        remote.create_backlog(12_000, 64_000).await?;
+        let stopped = wait_until_value(TIMEOUT, "the task to stop", async || {
+            Ok(remote.cluster.subtask(TASK, SOURCE).await?.filter(|status| status["stage"] == "Paused"))
+        });
+        let error =
+            stopped.await.with_context(|| remote.cluster.log_tails())?["result"]["errors"].to_string();
+        ensure!(error.contains("'8020'") && error.contains("startLocation"), "{error}");
+        // All transactions before the rejected one are applied, and none after it.
+        ensure!(remote.query_target_number("SELECT COUNT(*) FROM shop.t0").await? == 8020);
+        Ok(())
+    }
 }

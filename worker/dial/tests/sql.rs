@@ -67,26 +67,6 @@ async fn accounts_with_sha256_password_can_log_in() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn accounts_of_mariadb_with_ed25519_can_log_in() -> Result<()> {
-    let (encrypted, tls) = start(Flavor::MariaDb).await?;
-    let plain = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
-    for (database, tls) in [(encrypted, Some(&tls)), (plain, None)] {
-        let create = "CREATE USER modern IDENTIFIED VIA ed25519 USING PASSWORD('secret')";
-        database.run(&["INSTALL SONAME 'auth_ed25519'", create]).await?;
-        let modern = OptsBuilder::from_opts(tcp(&database, "modern")).pass(Some("secret"));
-        // One nonce in 256 ends with a zero.
-        for _ in 0..800 {
-            let mut conn = connect(modern.clone(), tls).await?;
-            assert_eq!(conn.query_first("SELECT 1").await?, Some(1));
-            conn.disconnect().await?;
-        }
-        let refused = connect(modern.clone().pass(Some("wrong")), tls).await.unwrap_err();
-        assert!(matches!(&refused, Error::Server(error) if error.code == 1045), "{refused}");
-    }
-    Ok(())
-}
-
 async fn count_test_user_sessions(conn: &mut Conn) -> Result<u64> {
     let sql = "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = 'somebody'";
     Ok(conn.query_first(sql).await?.unwrap())
@@ -145,6 +125,30 @@ mod smoke {
             // MariaDB returns the same error as for a wrong password.
             let expected_code = if flavor == Flavor::MySql { 3159 } else { 1045 };
             assert!(matches!(&clear, Error::Server(e) if e.code == expected_code), "{clear}");
+        }
+        Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn accounts_of_mariadb_with_ed25519_can_log_in() -> Result<()> {
+        let (encrypted, tls) = start(Flavor::MariaDb).await?;
+        let plain = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
+        for (database, tls) in [(encrypted, Some(&tls)), (plain, None)] {
+            let create = "CREATE USER modern IDENTIFIED VIA ed25519 USING PASSWORD('secret')";
+            database.run(&["INSTALL SONAME 'auth_ed25519'", create]).await?;
+            let modern = OptsBuilder::from_opts(tcp(&database, "modern")).pass(Some("secret"));
+            // One nonce in 256 ends with a zero.
+            for _ in 0..800 {
+                let mut conn = connect(modern.clone(), tls).await?;
+                assert_eq!(conn.query_first("SELECT 1").await?, Some(1));
+                conn.disconnect().await?;
+            }
+            let refused = connect(modern.clone().pass(Some("wrong")), tls).await.unwrap_err();
+            assert!(matches!(&refused, Error::Server(error) if error.code == 1045), "{refused}");
         }
         Ok(())
     }

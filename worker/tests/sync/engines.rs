@@ -149,11 +149,6 @@ async fn non_transactional_tables_are_copied_from_mysql() -> Result<()> {
     load_during_writes(Flavor::MySql, Flavor::MariaDb, false).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_load_of_non_transactional_tables_resumes() -> Result<()> {
-    load_during_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
-}
-
 /// Replicates DDL on non-transactional tables, and DDL that names an engine unknown to the source.
 async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(source, target, true).await?;
@@ -230,6 +225,11 @@ mod smoke {
 
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_load_of_non_transactional_tables_resumes() -> Result<()> {
+        load_during_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {

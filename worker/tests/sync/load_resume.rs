@@ -176,11 +176,6 @@ async fn mysql_80_to_84_gtid_killed_at_every_step() -> Result<()> {
     killed_at_every_step(pairs::MYSQL_80_TO_84, true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_57_to_80_position_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(pairs::MYSQL_57_TO_80, false).await
-}
-
 /// A load in which the first chunk of `shop.k` is blocked and another chunk has finished.
 pub struct BlockedLoad {
     leader: Leader,
@@ -307,11 +302,6 @@ async fn another_worker_resumes_and_skips_the_finished_chunks() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_snapshot_does_not_end_the_load() -> Result<()> {
     assert_load_survives_lost_connections(false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lost_target_does_not_end_the_load() -> Result<()> {
-    assert_load_survives_lost_connections(true).await
 }
 
 /// Kills the worker's connections to the target or to the source during a load, and asserts that the load
@@ -462,6 +452,16 @@ async fn a_merged_table_is_never_emptied() -> Result<()> {
 
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_lost_target_does_not_end_the_load() -> Result<()> {
+        assert_load_survives_lost_connections(true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_to_80_position_killed_at_every_step() -> Result<()> {
+        killed_at_every_step(pairs::MYSQL_57_TO_80, false).await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_to_80_position_killed_at_every_step() -> Result<()> {

@@ -283,11 +283,6 @@ async fn kill_at_every_step(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_killed_at_every_step() -> Result<()> {
-    kill_at_every_step(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_killed_at_every_step() -> Result<()> {
     kill_at_every_step(Flavor::MariaDb, true).await
 }
@@ -303,5 +298,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn ghost_on_mariadb() -> Result<()> {
         assert_ghost_changes_replicate(Flavor::MariaDb, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_killed_at_every_step() -> Result<()> {
+        kill_at_every_step(Flavor::MySql, true).await
     }
 }

@@ -142,13 +142,13 @@ fn assert_harmless(switch: Switch, seeds: u64) {
     }
 }
 
-#[test]
-fn wrong_clocks_break_nothing() {
-    assert_harmless(Switch::ClocksWrong, 15);
-}
-
 mod extended {
     use super::*;
+
+    #[test]
+    fn wrong_clocks_break_nothing() {
+        assert_harmless(Switch::ClocksWrong, 15);
+    }
 
     #[test]
     fn further_seeds_keep_the_invariants() {

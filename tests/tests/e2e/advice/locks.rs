@@ -114,7 +114,11 @@ async fn locks_are_reported_on_mysql_80() -> Result<()> {
     Box::pin(locks_are_reported(Server::MySql80)).await
 }
 
-#[tokio::test]
-async fn locks_are_reported_on_mariadb() -> Result<()> {
-    Box::pin(locks_are_reported(Server::MariaDb)).await
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn locks_are_reported_on_mariadb() -> Result<()> {
+        Box::pin(locks_are_reported(Server::MariaDb)).await
+    }
 }

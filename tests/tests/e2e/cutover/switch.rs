@@ -102,20 +102,6 @@ async fn there_and_back(m: &Migration) -> Result<()> {
 }
 
 #[tokio::test]
-async fn mysql_57_to_80_there_and_back_without_gtids() -> Result<()> {
-    let mut options = between(pairs::MYSQL_57_TO_80);
-    (options.source.1.gtid, options.target.1.gtid) = (false, false);
-    with_migration(options, async |m| {
-        m.grant_everything().await?;
-        m.start_task().await?;
-        there_and_back(m).await?;
-        ensure!(value::<(u8, u8)>(&m.source, "SELECT @@super_read_only, @@sync_binlog").await? == (1, 0));
-        Ok(())
-    })
-    .await
-}
-
-#[tokio::test]
 async fn switched_task_never_runs_again() -> Result<()> {
     with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
         m.grant_everything().await?;
@@ -224,6 +210,20 @@ mod smoke {
 
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn mysql_57_to_80_there_and_back_without_gtids() -> Result<()> {
+        let mut options = between(pairs::MYSQL_57_TO_80);
+        (options.source.1.gtid, options.target.1.gtid) = (false, false);
+        with_migration(options, async |m| {
+            m.grant_everything().await?;
+            m.start_task().await?;
+            there_and_back(m).await?;
+            ensure!(value::<(u8, u8)>(&m.source, "SELECT @@super_read_only, @@sync_binlog").await? == (1, 0));
+            Ok(())
+        })
+        .await
+    }
 
     #[tokio::test]
     async fn mariadb_there_and_back_with_relay_log_and_validation() -> Result<()> {

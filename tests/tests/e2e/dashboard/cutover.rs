@@ -83,43 +83,6 @@ impl TaskApi {
     }
 }
 
-#[tokio::test]
-async fn http_cutover_switches_there_and_back() -> Result<()> {
-    let fixture = start_shop(Vec::new()).await?;
-    let api = TaskApi(fixture.cluster.member("m1")?.addr());
-    check_objects_key(&api).await?;
-    fixture.wait_replicating(WAIT_TIMEOUT, "shop", "s1").await?;
-    for body in [Value::Null, json!({"dry_run": true}), json!({"hook": "x"}), json!({"timeout_ms": u64::MAX})]
-    {
-        api.send(400, "POST", "/cutover", body).await?;
-    }
-    for path in ["/cutover/back", "/cutover/undo", "/cutover/finish"] {
-        api.send(409, "POST", path, json!({})).await?;
-    }
-    ensure!(api.send(200, "POST", "/cutover/back/check", Value::Null).await?["ready"] == false);
-    let mut request = json!({"reverse": true, "admins": ["root"]});
-    let plan = api.send(200, "POST", "/cutover/check", request.clone()).await?;
-    ensure!(plan["ready"] == true && plan["servers"].to_string().contains("ACCOUNT UNLOCK"), "{plan}");
-    ensure!(api.get("/cutover").await?["stage"] == "none");
-
-    request["plan_digest"] = json!("outdated");
-    let undone = api.operate("/cutover", request.clone(), "undone").await?;
-    ensure!(undone["in_charge"] == "source" && undone["failure"]["error_code"].is_u64(), "{undone}");
-    request["plan_digest"] = plan["plan_digest"].clone();
-    let switched = api.operate("/cutover", request, "switched").await?;
-    ensure!(switched["in_charge"] == "target" && switched["pause_ms"].is_u64(), "{switched}");
-    ensure!((0..2).all(|at| switched["servers"][at]["position"]["pos"].is_u64()), "{switched}");
-    check_in_charge(&fixture.target, &fixture.source).await?;
-    for path in ["/cutover/undo", "/start"] {
-        api.send(409, "POST", path, Value::Null).await?;
-    }
-    fixture.wait_equal(WAIT_TIMEOUT, &["shop"]).await?;
-
-    ensure!(api.operate("/cutover/back", json!({}), "switched").await?["in_charge"] == "source");
-    api.operate("/cutover/finish", Value::Null, "finished").await?;
-    check_in_charge(&fixture.source, &fixture.target).await
-}
-
 async fn check_objects_key(api: &TaskApi) -> Result<()> {
     let mut task = api.get("").await?;
     ensure!(task["objects"] == json!(["views", "accounts"]), "{task}");
@@ -215,6 +178,44 @@ async fn check_back_and_finish(fixture: &Fixture, browser: &Browser) -> Result<(
 
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn http_cutover_switches_there_and_back() -> Result<()> {
+        let fixture = start_shop(Vec::new()).await?;
+        let api = TaskApi(fixture.cluster.member("m1")?.addr());
+        check_objects_key(&api).await?;
+        fixture.wait_replicating(WAIT_TIMEOUT, "shop", "s1").await?;
+        for body in
+            [Value::Null, json!({"dry_run": true}), json!({"hook": "x"}), json!({"timeout_ms": u64::MAX})]
+        {
+            api.send(400, "POST", "/cutover", body).await?;
+        }
+        for path in ["/cutover/back", "/cutover/undo", "/cutover/finish"] {
+            api.send(409, "POST", path, json!({})).await?;
+        }
+        ensure!(api.send(200, "POST", "/cutover/back/check", Value::Null).await?["ready"] == false);
+        let mut request = json!({"reverse": true, "admins": ["root"]});
+        let plan = api.send(200, "POST", "/cutover/check", request.clone()).await?;
+        ensure!(plan["ready"] == true && plan["servers"].to_string().contains("ACCOUNT UNLOCK"), "{plan}");
+        ensure!(api.get("/cutover").await?["stage"] == "none");
+
+        request["plan_digest"] = json!("outdated");
+        let undone = api.operate("/cutover", request.clone(), "undone").await?;
+        ensure!(undone["in_charge"] == "source" && undone["failure"]["error_code"].is_u64(), "{undone}");
+        request["plan_digest"] = plan["plan_digest"].clone();
+        let switched = api.operate("/cutover", request, "switched").await?;
+        ensure!(switched["in_charge"] == "target" && switched["pause_ms"].is_u64(), "{switched}");
+        ensure!((0..2).all(|at| switched["servers"][at]["position"]["pos"].is_u64()), "{switched}");
+        check_in_charge(&fixture.target, &fixture.source).await?;
+        for path in ["/cutover/undo", "/start"] {
+            api.send(409, "POST", path, Value::Null).await?;
+        }
+        fixture.wait_equal(WAIT_TIMEOUT, &["shop"]).await?;
+
+        ensure!(api.operate("/cutover/back", json!({}), "switched").await?["in_charge"] == "source");
+        api.operate("/cutover/finish", Value::Null, "finished").await?;
+        check_in_charge(&fixture.source, &fixture.target).await
+    }
 
     #[tokio::test]
     async fn page_cutover_undoes_switches_and_finishes() -> Result<()> {

@@ -5,23 +5,6 @@ use dm_tests::Fixture;
 
 use super::browser::{Browser, WAIT_TIMEOUT};
 
-#[tokio::test]
-async fn page_diff_shows_differences_and_repairs_after_confirmation() -> Result<()> {
-    let (fixture, browser) = tokio::try_join!(Fixture::start(1, 1), Browser::start())?;
-    let scenario = async {
-        start_task_and_damage_target(&fixture).await?;
-        browser
-            .open(&format!("http://{}/dashboard/#/tasks/shop", fixture.cluster.member("m1")?.addr()))
-            .await?;
-        browser.wait_for_text(".verification", &["Never verified 2"]).await?;
-        browser.click("main", "Diff").await?;
-        check_progress_and_stop(&fixture, &browser).await?;
-        check_differences(&browser).await?;
-        check_repair(&fixture, &browser).await
-    };
-    browser.screenshot_on_failure("diff", scenario.await).await
-}
-
 async fn start_task_and_damage_target(fixture: &Fixture) -> Result<()> {
     let tables = [
         "CREATE DATABASE shop CHARACTER SET utf8mb4",
@@ -78,4 +61,25 @@ async fn check_repair(fixture: &Fixture, browser: &Browser) -> Result<()> {
     browser.wait_for_text(".verification", &["已验证 2"]).await?;
     browser.screenshot("diff-chinese").await?;
     fixture.wait_equal(WAIT_TIMEOUT, &["shop"]).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn page_diff_shows_differences_and_repairs_after_confirmation() -> Result<()> {
+        let (fixture, browser) = tokio::try_join!(Fixture::start(1, 1), Browser::start())?;
+        let scenario = async {
+            start_task_and_damage_target(&fixture).await?;
+            browser
+                .open(&format!("http://{}/dashboard/#/tasks/shop", fixture.cluster.member("m1")?.addr()))
+                .await?;
+            browser.wait_for_text(".verification", &["Never verified 2"]).await?;
+            browser.click("main", "Diff").await?;
+            check_progress_and_stop(&fixture, &browser).await?;
+            check_differences(&browser).await?;
+            check_repair(&fixture, &browser).await
+        };
+        browser.screenshot_on_failure("diff", scenario.await).await
+    }
 }

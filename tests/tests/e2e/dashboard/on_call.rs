@@ -11,40 +11,6 @@ const DATABASE: &str = "shop*, <b>";
 const USE_DATABASE: &str = "USE `shop*, <b>`";
 const PASSWORD: &str = "007: #\"x";
 
-#[tokio::test]
-async fn dialogs_show_what_they_destroy() -> Result<()> {
-    let (source, target, browser) = tokio::try_join!(
-        Database::start(Server::MySql57, DatabaseOptions::default()),
-        Database::start(Server::MySql80, DatabaseOptions::default().line("performance_schema=ON")),
-        Browser::start(),
-    )?;
-    source
-        .run(&[
-            &format!("CREATE DATABASE `{DATABASE}`"),
-            USE_DATABASE,
-            "CREATE TABLE customers (id INT PRIMARY KEY, name VARCHAR(60))",
-            "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, customer INT)",
-            "CREATE TABLE unused (id INT PRIMARY KEY)",
-            "CREATE DATABASE shop2",
-            "CREATE TABLE shop2.other (id INT PRIMARY KEY)",
-        ])
-        .await?;
-    source.create_user("mover", PASSWORD, "SELECT, RELOAD").await?;
-    let options = ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() };
-    let mut fixture = Fixture::start_between(source, target, options).await?;
-    let scenario = async {
-        browser.set_time_zone("Asia/Kolkata").await?;
-        browser.open(&format!("http://{}/", fixture.cluster.member("m1")?.addr())).await?;
-        add_source(&fixture.source, &browser).await?;
-        add_task(&fixture.target, &browser).await?;
-        check_overwrite_and_skip(&fixture, &browser).await?;
-        check_start_from_scratch(&fixture, &browser).await?;
-        check_lock_and_lost_source(&mut fixture, &browser).await
-    };
-    let outcome = scenario.await;
-    browser.screenshot_on_failure("on-call", outcome).await.inspect_err(|_| fixture.cluster.keep())
-}
-
 async fn fill_connection(browser: &Browser, server: &Database, user: &str, password: &str) -> Result<()> {
     let port = server.port().to_string();
     for (label, text) in [("Host", "127.0.0.1"), ("Port", &port), ("User", user), ("Password", password)] {
@@ -172,4 +138,42 @@ async fn check_lock_and_lost_source(fixture: &mut Fixture, browser: &Browser) ->
     browser.click("nav", "Sources").await?;
     browser.wait_for_text(".health", &["Unhealthy"]).await?;
     browser.screenshot("source-unhealthy").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn dialogs_show_what_they_destroy() -> Result<()> {
+        let (source, target, browser) = tokio::try_join!(
+            Database::start(Server::MySql57, DatabaseOptions::default()),
+            Database::start(Server::MySql80, DatabaseOptions::default().line("performance_schema=ON")),
+            Browser::start(),
+        )?;
+        source
+            .run(&[
+                &format!("CREATE DATABASE `{DATABASE}`"),
+                USE_DATABASE,
+                "CREATE TABLE customers (id INT PRIMARY KEY, name VARCHAR(60))",
+                "CREATE TABLE orders (id INT AUTO_INCREMENT PRIMARY KEY, customer INT)",
+                "CREATE TABLE unused (id INT PRIMARY KEY)",
+                "CREATE DATABASE shop2",
+                "CREATE TABLE shop2.other (id INT PRIMARY KEY)",
+            ])
+            .await?;
+        source.create_user("mover", PASSWORD, "SELECT, RELOAD").await?;
+        let options = ClusterOptions { masters: 1, workers: 1, ..ClusterOptions::default() };
+        let mut fixture = Fixture::start_between(source, target, options).await?;
+        let scenario = async {
+            browser.set_time_zone("Asia/Kolkata").await?;
+            browser.open(&format!("http://{}/", fixture.cluster.member("m1")?.addr())).await?;
+            add_source(&fixture.source, &browser).await?;
+            add_task(&fixture.target, &browser).await?;
+            check_overwrite_and_skip(&fixture, &browser).await?;
+            check_start_from_scratch(&fixture, &browser).await?;
+            check_lock_and_lost_source(&mut fixture, &browser).await
+        };
+        let outcome = scenario.await;
+        browser.screenshot_on_failure("on-call", outcome).await.inspect_err(|_| fixture.cluster.keep())
+    }
 }

@@ -142,13 +142,13 @@ async fn check_every_type(pair: Pair) -> Result<()> {
     .await
 }
 
-#[tokio::test]
-async fn every_type_from_mysql_57_to_84() -> Result<()> {
-    check_every_type(pairs::MYSQL_57_TO_84).await
-}
-
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn every_type_from_mysql_57_to_84() -> Result<()> {
+        check_every_type(pairs::MYSQL_57_TO_84).await
+    }
 
     #[tokio::test]
     async fn every_type_from_mariadb_to_80() -> Result<()> {

@@ -148,53 +148,6 @@ async fn target_rows(m: &Migration, tables: [(&str, &str); 3]) -> Result<Vec<Vec
 }
 
 #[tokio::test]
-async fn merged_shards_with_a_unique_key_are_compared() -> Result<()> {
-    with_migration(two_sources(), async |m| {
-        create_shards(m, "single", 1, "PRIMARY KEY", DISTINCT_IDS).await?;
-        create_shards(m, "merged", 2, "PRIMARY KEY", DISTINCT_IDS).await?;
-        create_shards(m, "tagged", 2, "PRIMARY KEY", SAME_IDS).await?;
-        let tagged = "CREATE TABLE tagged (id INT, v INT, shard VARCHAR(4), origin INT, PRIMARY KEY (origin, shard, id))";
-        execute(&m.target, tagged).await?;
-        let tables = [("single", ""), ("merged", ""), ("tagged", EXTRACT)];
-        merge_shards(m, tables);
-        for method in METHODS {
-            m.start_task_with(&format!("method: {method}")).await?;
-            let (report, loaded) = (m.diff(&[]).await?, target_rows(m, tables).await?);
-            report.assert_equal().context(method)?;
-            report.assert_field("merged", "sources", json!(SOURCES))?;
-            ensure!(report.json["rows"] == 10 * SHARD_ROWS, "{report}");
-            // The last two extra rows have extracted values that belong to no shard.
-            let script = "DELETE FROM single WHERE v = 7; UPDATE single SET v = 0 WHERE id = 9001;
-                          INSERT INTO single VALUES (6, 1);
-                          DELETE FROM merged WHERE v = 7; UPDATE merged SET v = 0 WHERE id IN (9001, 9002);
-                          INSERT INTO merged VALUES (0, 0), (99999, 0);
-                          DELETE FROM tagged WHERE id = 7 AND shard = '1';
-                          UPDATE tagged SET v = 0 WHERE id = 2400 AND origin = 2;
-                          INSERT INTO tagged VALUES (0, 0, '0', 2), (1, 1, '9', 1), (1, 1, '0', 9)";
-            execute(&m.target, script).await?;
-            let damage = [("single", [2, 1, 1]), ("merged", [4, 2, 2]), ("tagged", [2, 3, 2])];
-            m.find_and_repair(&damage).await.context(method)?;
-            ensure!(target_rows(m, tables).await? == loaded, "method {method} did not restore the loaded rows");
-        }
-
-        // One script has the statements of both sources.
-        let loaded = target_rows(m, tables).await?;
-        let script = "DELETE FROM merged WHERE v = 7; UPDATE merged SET v = 0 WHERE id IN (9001, 9002);
-                      INSERT INTO merged VALUES (0, 0)";
-        execute(&m.target, script).await?;
-        m.apply_script(&m.write_script("shards", &[("merged", [4, 1, 2])]).await?).await?;
-        ensure!(target_rows(m, tables).await? == loaded, "the script did not restore the loaded rows");
-
-        // A repair of one source must not take the other source's rows for extra rows.
-        execute(&m.target, "UPDATE merged SET v = 0 WHERE id IN (9001, 9002, 9003)").await?;
-        let report = m.diff(&["-s", SOURCES[1], "--repair", "--yes"]).await?;
-        ensure!(report.names() == ["merged", "tagged"] && report.json["repaired"] == 2, "{report}");
-        m.diff(&[]).await?.assert_damage(&[("merged", [0, 0, 1])])
-    })
-    .await
-}
-
-#[tokio::test]
 async fn merged_shards_without_a_unique_key_are_compared() -> Result<()> {
     with_migration(two_sources(), async |m| {
         create_shards(m, "single", 1, "PRIMARY KEY", SAME_IDS).await?;
@@ -264,4 +217,55 @@ async fn a_repair_keeps_the_rows_of_other_shards() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn merged_shards_with_a_unique_key_are_compared() -> Result<()> {
+        with_migration(two_sources(), async |m| {
+            create_shards(m, "single", 1, "PRIMARY KEY", DISTINCT_IDS).await?;
+            create_shards(m, "merged", 2, "PRIMARY KEY", DISTINCT_IDS).await?;
+            create_shards(m, "tagged", 2, "PRIMARY KEY", SAME_IDS).await?;
+            let tagged = "CREATE TABLE tagged (id INT, v INT, shard VARCHAR(4), origin INT, PRIMARY KEY (origin, shard, id))";
+            execute(&m.target, tagged).await?;
+            let tables = [("single", ""), ("merged", ""), ("tagged", EXTRACT)];
+            merge_shards(m, tables);
+            for method in METHODS {
+                m.start_task_with(&format!("method: {method}")).await?;
+                let (report, loaded) = (m.diff(&[]).await?, target_rows(m, tables).await?);
+                report.assert_equal().context(method)?;
+                report.assert_field("merged", "sources", json!(SOURCES))?;
+                ensure!(report.json["rows"] == 10 * SHARD_ROWS, "{report}");
+                // The last two extra rows have extracted values that belong to no shard.
+                let script = "DELETE FROM single WHERE v = 7; UPDATE single SET v = 0 WHERE id = 9001;
+                          INSERT INTO single VALUES (6, 1);
+                          DELETE FROM merged WHERE v = 7; UPDATE merged SET v = 0 WHERE id IN (9001, 9002);
+                          INSERT INTO merged VALUES (0, 0), (99999, 0);
+                          DELETE FROM tagged WHERE id = 7 AND shard = '1';
+                          UPDATE tagged SET v = 0 WHERE id = 2400 AND origin = 2;
+                          INSERT INTO tagged VALUES (0, 0, '0', 2), (1, 1, '9', 1), (1, 1, '0', 9)";
+                execute(&m.target, script).await?;
+                let damage = [("single", [2, 1, 1]), ("merged", [4, 2, 2]), ("tagged", [2, 3, 2])];
+                m.find_and_repair(&damage).await.context(method)?;
+                ensure!(target_rows(m, tables).await? == loaded, "method {method} did not restore the loaded rows");
+            }
+
+            // One script has the statements of both sources.
+            let loaded = target_rows(m, tables).await?;
+            let script = "DELETE FROM merged WHERE v = 7; UPDATE merged SET v = 0 WHERE id IN (9001, 9002);
+                      INSERT INTO merged VALUES (0, 0)";
+            execute(&m.target, script).await?;
+            m.apply_script(&m.write_script("shards", &[("merged", [4, 1, 2])]).await?).await?;
+            ensure!(target_rows(m, tables).await? == loaded, "the script did not restore the loaded rows");
+
+            // A repair of one source must not take the other source's rows for extra rows.
+            execute(&m.target, "UPDATE merged SET v = 0 WHERE id IN (9001, 9002, 9003)").await?;
+            let report = m.diff(&["-s", SOURCES[1], "--repair", "--yes"]).await?;
+            ensure!(report.names() == ["merged", "tagged"] && report.json["repaired"] == 2, "{report}");
+            m.diff(&[]).await?.assert_damage(&[("merged", [0, 0, 1])])
+        })
+        .await
+    }
 }

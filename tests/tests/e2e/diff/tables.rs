@@ -65,49 +65,6 @@ async fn keyless_generated_and_myisam_tables_are_compared() -> Result<()> {
     .await
 }
 
-#[tokio::test]
-async fn text_keys_may_sort_differently_on_the_target() -> Result<()> {
-    let tables = [
-        ("collated", "utf8mb4_bin", "utf8mb4_0900_ai_ci", 55_000),
-        ("converted", "latin1_swedish_ci", "utf8mb4_bin", 7_000),
-        ("unchanged", "utf8mb4_general_ci", "utf8mb4_general_ci", 55_000),
-    ];
-    with_migration(between(pairs::MARIADB_TO_80), async |m| {
-        for (table, on_source, on_target, rows) in tables {
-            for (server, collation) in [(&m.source, on_source), (&m.target, on_target)] {
-                let columns = format!("id VARCHAR(20) COLLATE {collation} PRIMARY KEY, v INT");
-                execute(server, &format!("CREATE TABLE {table} ({columns})")).await?;
-            }
-            let values = "CONCAT(ELT(1 + n % 6, 'a', 'B', 'ä', 'Z', '_', 'É'), n), n";
-            execute(&m.source, &fill(table, rows, values)).await?;
-        }
-        for method in METHODS {
-            m.start_task_with(&format!("method: {method}")).await?;
-            let report = m.diff(&[]).await?;
-            report.assert_equal().context(method)?;
-            for (table, _, _, rows) in tables {
-                report.assert_field(table, "rows", rows)?;
-                // The source's latin1 cannot represent the last key.
-                let script = format!(
-                    "DELETE FROM {table} WHERE v BETWEEN 101 AND 106;
-                     UPDATE {table} SET v = 0 WHERE v BETWEEN 6001 AND 6006;
-                     UPDATE {table} SET id = 'A6' WHERE v = 6;
-                     INSERT INTO {table} VALUES ('', 0), ('m', 0), ('\u{4e2d}', 0)"
-                );
-                execute(&m.target, &script).await?;
-            }
-            m.find_and_repair(&tables.map(|(table, ..)| (table, [7, 4, 6]))).await.context(method)?;
-            for (table, ..) in tables {
-                let sql = format!("SELECT HEX(CONVERT(id USING utf8mb4)), v FROM {table}");
-                let same = sorted_rows(&m.source, &sql).await? == sorted_rows(&m.target, &sql).await?;
-                ensure!(same, "table {table} differs after the repair with method {method}");
-            }
-        }
-        Ok(())
-    })
-    .await
-}
-
 /// A table, a change to its definition on the target, and the name that the difference mentions if there is one.
 const DEFINITION_CHANGES: [(&str, &str, Option<&str>); 8] = [
     ("no_column", "DROP COLUMN label", Some("label")),
@@ -185,8 +142,51 @@ async fn a_table_that_cannot_be_read_is_never_equal() -> Result<()> {
     .await
 }
 
-mod heavy {
+mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn text_keys_may_sort_differently_on_the_target() -> Result<()> {
+        let tables = [
+            ("collated", "utf8mb4_bin", "utf8mb4_0900_ai_ci", 55_000),
+            ("converted", "latin1_swedish_ci", "utf8mb4_bin", 7_000),
+            ("unchanged", "utf8mb4_general_ci", "utf8mb4_general_ci", 55_000),
+        ];
+        with_migration(between(pairs::MARIADB_TO_80), async |m| {
+            for (table, on_source, on_target, rows) in tables {
+                for (server, collation) in [(&m.source, on_source), (&m.target, on_target)] {
+                    let columns = format!("id VARCHAR(20) COLLATE {collation} PRIMARY KEY, v INT");
+                    execute(server, &format!("CREATE TABLE {table} ({columns})")).await?;
+                }
+                let values = "CONCAT(ELT(1 + n % 6, 'a', 'B', 'ä', 'Z', '_', 'É'), n), n";
+                execute(&m.source, &fill(table, rows, values)).await?;
+            }
+            for method in METHODS {
+                m.start_task_with(&format!("method: {method}")).await?;
+                let report = m.diff(&[]).await?;
+                report.assert_equal().context(method)?;
+                for (table, _, _, rows) in tables {
+                    report.assert_field(table, "rows", rows)?;
+                    // The source's latin1 cannot represent the last key.
+                    let script = format!(
+                        "DELETE FROM {table} WHERE v BETWEEN 101 AND 106;
+                     UPDATE {table} SET v = 0 WHERE v BETWEEN 6001 AND 6006;
+                     UPDATE {table} SET id = 'A6' WHERE v = 6;
+                     INSERT INTO {table} VALUES ('', 0), ('m', 0), ('\u{4e2d}', 0)"
+                    );
+                    execute(&m.target, &script).await?;
+                }
+                m.find_and_repair(&tables.map(|(table, ..)| (table, [7, 4, 6]))).await.context(method)?;
+                for (table, ..) in tables {
+                    let sql = format!("SELECT HEX(CONVERT(id USING utf8mb4)), v FROM {table}");
+                    let same = sorted_rows(&m.source, &sql).await? == sorted_rows(&m.target, &sql).await?;
+                    ensure!(same, "table {table} differs after the repair with method {method}");
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
 
     #[tokio::test]
     async fn emptied_and_flooded_tables_are_counted_exactly() -> Result<()> {

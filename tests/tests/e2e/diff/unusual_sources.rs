@@ -56,19 +56,6 @@ async fn slow_commits_cause_no_false_result_by_gtid() -> Result<()> {
     check_slow_commits(between(pairs::MYSQL_80_TO_84)).await
 }
 
-#[tokio::test]
-async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log() -> Result<()> {
-    with_migration(any_servers(), async |m| {
-        m.command(&["start-relay", "-s", SOURCES[0]]).await?;
-        let writers = start_busy_writers(m, false).await?;
-        execute(&m.source, "ALTER TABLE t ENGINE = MyISAM; ALTER TABLE heap ENGINE = MyISAM").await?;
-        execute(&m.target, "DELETE FROM t WHERE id = 1; INSERT INTO heap VALUES (2, 2)").await?;
-        m.find_and_repair(&[("t", [1, 0, 0]), ("heap", [0, 1, 0])]).await?;
-        finish_writers(m, writers).await.map(drop)
-    })
-    .await
-}
-
 /// The negative control: writes to a non-transactional table cause a false difference if the diff ignores the binlog.
 #[tokio::test]
 async fn a_diff_that_ignores_its_windows_reports_false_differences() -> Result<()> {
@@ -117,7 +104,7 @@ async fn diff_with_a_commit_between_its_snapshots(
     .await
 }
 
-/// The negative control of the previous test.
+/// The negative control of `a_commit_between_two_innodb_snapshots_is_no_difference`.
 #[tokio::test]
 async fn without_windows_a_commit_between_two_innodb_snapshots_is_a_false_difference() -> Result<()> {
     diff_with_a_commit_between_its_snapshots("windows_ignored", |report| {
@@ -175,6 +162,19 @@ mod smoke {
 
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn a_non_transactional_table_is_compared_under_writes_through_a_relay_log() -> Result<()> {
+        with_migration(any_servers(), async |m| {
+            m.command(&["start-relay", "-s", SOURCES[0]]).await?;
+            let writers = start_busy_writers(m, false).await?;
+            execute(&m.source, "ALTER TABLE t ENGINE = MyISAM; ALTER TABLE heap ENGINE = MyISAM").await?;
+            execute(&m.target, "DELETE FROM t WHERE id = 1; INSERT INTO heap VALUES (2, 2)").await?;
+            m.find_and_repair(&[("t", [1, 0, 0]), ("heap", [0, 1, 0])]).await?;
+            finish_writers(m, writers).await.map(drop)
+        })
+        .await
+    }
 
     #[tokio::test]
     async fn slow_commits_cause_no_false_result_by_position() -> Result<()> {

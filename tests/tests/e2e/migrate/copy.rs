@@ -63,11 +63,6 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_accounts_migrate_from_mysql_80_to_84() -> Result<()> {
-    Box::pin(new_accounts_migrate_a_busy_source(Server::MySql80, Server::MySql84, true)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn new_accounts_migrate_between_mariadb_servers() -> Result<()> {
     Box::pin(new_accounts_migrate_a_busy_source(Server::MariaDb, Server::MariaDb, true)).await
 }
@@ -126,42 +121,56 @@ async fn a_failed_task_ends_an_unattended_run_and_resumes_after_the_repair() -> 
     run.interrupt(0).await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_source_without_a_row_binlog_is_copied_once() -> Result<()> {
-    let no_binlog = DatabaseOptions { binlog: false, gtid: false, ..Default::default() };
-    for (source, reason) in [
-        ((Server::MariaDb, no_binlog.clone()), "log_bin is OFF"),
-        ((Server::MySql57, no_binlog), "log_bin is OFF"),
-        (
-            (Server::MySql57, DatabaseOptions::default().line("binlog-format=STATEMENT")),
-            "binlog_format is STATEMENT",
-        ),
-        ((Server::MariaDb, DatabaseOptions::default().line("binlog-format=MIXED")), "binlog_format is MIXED"),
-    ] {
-        let user = User::between([source, (Server::MariaDb, DatabaseOptions::default())]).await?;
-        user.source
-            .run(&[
-                "CREATE TABLE shop.legacy (id INT PRIMARY KEY) ENGINE=MyISAM",
-                "INSERT INTO shop.legacy VALUES (1)",
-                "CREATE TABLE shop.keyless (n INT)",
-                "INSERT INTO shop.keyless VALUES (1), (1)",
-            ])
-            .await?;
-        user.migrate(&[])?.expect(2, &[reason, "--copy-only"]).await?;
-        grant_as_printed(&user, "shop", &["--copy-only"]).await?;
-        user.migrate(&["--copy-only"])?.expect(0, &["6 rows in 3 tables", "all equal", "not copied"]).await?;
-        assert_eq!(value::<u32>(&user.target, "SELECT n + id FROM shop.totals, shop.legacy").await?, 4);
-        user.source.run(&["CALL shop.place()"]).await?;
-        user.migrate(&["--copy-only"])?.expect(2, &["shop.orders", "stop the writes"]).await?;
-    }
-    Ok(())
-}
-
 mod smoke {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn new_accounts_migrate_from_mysql_57_to_80() -> Result<()> {
         Box::pin(new_accounts_migrate_a_busy_source(Server::MySql57, Server::MySql80, false)).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_source_without_a_row_binlog_is_copied_once() -> Result<()> {
+        let no_binlog = DatabaseOptions { binlog: false, gtid: false, ..Default::default() };
+        for (source, reason) in [
+            ((Server::MariaDb, no_binlog.clone()), "log_bin is OFF"),
+            ((Server::MySql57, no_binlog), "log_bin is OFF"),
+            (
+                (Server::MySql57, DatabaseOptions::default().line("binlog-format=STATEMENT")),
+                "binlog_format is STATEMENT",
+            ),
+            (
+                (Server::MariaDb, DatabaseOptions::default().line("binlog-format=MIXED")),
+                "binlog_format is MIXED",
+            ),
+        ] {
+            let user = User::between([source, (Server::MariaDb, DatabaseOptions::default())]).await?;
+            user.source
+                .run(&[
+                    "CREATE TABLE shop.legacy (id INT PRIMARY KEY) ENGINE=MyISAM",
+                    "INSERT INTO shop.legacy VALUES (1)",
+                    "CREATE TABLE shop.keyless (n INT)",
+                    "INSERT INTO shop.keyless VALUES (1), (1)",
+                ])
+                .await?;
+            user.migrate(&[])?.expect(2, &[reason, "--copy-only"]).await?;
+            grant_as_printed(&user, "shop", &["--copy-only"]).await?;
+            user.migrate(&["--copy-only"])?
+                .expect(0, &["6 rows in 3 tables", "all equal", "not copied"])
+                .await?;
+            assert_eq!(value::<u32>(&user.target, "SELECT n + id FROM shop.totals, shop.legacy").await?, 4);
+            user.source.run(&["CALL shop.place()"]).await?;
+            user.migrate(&["--copy-only"])?.expect(2, &["shop.orders", "stop the writes"]).await?;
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn new_accounts_migrate_from_mysql_80_to_84() -> Result<()> {
+        Box::pin(new_accounts_migrate_a_busy_source(Server::MySql80, Server::MySql84, true)).await
     }
 }

@@ -5,54 +5,6 @@ use anyhow::Result;
 use super::user::{User, url, value};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_selected_tables_reach_the_renamed_databases() -> Result<()> {
-    let user = User::new().await?;
-    user.source.run(&["CREATE DATABASE Shop", "CREATE DATABASE `店,[1]`", "CREATE DATABASE `店,1`"]).await?;
-    for table in [
-        "shop.orders_2",
-        "shop.orders_tmp",
-        "shop.orders_tmp2",
-        "shop.log",
-        "Shop.orders_3",
-        "`店,[1]`.t",
-        "`店,1`.u",
-    ] {
-        user.source.run(&[&format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 1 AS id")]).await?;
-    }
-    let tables = async |database: &str| {
-        let list = "GROUP_CONCAT(TABLE_NAME ORDER BY BINARY TABLE_NAME)";
-        value::<String>(
-            &user.target,
-            &format!("SELECT {list} FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{database}'"),
-        )
-        .await
-    };
-    let migrate = |flags: &[&str]| user.migrate_with(&[], ["shop", "store"], flags);
-    let flags =
-        ["--once", "--tables", "orders*,shop.totals", "--exclude", "orders_tmp", "--objects", "views"];
-    migrate(&[&flags[..], &["--dry-run"]].concat())?
-        .expect(0, &["3 tables, views", "shop.orders -> store.orders"])
-        .await?;
-    migrate(&["--exclude", "logs"])?.expect(2, &["Blocker", "shop.logs"]).await?;
-    user.migrate_with(&[], ["shopp", ""], &[])?.expect(2, &["no database `shopp`", "did you mean"]).await?;
-    user.target.run(&["GRANT ALL ON store.* TO owner"]).await?;
-    migrate(&flags)?.expect(0, &["not migrated: stored routines", "all equal"]).await?;
-    assert_eq!(tables("store").await?, "orders,orders_2,orders_tmp2,totals");
-
-    migrate(&["--once", "--exclude", "*tmp"])?
-        .expect(0, &["with the changed options", "6 rows in 4 tables"])
-        .await?;
-    assert_eq!(tables("store").await?, "log,orders,orders_2,orders_tmp2,totals");
-    migrate(&["--copy-only"])?.expect(2, &["already exists", "--copy-only"]).await?;
-
-    user.migrate_with(&[], ["%E5%BA%97%2C[1],Shop", "新店,upper"], &["--once"])?
-        .expect(0, &["all equal"])
-        .await?;
-    assert_eq!([tables("新店").await?, tables("upper").await?], ["t", "orders_3"]);
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn invalid_commands_are_rejected_before_anything_changes() -> Result<()> {
     let user = User::new().await?;
     for (paths, flags, reason) in [
@@ -80,4 +32,60 @@ async fn invalid_commands_are_rejected_before_anything_changes() -> Result<()> {
         user.dmctl(&[], &["migrate", &source, &alias, "--overwrite", mode])?.expect(2, &["Blocker"]).await?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_the_selected_tables_reach_the_renamed_databases() -> Result<()> {
+        let user = User::new().await?;
+        user.source
+            .run(&["CREATE DATABASE Shop", "CREATE DATABASE `店,[1]`", "CREATE DATABASE `店,1`"])
+            .await?;
+        for table in [
+            "shop.orders_2",
+            "shop.orders_tmp",
+            "shop.orders_tmp2",
+            "shop.log",
+            "Shop.orders_3",
+            "`店,[1]`.t",
+            "`店,1`.u",
+        ] {
+            user.source.run(&[&format!("CREATE TABLE {table} (id INT PRIMARY KEY) SELECT 1 AS id")]).await?;
+        }
+        let tables = async |database: &str| {
+            let list = "GROUP_CONCAT(TABLE_NAME ORDER BY BINARY TABLE_NAME)";
+            value::<String>(
+                &user.target,
+                &format!("SELECT {list} FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{database}'"),
+            )
+            .await
+        };
+        let migrate = |flags: &[&str]| user.migrate_with(&[], ["shop", "store"], flags);
+        let flags =
+            ["--once", "--tables", "orders*,shop.totals", "--exclude", "orders_tmp", "--objects", "views"];
+        migrate(&[&flags[..], &["--dry-run"]].concat())?
+            .expect(0, &["3 tables, views", "shop.orders -> store.orders"])
+            .await?;
+        migrate(&["--exclude", "logs"])?.expect(2, &["Blocker", "shop.logs"]).await?;
+        user.migrate_with(&[], ["shopp", ""], &[])?
+            .expect(2, &["no database `shopp`", "did you mean"])
+            .await?;
+        user.target.run(&["GRANT ALL ON store.* TO owner"]).await?;
+        migrate(&flags)?.expect(0, &["not migrated: stored routines", "all equal"]).await?;
+        assert_eq!(tables("store").await?, "orders,orders_2,orders_tmp2,totals");
+
+        migrate(&["--once", "--exclude", "*tmp"])?
+            .expect(0, &["with the changed options", "6 rows in 4 tables"])
+            .await?;
+        assert_eq!(tables("store").await?, "log,orders,orders_2,orders_tmp2,totals");
+        migrate(&["--copy-only"])?.expect(2, &["already exists", "--copy-only"]).await?;
+
+        user.migrate_with(&[], ["%E5%BA%97%2C[1],Shop", "新店,upper"], &["--once"])?
+            .expect(0, &["all equal"])
+            .await?;
+        assert_eq!([tables("新店").await?, tables("upper").await?], ["t", "orders_3"]);
+        Ok(())
+    }
 }

@@ -13,31 +13,31 @@ async fn scanned_rows(server: &Database) -> Result<u64> {
     Ok(counters.iter().map(|(_, count)| count).sum())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dense_descending_key_is_split_without_a_scan() -> Result<()> {
-    const ROWS: u64 = 400 * 400;
-    let fixture = start(pairs::MYSQL_80_TO_84, 1).await?;
-    let fill = format!(
-        "INSERT INTO shop.t SELECT a.n * 400 + b.n, b.n FROM {0} a, {0} b ORDER BY 1 DESC",
-        numbers(400)
-    );
-    let create = "CREATE TABLE shop.t (id INT, v INT, PRIMARY KEY (id DESC))";
-    fixture.source.run(&[create, &fill, "ANALYZE TABLE shop.t"]).await?;
-    let at_start = scanned_rows(&fixture.source).await?;
-    load(&fixture).await?;
-    let after_load = scanned_rows(&fixture.source).await?;
-    let diff = fixture.cluster.dmctl(&["diff", "t", "--output", "json"]).await?;
-    diff.success()?;
-    let scanned = [after_load - at_start, scanned_rows(&fixture.source).await? - after_load];
-    assert!(
-        scanned.iter().all(|rows| (ROWS..ROWS * 3 / 2).contains(rows)),
-        "the load and the diff scanned {scanned:?} of {ROWS} rows"
-    );
-    fixture.wait_equal(TIMEOUT, &["shop"]).await
-}
-
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dense_descending_key_is_split_without_a_scan() -> Result<()> {
+        const ROWS: u64 = 400 * 400;
+        let fixture = start(pairs::MYSQL_80_TO_84, 1).await?;
+        let fill = format!(
+            "INSERT INTO shop.t SELECT a.n * 400 + b.n, b.n FROM {0} a, {0} b ORDER BY 1 DESC",
+            numbers(400)
+        );
+        let create = "CREATE TABLE shop.t (id INT, v INT, PRIMARY KEY (id DESC))";
+        fixture.source.run(&[create, &fill, "ANALYZE TABLE shop.t"]).await?;
+        let at_start = scanned_rows(&fixture.source).await?;
+        load(&fixture).await?;
+        let after_load = scanned_rows(&fixture.source).await?;
+        let diff = fixture.cluster.dmctl(&["diff", "t", "--output", "json"]).await?;
+        diff.success()?;
+        let scanned = [after_load - at_start, scanned_rows(&fixture.source).await? - after_load];
+        assert!(
+            scanned.iter().all(|rows| (ROWS..ROWS * 3 / 2).contains(rows)),
+            "the load and the diff scanned {scanned:?} of {ROWS} rows"
+        );
+        fixture.wait_equal(TIMEOUT, &["shop"]).await
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn chunks_exceed_the_writeset_history_and_indexes_get_a_larger_buffer() -> Result<()> {

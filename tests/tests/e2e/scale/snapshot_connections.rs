@@ -17,15 +17,15 @@ async fn count_readers(pair: Pair, setting: &str) -> Result<u64> {
     logged(&fixture.source, "COUNT(DISTINCT thread_id)", "SELECT %HIGH_PRIORITY % FROM `shop`.%").await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_account_with_a_connection_limit_opens_one_per_thread() -> Result<()> {
-    let limit = "ALTER USER dm_source WITH MAX_USER_CONNECTIONS 30";
-    assert_eq!(count_readers(pairs::MARIADB_TO_MARIADB, limit).await?, 2);
-    Ok(())
-}
-
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_account_with_a_connection_limit_opens_one_per_thread() -> Result<()> {
+        let limit = "ALTER USER dm_source WITH MAX_USER_CONNECTIONS 30";
+        assert_eq!(count_readers(pairs::MARIADB_TO_MARIADB, limit).await?, 2);
+        Ok(())
+    }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_connection_holds_about_500_tables() -> Result<()> {

@@ -10,11 +10,6 @@ const FIRST: Table = ("t", &[1]);
 const SECOND: Table = ("t", &[11]);
 const UPDATE: &str = "UPDATE $t SET v = v + 1";
 
-#[tokio::test]
-async fn the_operator_resolves_optimistic_conflicts() -> Result<()> {
-    run([MariaDb; 3], "optimistic", &["-s", "s1", "-d", "shop", "-t", "t_11", "--action", "exec"]).await
-}
-
 async fn run(servers: [Server; 3], mode: &str, unlock_flags: &[&str]) -> Result<()> {
     let merge = Merge::start(servers, mode, &[ALL]).await?;
     let outcome = async {
@@ -122,5 +117,14 @@ mod smoke {
     #[tokio::test]
     async fn the_operator_resolves_pessimistic_conflicts() -> Result<()> {
         run([MySql57, MySql80, MySql80], "pessimistic", &[]).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_operator_resolves_optimistic_conflicts() -> Result<()> {
+        run([MariaDb; 3], "optimistic", &["-s", "s1", "-d", "shop", "-t", "t_11", "--action", "exec"]).await
     }
 }

@@ -16,11 +16,6 @@ const BOTH: &str = "ALTER TABLE $t DROP x, ADD x INT";
 /// Adds a row with a value in the new column. The shard's other rows must have the default.
 const INSERT: &str = "INSERT INTO $t (id, x) SELECT MAX(id) + 1, MAX(id) FROM $t";
 
-#[tokio::test]
-async fn pessimistic_shards_recreate_a_column() -> Result<()> {
-    run([MySql57, MySql80, MySql84], "pessimistic").await
-}
-
 async fn run(servers: [Server; 3], mode: &str) -> Result<()> {
     let mut merge = Merge::start(servers, mode, &[PAIR, MANY, UNEVEN, SPLIT]).await?;
     let outcome = async {
@@ -114,6 +109,11 @@ async fn unlock_cannot_restore_old_values(merge: &Merge) -> Result<()> {
 
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn pessimistic_shards_recreate_a_column() -> Result<()> {
+        run([MySql57, MySql80, MySql84], "pessimistic").await
+    }
 
     #[tokio::test]
     async fn optimistic_shards_recreate_a_column() -> Result<()> {

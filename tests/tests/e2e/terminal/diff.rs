@@ -10,28 +10,6 @@ use super::{
 
 const STATUS_COMMAND: &str = "dmctl --output table query-status";
 
-#[tokio::test]
-async fn terminal_diff_shows_differences_and_repairs_after_confirmation() -> Result<()> {
-    let mut fixture = Fixture::start(3, 1).await?;
-    start_shop(&fixture).await?;
-    let leader = fixture.cluster.leader().await?;
-    // dmctl gets only the leader's address and must discover the other masters.
-    let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 100, 40).await?;
-    terminal.run_until(STATUS_COMMAND, &["shop on s1", "1 never verified"]).await?;
-    check_differences(&fixture, &terminal).await?;
-    check_repair(&fixture, &terminal).await?;
-    check_waiting_and_detaching(&fixture, &terminal).await?;
-
-    fixture.cluster.dmctl(&["limit-load", "copy", "--rows", "2000"]).await?.success()?;
-    terminal.start_command("dmctl diff copy").await?;
-    terminal.wait_for_line(&["░", "%", "rows/s", "left"]).await?;
-    fixture.cluster.kill9(&leader)?;
-    fixture.cluster.dmctl(&["limit-load", "copy", "--rows", "0"]).await?.success()?;
-    let (text, code) = terminal.wait_for_exit().await?;
-    ensure!(code == 0 && text.contains("are equal: 100,000 rows") && !text.contains('░'), "{text}");
-    Ok(())
-}
-
 async fn check_differences(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.t VALUES (1, ''), (2, 'Ada'), (3, 'x'), (4, 'same')"]).await?;
     fixture.wait_equal(WAIT_TIMEOUT, &["shop"]).await?;
@@ -76,4 +54,30 @@ async fn check_waiting_and_detaching(fixture: &Fixture, terminal: &Terminal) -> 
     terminal.run(find_line(&text, &["stop:"])?.trim().trim_start_matches("stop:")).await?;
     terminal.run("dmctl limit-load copy --rows 0").await?;
     fixture.wait_replicating(WAIT_TIMEOUT, "copy", "s1").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn terminal_diff_shows_differences_and_repairs_after_confirmation() -> Result<()> {
+        let mut fixture = Fixture::start(3, 1).await?;
+        start_shop(&fixture).await?;
+        let leader = fixture.cluster.leader().await?;
+        // dmctl gets only the leader's address and must discover the other masters.
+        let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 100, 40).await?;
+        terminal.run_until(STATUS_COMMAND, &["shop on s1", "1 never verified"]).await?;
+        check_differences(&fixture, &terminal).await?;
+        check_repair(&fixture, &terminal).await?;
+        check_waiting_and_detaching(&fixture, &terminal).await?;
+
+        fixture.cluster.dmctl(&["limit-load", "copy", "--rows", "2000"]).await?.success()?;
+        terminal.start_command("dmctl diff copy").await?;
+        terminal.wait_for_line(&["░", "%", "rows/s", "left"]).await?;
+        fixture.cluster.kill9(&leader)?;
+        fixture.cluster.dmctl(&["limit-load", "copy", "--rows", "0"]).await?.success()?;
+        let (text, code) = terminal.wait_for_exit().await?;
+        ensure!(code == 0 && text.contains("are equal: 100,000 rows") && !text.contains('░'), "{text}");
+        Ok(())
+    }
 }

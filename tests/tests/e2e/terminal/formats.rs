@@ -92,34 +92,6 @@ fn every_command_is_run_in_both_formats() {
     }
 }
 
-#[tokio::test]
-async fn json_is_valid_and_tables_fit_the_terminal() -> Result<()> {
-    let fixture = Fixture::start_with(FixtureOptions {
-        source: (Server::MySql57, DatabaseOptions::default()),
-        target: (Server::MySql80, DatabaseOptions::default()),
-        ..FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..Default::default() })
-    })
-    .await?;
-    let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 50).await?;
-    start_shop(&fixture).await?;
-    let mut denied = fixture.task_file("denied", "s1", &["shop"]);
-    denied.target_user = (TARGET_USER.to_owned(), "wrong".to_owned());
-    fixture.cluster.write("denied.yaml", &denied.yaml())?;
-    fixture.cluster.write("key", &"ab".repeat(32))?;
-    terminal.run(&format!("cd {}; export DMCTL_OUTPUT=auto", fixture.cluster.dir().display())).await?;
-    check_failed_pre_check(&terminal).await?;
-    check_streams(&terminal).await?;
-    check_wrapped_advice(&terminal).await?;
-    check_validation_tables(&fixture, &terminal).await?;
-
-    let mut errors = run_all(&fixture, &terminal, WHILE_RUNNING).await;
-    break_shop(&fixture, "twice").await?;
-    terminal.run_until("dmctl query-status", &["shop", "s1", "failed"]).await?;
-    errors.extend(run_all(&fixture, &terminal, WHILE_FAILED).await);
-    ensure!(errors.is_empty(), "{}", errors.join("\n\n"));
-    Ok(())
-}
-
 async fn run_all(fixture: &Fixture, terminal: &Terminal, lines: &[&str]) -> Vec<String> {
     let mut errors = Vec::new();
     for line in lines {
@@ -219,4 +191,36 @@ async fn check_validation_tables(fixture: &Fixture, terminal: &Terminal) -> Resu
         find_line(&unwrap_lines(&text), &[LONG_TABLE])?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn json_is_valid_and_tables_fit_the_terminal() -> Result<()> {
+        let fixture = Fixture::start_with(FixtureOptions {
+            source: (Server::MySql57, DatabaseOptions::default()),
+            target: (Server::MySql80, DatabaseOptions::default()),
+            ..FixtureOptions::new(ClusterOptions { masters: 1, workers: 1, ..Default::default() })
+        })
+        .await?;
+        let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 50).await?;
+        start_shop(&fixture).await?;
+        let mut denied = fixture.task_file("denied", "s1", &["shop"]);
+        denied.target_user = (TARGET_USER.to_owned(), "wrong".to_owned());
+        fixture.cluster.write("denied.yaml", &denied.yaml())?;
+        fixture.cluster.write("key", &"ab".repeat(32))?;
+        terminal.run(&format!("cd {}; export DMCTL_OUTPUT=auto", fixture.cluster.dir().display())).await?;
+        check_failed_pre_check(&terminal).await?;
+        check_streams(&terminal).await?;
+        check_wrapped_advice(&terminal).await?;
+        check_validation_tables(&fixture, &terminal).await?;
+
+        let mut errors = run_all(&fixture, &terminal, WHILE_RUNNING).await;
+        break_shop(&fixture, "twice").await?;
+        terminal.run_until("dmctl query-status", &["shop", "s1", "failed"]).await?;
+        errors.extend(run_all(&fixture, &terminal, WHILE_FAILED).await);
+        ensure!(errors.is_empty(), "{}", errors.join("\n\n"));
+        Ok(())
+    }
 }

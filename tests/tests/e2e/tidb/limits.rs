@@ -173,7 +173,7 @@ async fn cascades_that_the_source_does_not_log_reach_another_database() -> Resul
     m.assert_tables_equal(&["c"]).await
 }
 
-mod heavy {
+mod extended {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]

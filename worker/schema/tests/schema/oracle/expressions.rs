@@ -100,19 +100,6 @@ fn to_binlog_value<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Val
     })
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn expression_results_match_the_servers() -> Result<()> {
-    let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
-    let (mysql, mariadb) = tokio::try_join!(
-        Database::start(Flavor::MySql, options.clone()),
-        Database::start(Flavor::MariaDb, options)
-    )?;
-    for database in [&mysql, &mariadb] {
-        compare_with_server(database).await?;
-    }
-    Ok(())
-}
-
 async fn compare_with_server(database: &Database) -> Result<()> {
     let flavor = database.flavor();
     let mut conn = database.conn().await?;
@@ -234,4 +221,21 @@ async fn compare_with_server(database: &Database) -> Result<()> {
         "{undecided} of {answers}"
     );
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn expression_results_match_the_servers() -> Result<()> {
+        let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
+        let (mysql, mariadb) = tokio::try_join!(
+            Database::start(Flavor::MySql, options.clone()),
+            Database::start(Flavor::MariaDb, options)
+        )?;
+        for database in [&mysql, &mariadb] {
+            compare_with_server(database).await?;
+        }
+        Ok(())
+    }
 }

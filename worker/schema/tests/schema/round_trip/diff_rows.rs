@@ -303,18 +303,18 @@ async fn every_type_mysql_57_to_84() -> Result<()> {
     compare_and_repair_every_type(pairs::MYSQL_57_TO_84).await
 }
 
-#[tokio::test]
-async fn every_type_mysql_80_to_mariadb() -> Result<()> {
-    compare_and_repair_every_type(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test]
-async fn every_type_mariadb_to_80() -> Result<()> {
-    compare_and_repair_every_type(pairs::MARIADB_TO_80).await
-}
-
 mod extended {
     use super::*;
+
+    #[tokio::test]
+    async fn every_type_mariadb_to_80() -> Result<()> {
+        compare_and_repair_every_type(pairs::MARIADB_TO_80).await
+    }
+
+    #[tokio::test]
+    async fn every_type_mysql_80_to_mariadb() -> Result<()> {
+        compare_and_repair_every_type(pairs::MYSQL_80_TO_MARIADB).await
+    }
 
     #[tokio::test]
     async fn every_type_mysql_97() -> Result<()> {
