@@ -46,6 +46,8 @@ async fn the_first_migration_works() {
     let blocks = commands_under("README.md", "A highly available cluster");
     host.run_as_admin(&blocks[0]).await.unwrap();
     host.retry_as_root("curl -fsS 127.0.0.1:8262/health").await.unwrap();
+    // A worker is healthy before the leader has opened its session.
+    host.retry_as_root("dmctl --master-addr 127.0.0.1:8261 list-member --worker | grep free").await.unwrap();
     let output = host.run_as_admin(&blocks[1..].join("\n")).await.unwrap();
     assert_contains_all(&output, &["all equal", "TASK", "Running"]);
     assert_replicating(&source, &target, "clustered").await;
