@@ -30,6 +30,7 @@ mod positions;
 mod recovery;
 mod relay;
 mod replication_loops;
+mod reports;
 mod rules;
 mod scale;
 mod servers;

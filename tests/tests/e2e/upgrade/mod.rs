@@ -1,5 +1,5 @@
-//! Tests compatibility with the data and programs of earlier releases (commits 9d37e4f and d56c9fa), and with future
-//! formats.
+//! Tests compatibility with the data and programs of earlier releases (commits 9d37e4f, d56c9fa and 91dfd19), and with
+//! future formats.
 
 mod archive;
 mod future_formats;

@@ -176,7 +176,7 @@ mod smoke {
     #[tokio::test]
     async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
         // The archives use the same ports, so they are checked one after the other.
-        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8)] {
+        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10)] {
             Box::pin(check_archive(release, cluster_version)).await.context(release)?;
         }
         Ok(())
