@@ -1,9 +1,11 @@
 //! One real database server.
 
 mod accounts;
+mod clusters;
 mod config;
 mod datadir;
 mod installation;
+mod replication;
 mod server;
 mod template;
 
