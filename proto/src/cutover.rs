@@ -1,7 +1,6 @@
 //! The meaning of a cutover's stages and options, which masters, workers and clients must agree on.
 use std::time::Duration;
 
-use crate::error::Scope;
 use crate::pb::{Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverPosition, CutoverStage};
 
 /// The default of `--timeout`.
@@ -94,11 +93,6 @@ impl CutoverCheck {
     /// Adds the SQL that the advice refers to.
     pub fn with_statements(self, statements: impl IntoIterator<Item = String>) -> Self {
         Self { statements: statements.into_iter().collect(), ..self }
-    }
-
-    /// Adds the GRANT statements for the task's account on the source or the target.
-    pub fn with_grants(self, server: Scope, statements: impl IntoIterator<Item = String>) -> Self {
-        Self { grants_on_target: Some(server == Scope::Downstream), ..self.with_statements(statements) }
     }
 
     /// Returns whether the line prevents the switch.

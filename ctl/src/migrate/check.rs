@@ -179,12 +179,7 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
         "other_objects" if line.code == 0 => {
             (false, "--objects selects them. Triggers and events are created only by a cutover.")
         }
-        "other_objects" if is_object_problem => {
-            let advice =
-                line.instruction.replace("add `accounts` to the task's `objects`", "use --objects all");
-            let instruction = advice.replace("the task's `ignore-checking-items`", "--ignore-checks");
-            return CheckLine { instruction, ..line };
-        }
+        _ if !line.flag_instruction.is_empty() => (false, line.flag_instruction.as_str()),
         "target_privilege" => (true, ""),
         _ if needs_grants => (false, ""),
         _ => return line,

@@ -15,8 +15,6 @@ use std::io::IsTerminal;
 
 /// The pre-checks that explain why a binlog cannot be followed.
 const BINLOG_CHECKS: [&str; 2] = ["binlog_enable", "binlog_format"];
-/// DM's format of an error from a server starts with this text, as in `Error 1045 (28000): Access denied`.
-const SERVER_ERROR_PREFIX: &str = "Error ";
 
 impl Migration {
     /// Connects to both servers and prints what they are. Returns the result for the source.
@@ -97,10 +95,9 @@ async fn probe(
         if line.state() == CheckState::Success {
             return Ok(response);
         }
-        // The message starts by calling either server a source.
-        cause = line.message.split_once(": ").map_or(&*line.message, |parts| parts.1).to_owned();
+        cause.clone_from(if line.cause.is_empty() { &line.message } else { &line.cause });
         // The server's own error is not a lack of TLS, and a second failed login could lock the account.
-        if cause.starts_with(SERVER_ERROR_PREFIX) {
+        if line.server_error != 0 {
             break;
         }
     }
@@ -115,12 +112,11 @@ async fn probe(
 }
 
 fn describe(server: &Server, response: &InspectSourceResponse) -> String {
-    let version = response.server.as_ref().map_or("", |facts| &facts.version);
-    let product = match version.split_once('-').unwrap_or((version, "")) {
-        ("", _) => "a server".to_owned(),
-        (_, suffix) if suffix.starts_with("TiDB") => suffix.replacen('-', " ", 1),
-        (number, suffix) if suffix.contains("MariaDB") => format!("MariaDB {number}"),
-        (number, _) => format!("MySQL {number}"),
+    let product = match &response.server {
+        None => "a server",
+        // A worker of an earlier release reports only the version.
+        Some(facts) if facts.product.is_empty() => &facts.version,
+        Some(facts) => &facts.product,
     };
     let tls = if server.tls == Tls::Disabled { "not encrypted" } else { "TLS" };
     format!("{} on {product} at {}, {tls}", server.databases.join(", "), server.address())

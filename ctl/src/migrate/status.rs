@@ -145,9 +145,9 @@ impl Migration {
                     continue;
                 }
                 self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
-                if finding.advice.contains("start-task") {
+                if finding.kind() == Some(FindingKind::TaskError) {
                     self.console.detail(
-                        "For that task file, run this `dmctl migrate` command with --print-config DIR.",
+                        "If you need the task file, run this `dmctl migrate` command with --print-config DIR.",
                     );
                 }
             }

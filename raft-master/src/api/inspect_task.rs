@@ -95,6 +95,7 @@ pub fn to_check_line(item: CheckItem) -> CheckLine {
     let setting = related_setting(&item).into_iter().map(str::to_owned).collect();
     let state = item.state().into();
     let code = item.error.as_ref().map_or(0, |error| error.code);
+    let cause = item.error.as_ref().map(|error| error.raw_cause.clone()).unwrap_or_default();
     // The message of a warning already ends with its cause.
     let has_failed = is_failure(&item);
     let message = match item.error.filter(|error| has_failed && !error.raw_cause.is_empty()) {
@@ -109,6 +110,9 @@ pub fn to_check_line(item: CheckItem) -> CheckLine {
         setting,
         grants: item.grants,
         code,
+        flag_instruction: item.flag_instruction,
+        cause,
+        server_error: item.server_error,
     }
 }
 

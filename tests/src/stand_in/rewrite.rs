@@ -282,7 +282,7 @@ fn rewrite_information_schema(sql: &mut Statement<'_>, state: &mut State) {
 
 /// Rewrites MySQL's response to a successful query for variables or definitions into what TiDB would return.
 pub(super) fn rewrite_response(sql: &Statement<'_>, response: &mut Response, state: &State) {
-    if sql.is(0, "SHOW VARIABLES") {
+    if sql.is_any(0, &["SHOW VARIABLES", "SHOW GLOBAL VARIABLES"]) {
         response.change_rows(|rows| {
             for row in rows
                 .iter_mut()

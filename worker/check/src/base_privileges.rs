@@ -14,37 +14,30 @@ use dm_worker_core::{
     },
     rules::Rules,
 };
-use dm_worker_db::{failure::Failure, privileges::Grants};
+use dm_worker_db::{
+    failure::Failure,
+    privileges::Grants,
+    server::{Capability, ServerInfo},
+};
 
 use super::CheckItems;
 
 const TARGET_ITEM: &str = "target_privilege";
-/// No write is possible without these privileges, because each write also updates the meta tables.
-const WRITE_PRIVILEGES: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
-/// These privileges are needed only to replicate DDL.
-const DDL_PRIVILEGES: [&str; 3] = ["ALTER", "DROP", "INDEX"];
-/// Servers hide triggers, events and routines from an account without these privileges.
-const LISTING_PRIVILEGES: [&str; 3] = ["TRIGGER", "EVENT", "EXECUTE"];
 
 /// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
 pub fn check_source_privileges(
     subtask: Option<&SubtaskConfig>,
-    grants: &Grants,
+    source: &ServerInfo,
     syncs: bool,
     items: &mut CheckItems,
 ) {
+    let grants = &source.grants;
     let lacking = |what: &str, statements| {
         Failure::new(Code::CheckFailed, format!("account {} lacks {what}", grants.account()))
             .advise_grants(Scope::Upstream, statements)
     };
-    let alternatives: [&[&str]; 2] =
-        [&["REPLICATION SLAVE", "REPLICATION REPLICA"], &["REPLICATION CLIENT", "BINLOG MONITOR", "SUPER"]];
-    let missing: Vec<&str> = alternatives
-        .iter()
-        .filter(|names| syncs && !grants.has_global(names))
-        .map(|names| names[0])
-        .collect();
-    if missing.is_empty() {
+    let missing = source.missing_globally(Capability::ReadBinlog);
+    if missing.is_empty() || !syncs {
         items.pass("replication_privilege");
     } else {
         let failure =
@@ -56,33 +49,29 @@ pub fn check_source_privileges(
     if grants.has_anywhere(&["SELECT"]) {
         return items.pass(item);
     }
-    let mut privileges = [&["SELECT"][..], &LISTING_PRIVILEGES].concat();
+    let mut needed = vec![Capability::ReadRows, Capability::ListPrograms];
     let selects = |group| subtask.is_some_and(|subtask| subtask.objects.contains(&group));
-    privileges.extend(selects(ObjectGroup::Views).then_some("SHOW VIEW"));
+    needed.extend(selects(ObjectGroup::Views).then_some(Capability::ReadViews));
     let schemas = subtask.into_iter().flat_map(named_schemas).cloned().collect();
-    let mut statements = grant_statements(grants, &privileges, &schemas);
-    statements.extend(selects(ObjectGroup::Routines).then(|| grants.grant_routine_bodies()));
+    let mut statements = grant_statements(grants, &source.privileges_for_all(&needed), &schemas);
+    statements.extend(selects(ObjectGroup::Routines).then(|| source.grant_routine_bodies()));
     let failure = lacking("SELECT on the migrated schemas", statements);
     items.fail_unless_role_grants(item, grants, failure);
 }
 
 /// Fails the item if the target account cannot write anywhere. Only warns if it lacks privileges for DDL or on
 /// some databases, because grants on tables may be sufficient.
-pub fn check_target_privileges(
-    subtask: &SubtaskConfig,
-    grants: &Grants,
-    is_mariadb: bool,
-    items: &mut CheckItems,
-) {
-    let mut needed = [&WRITE_PRIVILEGES[..], &DDL_PRIVILEGES].concat();
-    // MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
-    needed.extend((!is_mariadb).then_some("REFERENCES"));
+pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, items: &mut CheckItems) {
+    let grants = &target.grants;
+    // No write is possible without all of these privileges, because each write also updates the meta tables.
+    let for_writes = target.privileges_for(Capability::WriteRows);
+    let needed = target.privileges_for_all(&[Capability::WriteRows, Capability::ChangeTables]);
     let mut schemas = target_schemas(subtask);
     if !schemas.is_empty() {
         schemas.insert(subtask.meta_schema.clone());
     }
     let lacks_on = |schema: &String, name: &str| {
-        (*schema != subtask.meta_schema || WRITE_PRIVILEGES.contains(&name))
+        (*schema != subtask.meta_schema || for_writes.contains(&name))
             && !grants.has_on_schema(schema, &[name])
     };
     let is_missing =
@@ -97,10 +86,10 @@ pub fn check_target_privileges(
         let names: Vec<String> = schemas.iter().map(|schema| quote_identifier(schema)).collect();
         message += &format!(", in {}", format_name_list(&names));
     }
-    let cannot_write = WRITE_PRIVILEGES.iter().any(|name| !grants.has_anywhere(&[name]));
+    let cannot_write = for_writes.iter().any(|name| !grants.has_anywhere(&[name]));
     // A new account gets everything at once, which saves its administrator a second round.
-    let is_new = missing.iter().any(|name| WRITE_PRIVILEGES.contains(name));
-    let advised = if is_new { [needed, object_privileges(subtask)].concat() } else { missing };
+    let is_new = missing.iter().any(|name| for_writes.contains(name));
+    let advised = if is_new { target.privileges_for_all(&target_capabilities(subtask)) } else { missing };
     let failure = Failure::new(Code::CheckFailed, message)
         .advise_grants(Scope::Downstream, grant_statements(grants, &advised, &schemas));
     match cannot_write {
@@ -120,20 +109,19 @@ fn target_schemas(subtask: &SubtaskConfig) -> BTreeSet<String> {
     named_schemas(subtask).filter_map(route).collect()
 }
 
-/// Returns the privileges with which the target account lists and creates views and stored programs.
-fn object_privileges(subtask: &SubtaskConfig) -> Vec<&'static str> {
-    let groups = [
-        (ObjectGroup::Views, ["CREATE VIEW", "SHOW VIEW"]),
-        (ObjectGroup::Routines, ["CREATE ROUTINE", "ALTER ROUTINE"]),
-    ];
-    let selected = groups.into_iter().filter(|(group, _)| subtask.objects.contains(group));
-    selected.flat_map(|(_, privileges)| privileges).chain(LISTING_PRIVILEGES).collect()
-}
-
 /// Returns one statement for each database, or a global one if the databases are unknown.
 fn grant_statements(grants: &Grants, privileges: &[&str], schemas: &BTreeSet<String>) -> Vec<String> {
     if schemas.is_empty() {
         return vec![grants.grant_globally(privileges)];
     }
     schemas.iter().take(MAX_ADVISED_GRANTS).map(|schema| grants.grant_on_schema(privileges, schema)).collect()
+}
+
+/// Returns all that the target's account does for a task, including its views and stored programs.
+fn target_capabilities(subtask: &SubtaskConfig) -> Vec<Capability> {
+    let mut needed = vec![Capability::WriteRows, Capability::ChangeTables];
+    needed.extend(subtask.objects.contains(&ObjectGroup::Views).then_some(Capability::CreateViews));
+    needed.extend(subtask.objects.contains(&ObjectGroup::Routines).then_some(Capability::CreateRoutines));
+    needed.push(Capability::ListPrograms);
+    needed
 }

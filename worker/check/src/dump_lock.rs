@@ -3,7 +3,7 @@ use dm_proto::{
     config::{Consistency, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
-use dm_worker_db::{failure::Failure, privileges::Grants, source::SourceIdentity};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::CheckItems;
 
@@ -16,16 +16,12 @@ const TABLE_LOCK_PRIVILEGES: &[&str] = &["LOCK TABLES"];
 ///
 /// The load tries the methods in the same order. If a managed server rejects a lock despite the grant, the
 /// load uses the next method.
-pub fn check_dump_lock(
-    identity: &SourceIdentity,
-    subtask: &SubtaskConfig,
-    grants: &Grants,
-    items: &mut CheckItems,
-) {
+pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &mut CheckItems) {
     let reads = matches!(subtask.task_mode, TaskMode::Full | TaskMode::All | TaskMode::Dump);
     if !reads || identity.flavor != dm_binlog::Flavor::MySql {
         return;
     }
+    let grants = &identity.grants;
     let user = grants.account();
     let kind = subtask.mydumper.consistency;
     let can_use = |lock: Consistency, names: &[&str]| {
@@ -92,21 +88,19 @@ mod tests {
 
     #[test]
     fn reports_the_snapshot_method() {
-        let identity = |gtids: &str| {
-            let variables = [("version", "8.0.36"), ("gtid_mode", gtids)];
-            SourceIdentity::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
-        };
         let run_check = |gtids: &str, grant: &str, arguments: &str| {
             let file = format!(
                 "{{name: t, task-mode: all, target-database: {{host: h, port: 1, user: u}}, \
                  mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
             );
             let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();
-            let grants =
-                Grants::parse([format!("GRANT SELECT{grant} ON *.* TO `u`@`%`").as_str()].into_iter());
+            let source = ServerInfo::example(
+                &format!("version=8.0.36 gtid_mode={gtids}"),
+                &[&format!("SELECT{grant} ON *.*")],
+            );
             let mut items = CheckItems::default();
-            check_dump_lock(&identity(gtids), &subtask, &grants, &mut items);
-            let item = items.into_list().remove(0);
+            check_dump_lock(&source, &subtask, &mut items);
+            let item = items.into_response().items.remove(0);
             (item.state, item.message, item.instruction)
         };
         for (gtids, grant, arguments, state, expected) in [

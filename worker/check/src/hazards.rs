@@ -1,19 +1,15 @@
 //! Pre-checks of triggers, events, cascades, replication and what the accounts cannot see. `doctor` repeats them.
-use dm_proto::{
-    config::{SubtaskConfig, TaskMode},
-    error::Scope,
-};
+use dm_proto::config::{SubtaskConfig, TaskMode};
 use dm_worker_core::{
     guards::{
         Hazard, MigratedTables,
         automation::{Offenders, TriggersAndEvents},
         cascades::{self, TargetKeys},
-        replica::ReplicaState,
-        visibility,
+        replica, visibility,
     },
     rules::Rules,
 };
-use dm_worker_db::{failure::Failure, source::SourceIdentity};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{CheckItems, load_privileges, other_objects};
@@ -53,8 +49,8 @@ impl HazardReport<'_> {
 pub async fn check_hazards(
     subtask: &SubtaskConfig,
     resumes: bool,
-    source: &mut Conn,
-    target: Option<&mut Conn>,
+    source: (&mut Conn, &ServerInfo),
+    target: Option<(&mut Conn, &ServerInfo)>,
     items: &mut CheckItems,
 ) {
     // Invalid rules are reported by the check of the tables.
@@ -81,40 +77,37 @@ async fn run_hazard_checks(
     subtask: &SubtaskConfig,
     rules: &Rules,
     resumes: bool,
-    source: &mut Conn,
-    mut target: Option<&mut Conn>,
+    (source, identity): (&mut Conn, &ServerInfo),
+    mut target: Option<(&mut Conn, &ServerInfo)>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let identity = SourceIdentity::read(source).await?;
     let migrated = MigratedTables::read(source, rules).await?;
     let mut report = HazardReport { items, lenient: false };
-    let mut target_is_tidb = false;
-    if let Some(target) = target.as_deref_mut() {
-        let automation = TriggersAndEvents::read(target, subtask).await?;
+    if let Some((target, info)) = &mut target {
+        let automation = TriggersAndEvents::read(*target, subtask).await?;
         report.lenient = resumes && automation.legacy_task;
         report.add_triggers_and_events(&automation.affecting_tables(&migrated));
-        let grants = visibility::read_grants(target, Scope::Downstream).await?;
-        target_is_tidb = grants.is_tidb();
-        for finding in visibility::hidden_triggers_and_events(&grants, &migrated) {
+
+        for finding in visibility::hidden_triggers_and_events(&info.grants, &migrated) {
             report.items.warn_about(visibility::ITEM, &finding);
         }
     }
-    let grants = visibility::read_grants(source, Scope::Upstream).await?;
+    let grants = &identity.grants;
     let schemas = visibility::read_schemas(source).await?;
     let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
-    match visibility::hidden_tables(&grants, &schemas, subtask, rules) {
+    match visibility::hidden_tables(grants, &schemas, subtask, rules) {
         // The stream does not skip a hidden table: it stops at the table's first change.
         Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
         failure => report.add_result(visibility::ITEM, failure),
     }
-    if copies && let Some(finding) = visibility::hidden_databases(&grants, subtask) {
+    if copies && let Some(finding) = visibility::hidden_databases(grants, subtask) {
         report.items.warn_about(visibility::ITEM, &finding);
     }
-    let servers = (&mut *source, target.as_deref_mut());
+    let servers = (&mut *source, target.as_mut().map(|(conn, _)| &mut **conn));
     other_objects::check_unmigrated_objects(
         subtask,
         rules,
-        &grants,
+        grants,
         &schemas,
         &migrated,
         servers,
@@ -122,11 +115,10 @@ async fn run_hazard_checks(
     )
     .await;
     if copies && !resumes {
-        load_privileges::check_load_privileges(subtask, rules, &identity, &grants, source, report.items)
-            .await?;
+        load_privileges::check_load_privileges(subtask, rules, identity, source, report.items).await?;
     }
-    let Some(target) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
-    check_replica(&identity, source, &mut report).await;
+    let Some((target, info)) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
+    check_replica(identity, &mut report);
     if identity.logs_cascades() {
         return Ok(());
     }
@@ -134,7 +126,7 @@ async fn run_hazard_checks(
     keys.retain(|key| rules.migrates(&key.child));
     let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
     if !keys.is_empty() {
-        let missing = TargetKeys::read(target, !target_is_tidb).await?.missing_cascades(&keys, rules);
+        let missing = TargetKeys::read(target, !info.is_tidb()).await?.missing_cascades(&keys, rules);
         match Hazard::Cascades.failure(&cascades::describe_lost_cascades(&missing)) {
             // The stream may still add the key. The running task checks again when it has caught up.
             Some(finding) if resumes => report.items.warn_about(Hazard::Cascades.item(), &finding),
@@ -146,18 +138,14 @@ async fn run_hazard_checks(
 }
 
 /// Reports a hazard if the source is a replica or a Galera node that does not write replicated changes to its
-/// binlog. A stopped replica or a failed query is only a warning.
-async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut HazardReport<'_>) {
+/// binlog. A stopped replica is only a warning.
+fn check_replica(source: &ServerInfo, report: &mut HazardReport<'_>) {
     let hazard = Hazard::UnloggedReplica;
-    let finding = match ReplicaState::read(source, identity).await {
-        Ok(ReplicaState::Stopped) => {
-            hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
-        }
-        Ok(state) => return report.add_hazard(hazard, &state.offenders()),
-        // The missing REPLICATION CLIENT privilege is a failure of its own.
-        Err(failure) => Some(failure),
-    };
-    if let Some(finding) = finding {
+    let reason = replica::unlogged_changes(source);
+    if reason.is_some() || !replica::may_resume_unlogged(source) {
+        report.add_hazard(hazard, reason.as_slice());
+    } else if let Some(finding) = hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
+    {
         report.items.warn_about(hazard.item(), &finding);
     }
 }

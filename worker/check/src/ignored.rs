@@ -1,7 +1,7 @@
 //! Applies `ignore-checking-items` to the results of the pre-check.
 use std::collections::BTreeSet;
 
-use dm_proto::CheckState;
+use dm_worker_db::problem::Impact;
 
 use super::{
     CheckItems,
@@ -41,10 +41,10 @@ pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
         !MANDATORY_ITEMS.contains(&item) && (all || part || ignored.contains(item))
     };
     let list = items.list_mut();
-    list.retain(|item| item.state() != CheckState::Warning || !covers(&item.name));
-    for item in list.iter_mut().filter(|item| item.state() == CheckState::Failure) {
+    list.retain(|item| item.impact != Impact::Warning || !covers(&item.name));
+    for item in list.iter_mut().filter(|item| item.is_blocker()) {
         if covers(&item.name) {
-            item.state = CheckState::Warning.into();
+            item.tolerate();
             item.message = format!("ignored through `ignore-checking-items`: {}", item.message);
             item.error = None;
         }
@@ -64,7 +64,7 @@ mod tests {
         }
         items.warn("server_id", "m", "");
         apply_ignored_items(&ignored.iter().map(ToString::to_string).collect(), &mut items);
-        items.into_list().into_iter().map(|i| (i.name, i.state)).collect()
+        items.into_response().items.into_iter().map(|i| (i.name, i.state)).collect()
     }
 
     #[test]

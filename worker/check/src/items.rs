@@ -2,11 +2,14 @@
 use std::time::{Duration, Instant};
 
 use dm_proto::{
-    CheckState,
     pb::ServerFacts,
-    worker::{CheckItem, CheckResponse, ShardDefinition},
+    worker::{CheckResponse, ShardDefinition},
 };
-use dm_worker_db::{failure::Failure, privileges::Grants};
+use dm_worker_db::{
+    failure::Failure,
+    privileges::Grants,
+    problem::{Impact, Problem},
+};
 
 /// Limits the pre-check of one subtask, so that a hung database cannot block the response.
 pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,7 +24,7 @@ pub const TARGET_CONNECTION: &str = "target_connection";
 #[derive(Debug)]
 pub struct CheckItems {
     started: Instant,
-    list: Vec<CheckItem>,
+    list: Vec<Problem>,
     source: Option<ServerFacts>,
     shards: Vec<ShardDefinition>,
 }
@@ -40,21 +43,21 @@ impl CheckItems {
 
     /// Records that the item `name` has passed.
     pub fn pass(&mut self, name: &str) {
-        self.list.push(CheckItem {
-            name: name.to_owned(),
-            state: CheckState::Success.into(),
-            ..CheckItem::default()
-        });
+        self.add(Problem::passed(name, ""));
+    }
+
+    pub fn add(&mut self, problem: Problem) {
+        self.list.push(problem);
+    }
+
+    /// Records a problem as a warning of the item `name`.
+    pub fn add_warning(&mut self, name: &str, problem: Problem) {
+        self.add(Problem { name: name.to_owned(), impact: Impact::Warning, ..problem });
     }
 
     /// Records that the item `name` has passed, with an informational message.
     pub fn pass_with_message(&mut self, name: &str, message: String) {
-        self.list.push(CheckItem {
-            name: name.to_owned(),
-            state: CheckState::Success.into(),
-            message,
-            ..CheckItem::default()
-        });
+        self.add(Problem::passed(name, message));
     }
 
     /// Appends the results of checks that ran concurrently.
@@ -63,28 +66,18 @@ impl CheckItems {
     }
 
     /// Returns the results so far, for modification.
-    pub fn list_mut(&mut self) -> &mut Vec<CheckItem> {
+    pub fn list_mut(&mut self) -> &mut Vec<Problem> {
         &mut self.list
     }
 
     /// Records a warning for the item `name`. `instruction` tells the operator what to do.
     pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<String>) {
-        self.list.push(CheckItem {
-            name: name.to_owned(),
-            state: CheckState::Warning.into(),
-            message: message.into(),
-            instruction: instruction.into(),
-            ..CheckItem::default()
-        });
+        self.add(Problem::warning(name, message, instruction));
     }
 
     /// Records an error as a warning.
     pub fn warn_about(&mut self, name: &str, failure: &Failure) {
-        self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
-        if let Some(item) = self.list.last_mut() {
-            item.grants.clone_from(&failure.grants);
-            item.error = Some((&failure.error).into());
-        }
+        self.add_warning(name, Problem::from_failure(name, failure));
     }
 
     /// Records that a rule of the task matches something on this source. The master needs this because other
@@ -103,15 +96,7 @@ impl CheckItems {
 
     /// Records that the item `name` has failed.
     pub fn fail(&mut self, name: &str, failure: &Failure) {
-        self.list.push(CheckItem {
-            name: name.to_owned(),
-            state: CheckState::Failure.into(),
-            message: failure.error.message.clone(),
-            instruction: failure.error.workaround.to_string(),
-            error: Some((&failure.error).into()),
-            grants: failure.grants.clone(),
-            ..CheckItem::default()
-        });
+        self.add(Problem::from_failure(name, failure));
     }
 
     /// Fails the item `name` for a missing privilege, or only warns if the account has roles that may grant it.
@@ -125,10 +110,8 @@ impl CheckItems {
 
     /// Downgrades the failures of the item `name` to warnings, and appends `explanation` to their messages.
     pub fn downgrade_to_warning(&mut self, name: &str, explanation: &str) {
-        for item in
-            self.list.iter_mut().filter(|item| item.name == name && item.state() == CheckState::Failure)
-        {
-            item.state = CheckState::Warning.into();
+        for item in self.list.iter_mut().filter(|item| item.name == name && item.is_blocker()) {
+            item.tolerate();
             item.message = format!("{}: {explanation}", item.message);
             item.error = None;
         }
@@ -150,10 +133,14 @@ impl CheckItems {
     }
 
     pub fn into_response(self) -> CheckResponse {
-        CheckResponse { items: self.list, source: self.source, shards: self.shards }
+        CheckResponse {
+            items: self.list.into_iter().map(Into::into).collect(),
+            source: self.source,
+            shards: self.shards,
+        }
     }
 
-    pub fn into_list(self) -> Vec<CheckItem> {
+    pub fn into_list(self) -> Vec<Problem> {
         self.list
     }
 }

@@ -38,7 +38,7 @@ use dm_worker_core::{
     checkpoint::check_stored_format,
     context::{ProfileCache, lane_count},
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, problem::Problem};
 use futures::future::BoxFuture;
 
 use definition_cache::DefinitionCache;
@@ -73,6 +73,15 @@ pub fn run_pre_check<'a>(
             );
         }
         items.into_response()
+    })
+}
+
+/// Returns what the pre-check of a task finds. The caller must apply a timeout.
+pub fn find_problems(request: &CheckRequest) -> BoxFuture<'_, Vec<Problem>> {
+    Box::pin(async move {
+        let mut items = CheckItems::default();
+        run_all_checks(request, &ProfileCache::default(), &mut items).await;
+        items.into_list()
     })
 }
 
@@ -124,15 +133,15 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     }
     if subtask.task_mode == TaskMode::Dump {
         // A dump writes nothing to the target, which need not exist.
-        if let Some(conn) = &mut source_conn {
-            hazards::check_hazards(&subtask, false, conn, None, items).await;
+        if let Some(source) = source_conn.as_mut().zip(identity.as_ref()) {
+            hazards::check_hazards(&subtask, false, source, None, items).await;
         }
         return ignored::apply_ignored_items(&subtask.ignore_checks, items);
     }
     // These checks use separate connections, so they run concurrently.
     let (mut session_items, mut profile_items) = (CheckItems::default(), CheckItems::default());
     let server_checks = async {
-        let mut conn = target::check_target(&subtask, items).await?;
+        let (mut conn, info) = target::check_target(&subtask, items).await?;
         connections::check_free_connections(
             &mut conn,
             target_connections_needed(&subtask),
@@ -142,10 +151,10 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         .await;
         let has_checkpoint = checkpoint::checkpoint_exists(&subtask, &mut conn).await;
         let readable = check_stored_format(&mut conn, &subtask, &subtask.source_id).await;
-        Some((conn, has_checkpoint, readable))
+        Some((conn, info, has_checkpoint, readable))
     };
     let (session, profile) = (
-        session::check_target_session(&subtask, identity.as_ref(), &mut session_items),
+        session::check_target_session(&subtask, &mut session_items),
         profile::check_target_profile(&subtask, &mut profile_items),
     );
     let reached = async { server_checks.await.ok_or(()) };
@@ -154,7 +163,10 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     let (mut target, profile) = tokio::try_join!(Box::pin(reached), concurrent_checks).ok().unzip();
     let profile = profile.flatten();
     checked_target.set(&subtask, profile.clone());
-    if target.is_some() {
+    if let Some((_, target, ..)) = &target {
+        if let Some(source) = &identity {
+            session::compare_expression_variables(source, target, items);
+        }
         items.append(session_items);
         items.append(profile_items);
     }
@@ -162,8 +174,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         hazards::check_load_from_files(&subtask, target, items).await;
     }
     // The tables in dump files need not exist on the source.
-    if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
-        (source_conn, target, subtask.task_mode == TaskMode::Load)
+    if let (Some((mut conn, source_info)), Some((mut target, target_info, has_checkpoint, readable)), false) =
+        (source_conn.zip(identity), target, subtask.task_mode == TaskMode::Load)
     {
         let has_run = has_checkpoint == Ok(true)
             || checkpoint::load_has_started(&subtask, &mut target).await == Ok(true);
@@ -179,13 +191,23 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             }
         };
         let profile = profile.unwrap_or_default();
-        loops::check_replication_loops(request, &subtask, &mut conn, &mut target, items).await;
+        loops::check_replication_loops(request, &subtask, &mut conn, (&source_info, &target_info), items)
+            .await;
         let mut cache = DefinitionCache::default();
         tables::check_tables(&subtask, &profile, resumes, (&mut conn, &mut cache), &mut target, items).await;
-        hazards::check_hazards(&subtask, resumes, &mut conn, Some(&mut target), items).await;
+        hazards::check_hazards(
+            &subtask,
+            resumes,
+            (&mut conn, &source_info),
+            Some((&mut target, &target_info)),
+            items,
+        )
+        .await;
         let obstacles = Box::pin(dm_worker_objects::preview_accounts(&source, &mut conn, &subtask)).await;
-        for obstacle in obstacles.unwrap_or_else(|failure| vec![failure]) {
-            items.warn_about(dm_worker_objects::ITEM, &obstacle);
+        for obstacle in
+            obstacles.unwrap_or_else(|failure| vec![Problem::from_failure(dm_worker_objects::ITEM, &failure)])
+        {
+            items.add_warning(dm_worker_objects::ITEM, obstacle);
         }
         if !resumes {
             let subtasks = (&subtask, others.as_deref().unwrap_or_default());

@@ -14,8 +14,7 @@ use dm_worker_core::{
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},
-    privileges::Grants,
-    source::SourceIdentity,
+    server::{Capability, ServerInfo},
 };
 use mysql_async::Conn;
 
@@ -28,24 +27,25 @@ const ITEM: &str = "dump_privilege";
 pub async fn check_load_privileges(
     subtask: &SubtaskConfig,
     rules: &Rules,
-    identity: &SourceIdentity,
-    grants: &Grants,
+    identity: &ServerInfo,
+
     source: &mut Conn,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
+    let grants = &identity.grants;
     let account = grants.account();
     // MariaDB reports the history length in a status variable, which needs no privilege.
     if subtask.loader.max_history_length > 0
         && identity.flavor == Flavor::MySql
-        && !grants.has_global(&["PROCESS"])
+        && !identity.can(Capability::ListSessions)
     {
         let message =
             format!("account {account} lacks PROCESS on the source, which `max-history-length` needs");
-        let statements = vec![grants.grant_globally(&["PROCESS"])];
+        let statements = vec![grants.grant_globally(identity.privileges_for(Capability::ListSessions))];
         items
             .fail(ITEM, &Failure::new(Code::CheckFailed, message).advise_grants(Scope::Upstream, statements));
     }
-    if grants.has_global(&["LOCK TABLES"]) {
+    if identity.can(Capability::LockTables) {
         return Ok(());
     }
     let rows = catalog::list_non_innodb_tables(source).await;
@@ -56,7 +56,10 @@ pub async fn check_load_privileges(
         .filter(|(.., engine)| becomes_innodb(engine))
         .map(|(table, _)| table)
         .filter(|table| {
-            rules.selects_for_load(table) && !grants.has_on_schema(&table.schema, &["LOCK TABLES"])
+            rules.selects_for_load(table)
+                && !identity
+                    .missing_on(Capability::LockTables, &TableName::schema_only(&table.schema))
+                    .is_empty()
         })
         .collect();
     if !tables.is_empty() {
@@ -68,7 +71,7 @@ pub async fn check_load_privileges(
             format_name_list(&names)
         );
         let schemas: BTreeSet<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
-        let grant = |schema| grants.grant_on_schema(&["LOCK TABLES"], schema);
+        let grant = |schema| grants.grant_on_schema(identity.privileges_for(Capability::LockTables), schema);
         let statements = schemas.into_iter().take(MAX_ADVISED_GRANTS).map(grant).collect();
         items.warn_about(
             ITEM,

@@ -1,11 +1,10 @@
 //! Pre-check that a task does not read its own writes: directly, through other tasks of the cluster, or through native
 //! replication from its target to its source.
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     time::Duration,
 };
 
-use dm_dial::Query as _;
 use dm_dial::ServerIdentity;
 use dm_proto::{
     config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
@@ -18,12 +17,12 @@ use dm_worker_core::{
     rules::Rules,
 };
 use dm_worker_db::{
-    catalog,
-    connection::{self, convert_rows},
+    catalog, connection,
     failure::{Failure, from_mysql},
+    server::ServerInfo,
 };
 use futures::{StreamExt as _, stream};
-use mysql_async::{Conn, Row};
+use mysql_async::Conn;
 use tracing::warn;
 
 use super::CheckItems;
@@ -60,12 +59,12 @@ pub async fn check_replication_loops(
     request: &CheckRequest,
     subtask: &SubtaskConfig,
     source: &mut Conn,
-    target: &mut Conn,
+    servers: (&ServerInfo, &ServerInfo),
     items: &mut CheckItems,
 ) {
     // The check of the tables reports invalid rules.
     let Ok(rules) = Rules::new(subtask) else { return };
-    match find_loop(request, subtask, rules, source, target).await {
+    match find_loop(request, subtask, rules, source, servers).await {
         Ok(()) => items.pass(ITEM),
         Err(failure) => items.fail(ITEM, &failure),
     }
@@ -78,22 +77,15 @@ async fn find_loop(
     subtask: &SubtaskConfig,
     rules: Rules,
     source: &mut Conn,
-    target: &mut Conn,
+    servers: (&ServerInfo, &ServerInfo),
 ) -> Result<(), Failure> {
     let source_failure =
         |error| from_mysql(&error, Scope::Upstream, "cannot query the source for the replication loop check");
-    let target_failure = |error| {
-        from_mysql(&error, Scope::Downstream, "cannot query the target for the replication loop check")
-    };
-    let (source_variables, target_variables) =
-        tokio::join!(IdentityVariables::read(source), IdentityVariables::read(target));
-    let (source_variables, target_variables) =
-        (source_variables.map_err(source_failure)?, target_variables.map_err(target_failure)?);
-    let (from, to) = (source_variables.identity(), target_variables.identity());
+    let (from, to) = (servers.0.server(), servers.1.server());
 
     let tables = migrated_tables(subtask, &rules, source).await.map_err(source_failure)?;
     let mut links = links_into(&from, &tables, &request.running).await;
-    if is_replica_of(source, &target_variables).await.map_err(source_failure)? {
+    if servers.0.is_replica_of(servers.1) {
         links.push(ReplicationLink { from: to.clone(), to: from.clone(), task: None });
     }
     let own = ReplicationLink { from, to, task: Some((subtask.task.clone(), rules)) };
@@ -218,9 +210,9 @@ async fn identify_servers<'a>(
     let distinct: HashMap<String, Endpoint> =
         servers.map(|server| (address(server), server.clone())).collect();
     let identified = stream::iter(distinct).map(|(address, server)| async move {
-        let reading = async { IdentityVariables::read(&mut connection::open(&server).await?).await };
+        let reading = async { ServerInfo::read(&mut connection::open(&server).await?).await };
         let reason = match tokio::time::timeout(OTHER_SERVER_TIMEOUT, Box::pin(reading)).await {
-            Ok(Ok(variables)) => return Some((address, variables.identity())),
+            Ok(Ok(info)) => return Some((address, info.server())),
             Ok(Err(error)) => error.to_string(),
             Err(timeout) => timeout.to_string(),
         };
@@ -228,58 +220,4 @@ async fn identify_servers<'a>(
         None
     });
     identified.buffer_unordered(MAX_CONCURRENT_SERVERS).filter_map(std::future::ready).collect().await
-}
-
-/// The variables that identify a server.
-struct IdentityVariables(BTreeMap<String, String>);
-
-impl IdentityVariables {
-    async fn read(conn: &mut Conn) -> mysql_async::Result<Self> {
-        let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", ServerIdentity::VARIABLES);
-        Ok(Self(convert_rows::<(String, String)>(conn.query(sql).await?)?.into_iter().collect()))
-    }
-
-    fn get(&self, name: &str) -> &str {
-        self.0.get(name).map_or("", String::as_str)
-    }
-
-    fn identity(&self) -> ServerIdentity {
-        ServerIdentity::from_variables(|name| self.get(name))
-    }
-}
-
-/// Returns whether the source is applying all changes of the target as a replica. Returns false if the
-/// account may not read the replica status.
-async fn is_replica_of(source: &mut Conn, target: &IdentityVariables) -> mysql_async::Result<bool> {
-    for sql in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
-        match source.query::<Row, _>(sql).await {
-            Ok(channels) => return Ok(channels.iter().any(|channel| replicates_from(channel, target))),
-            // The server has another spelling, or the account lacks the privilege, which another item reports.
-            Err(mysql_async::Error::Server(error)) if matches!(error.code, 1064 | 1227) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(false)
-}
-
-/// Returns whether a row of `SHOW REPLICA STATUS` describes a running, unfiltered channel from the target.
-fn replicates_from(channel: &Row, target: &IdentityVariables) -> bool {
-    let field = |name: &str| {
-        let names = [name.to_owned(), name.replace("Master", "Source").replace("Slave", "Replica")];
-        names.iter().find_map(|name| channel.get_opt::<String, &str>(name)?.ok()).unwrap_or_default()
-    };
-    let filters = [
-        "Do_DB",
-        "Ignore_DB",
-        "Do_Table",
-        "Ignore_Table",
-        "Wild_Do_Table",
-        "Wild_Ignore_Table",
-        "Rewrite_DB",
-    ];
-    field("Slave_SQL_Running") == "Yes"
-        && field("Master_UUID") == target.get("server_uuid")
-        && field("Master_Server_Id") == target.get("server_id")
-        && field("Master_Port") == target.get("port")
-        && filters.iter().all(|filter| field(&format!("Replicate_{filter}")).is_empty())
 }

@@ -42,9 +42,10 @@ pub async fn check_unmigrated_objects(
         schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
     );
     let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
-    if let Some(target) = target {
-        findings = preview_objects(source, target, subtask).await;
-    }
+    let obstacles = match target {
+        Some(target) => preview_objects(source, target, subtask).await,
+        None => Vec::new(),
+    };
     let selects = |group| subtask.objects.contains(&group);
     for (label, kind, group) in KINDS {
         if selects(group) {
@@ -98,8 +99,11 @@ pub async fn check_unmigrated_objects(
             "To migrate them, add `objects: [views, routines, triggers, events]` to the task file. If you create \
              them yourself, create triggers and enable events only after the migration.",
         );
-    } else if findings.is_empty() {
+    } else if findings.is_empty() && obstacles.is_empty() {
         items.pass(ITEM);
+    }
+    for obstacle in obstacles {
+        items.add_warning(ITEM, obstacle);
     }
     for finding in &findings {
         items.warn_about(ITEM, finding);

@@ -11,7 +11,7 @@ use dm_worker_core::{context::target_address, target_server::errors::classify_ta
 use dm_worker_db::{
     catalog,
     failure::{Failure, RetryPolicy, from_mysql},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 
@@ -69,7 +69,8 @@ pub async fn check_cascade_support(
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
 ) -> Result<(), Failure> {
-    if !profile.lacks.contains(&Feature::ForeignKeys) || SourceIdentity::read(source).await?.logs_cascades() {
+    if !profile.lacks.contains(&Feature::ForeignKeys) || ServerInfo::of_source(source).await?.logs_cascades()
+    {
         return Ok(());
     }
     let keys = catalog::list_foreign_keys(source).await;

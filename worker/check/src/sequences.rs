@@ -1,11 +1,11 @@
 //! Pre-check of MariaDB sequences, which can be migrated only to MariaDB.
-use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_target::Profile;
 use dm_worker_core::rules::Rules;
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 
@@ -61,10 +61,7 @@ async fn find_unsupported_sequences(
         |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, "cannot list the source's sequences");
     let target_failure =
         |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, "cannot read the target's tables");
-    let mariadb = |version: Option<String>| version.is_some_and(|v| v.to_lowercase().contains("mariadb"));
-    if !mariadb(source.query_first("SELECT VERSION()").await.map_err(source_failure)?)
-        || mariadb(target.query_first("SELECT VERSION()").await.map_err(target_failure)?)
-    {
+    if !ServerInfo::of_source(source).await?.is_mariadb() {
         return Ok((Vec::new(), Vec::new()));
     }
     let mut sequences = Vec::new();

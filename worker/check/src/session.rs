@@ -11,7 +11,7 @@ use dm_worker_core::context::{foreign_key_checks, target_address};
 use dm_worker_db::{
     connection,
     failure::{Failure, from_mysql},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 
 use super::CheckItems;
@@ -22,12 +22,8 @@ const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_i
 
 /// Checks that the target accepts the session variables of the task. Uses a separate connection, so that the
 /// settings do not affect other checks.
-pub async fn check_target_session(
-    subtask: &SubtaskConfig,
-    source: Option<&SourceIdentity>,
-    items: &mut CheckItems,
-) {
-    match try_session_settings(subtask, source, items).await {
+pub async fn check_target_session(subtask: &SubtaskConfig, items: &mut CheckItems) {
+    match try_session_settings(subtask, items).await {
         Ok(rejected) if rejected.is_empty() => items.pass(ITEM),
         Ok(rejected) => rejected.iter().for_each(|failure| items.fail(ITEM, failure)),
         Err(failure) => items.fail(ITEM, &failure),
@@ -38,7 +34,7 @@ pub async fn check_target_session(
 /// Also warns about global variables that can change results.
 async fn try_session_settings(
     subtask: &SubtaskConfig,
-    source: Option<&SourceIdentity>,
+
     items: &mut CheckItems,
 ) -> Result<Vec<Failure>, Failure> {
     let failed = |error, action: &str| from_mysql(&error, Scope::Downstream, format!("cannot {action}"));
@@ -47,19 +43,12 @@ async fn try_session_settings(
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;
     if !unpinned.is_empty() {
-        let account = conn.query_first::<Vec<u8>, _>("SELECT CURRENT_USER()").await;
-        let account =
-            account.map_err(|e| failed(e, "read the name of the account on the target"))?.unwrap_or_default();
+        let target = ServerInfo::of_target(&mut conn).await?;
         for variable in &unpinned {
-            warn_of_unpinned_variable(variable, &String::from_utf8_lossy(&account), items);
+            warn_of_unpinned_variable(variable, &target, items);
         }
     }
-    let names = EXPRESSION_VARIABLES.map(quote_string).join(", ");
-    let globals =
-        conn.query::<(String, String), _>(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"));
-    for (variable, value) in globals.await.map_err(|e| failed(e, "read the target's variables"))? {
-        warn_of_difference(&variable, source.map_or("", |source| source.variable(&variable)), &value, items);
-    }
+
     let mut rejected = Vec::new();
     for statement in session_statements(&target_address(subtask), foreign_key_checks(subtask)) {
         match conn.query_drop(&statement).await {
@@ -80,9 +69,14 @@ async fn try_session_settings(
 }
 
 /// Warns if a variable that affects generated columns and defaults differs between the source and the target.
-/// An empty `on_source` means unknown, and causes no warning.
+pub fn compare_expression_variables(source: &ServerInfo, target: &ServerInfo, items: &mut CheckItems) {
+    for variable in EXPRESSION_VARIABLES {
+        warn_of_difference(variable, source.variable(variable), target.variable(variable), items);
+    }
+}
+
 fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut CheckItems) {
-    if on_source.is_empty() || on_source == on_target {
+    if on_source.is_empty() || on_target.is_empty() || on_source == on_target {
         return;
     }
     let literal =
@@ -99,13 +93,11 @@ fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &
 
 /// Warns about a variable that the target account may not set for its sessions. Such variables affect only
 /// DDL, so a task whose tables do not depend on them runs correctly.
-fn warn_of_unpinned_variable(unpinned: &UnpinnedVariable, account: &str, items: &mut CheckItems) {
+fn warn_of_unpinned_variable(unpinned: &UnpinnedVariable, target: &ServerInfo, items: &mut CheckItems) {
     let UnpinnedVariable { variable, value, wanted, error } = unpinned;
     let mut advice = format!("Run `SET GLOBAL {variable} = {wanted};` on the target");
     if error.message.contains("SESSION_VARIABLES_ADMIN") {
-        let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
-        let [user, host] = [user, host].map(quote_string);
-        advice += &format!(", or `GRANT SESSION_VARIABLES_ADMIN ON *.* TO {user}@{host};`");
+        advice += &format!(", or `{};`", target.grants.grant_globally(&["SESSION_VARIABLES_ADMIN"]));
     }
     let message = format!(
         "the target has {variable}={value}, which can reject or change a table definition, and the account may not set \

@@ -6,9 +6,9 @@ use dm_proto::{
     pb::ServerFacts,
 };
 use dm_worker_db::{
-    failure::{Failure, from_mysql},
-    privileges::Grants,
-    source::{self, SourceIdentity, check_replication_login},
+    failure::Failure,
+    server::ServerInfo,
+    source::{self, check_replication_login},
 };
 use mysql_async::Conn;
 
@@ -20,7 +20,7 @@ pub async fn check_source(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
     items: &mut CheckItems,
-) -> Option<(Conn, SourceIdentity)> {
+) -> Option<(Conn, ServerInfo)> {
     let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -29,7 +29,7 @@ pub async fn check_source(
         }
     };
     items.pass(SOURCE_CONNECTION);
-    let identity = match SourceIdentity::read(&mut conn).await {
+    let identity = match ServerInfo::of_source(&mut conn).await {
         Ok(identity) => identity,
         Err(failure) => {
             items.fail("version", &failure);
@@ -54,26 +54,17 @@ pub async fn check_source(
     if syncs && let Err(failure) = check_replication_login(source, &identity).await {
         items.fail("replication_privilege", &failure);
     }
-    match Grants::read(&mut conn).await {
-        Ok(grants) => {
-            check_source_privileges(subtask, &grants, syncs, items);
-            if let Some(subtask) = subtask {
-                dump_lock::check_dump_lock(&identity, subtask, &grants, items);
-            }
-        }
-        Err(error) => {
-            items.fail(
-                "replication_privilege",
-                &from_mysql(&error, Scope::Upstream, "cannot read the grants of the account on the source"),
-            );
-        }
+    check_source_privileges(subtask, &identity, syncs, items);
+    if let Some(subtask) = subtask {
+        dump_lock::check_dump_lock(&identity, subtask, items);
     }
     Some((conn, identity))
 }
 
-fn server_facts(identity: &SourceIdentity) -> ServerFacts {
+fn server_facts(identity: &ServerInfo) -> ServerFacts {
     ServerFacts {
         version: identity.version.clone(),
+        product: identity.product_name(),
         mariadb: identity.flavor == Flavor::MariaDb,
         row_binlog: identity.is_on("log_bin")
             && identity.variable("binlog_storage_engine").is_empty()
@@ -83,7 +74,7 @@ fn server_facts(identity: &SourceIdentity) -> ServerFacts {
     }
 }
 
-fn logs_rows(identity: &SourceIdentity) -> bool {
+fn logs_rows(identity: &ServerInfo) -> bool {
     // A server without this variable supports only ROW.
     let format = identity.variable("binlog_format");
     format.is_empty() || format.eq_ignore_ascii_case("ROW")
@@ -94,14 +85,9 @@ fn source_check_failure(message: String, remedy: &str) -> Failure {
 }
 
 /// Warns about an untested source version, and reports a failure if `server_id` is 0.
-fn check_version_and_server_id(identity: &SourceIdentity, items: &mut CheckItems) {
-    let number: Vec<u32> =
-        identity.version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect();
-    let oldest: &[u32] = match identity.flavor {
-        Flavor::MySql => &[5, 7],
-        Flavor::MariaDb => &[10, 2],
-    };
-    if number.as_slice() < oldest {
+fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
+    let oldest = if identity.is_mariadb() { [10, 2] } else { [5, 7] };
+    if !identity.version_at_least(oldest) {
         items.warn(
             "version",
             format!("source version {} is older than the oldest tested version", identity.version),
@@ -117,7 +103,7 @@ fn check_version_and_server_id(identity: &SourceIdentity, items: &mut CheckItems
 
 /// Checks that the source writes binlog files in row format, with a usable row image. Without a `subtask`, a
 /// wrong `binlog_format` is only a warning.
-fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     let on = identity.is_on("log_bin");
     items.require("binlog_enable", on, || {
         source_check_failure(
@@ -156,7 +142,7 @@ fn check_binlog_settings(identity: &SourceIdentity, subtask: Option<&SubtaskConf
 
 /// Checks `binlog_row_image`. Partial row images are a warning, or a failure if the task has routes: routes
 /// can merge tables, and then only the full row image identifies a row.
-fn check_row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     const ITEM: &str = "binlog_row_image";
     const REMEDY: &str =
         "Run 'SET GLOBAL binlog_row_image=FULL;' on the source, and have all its clients reconnect.";
@@ -192,7 +178,7 @@ fn check_row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, i
 }
 
 /// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
-fn check_gtid_mode(source: &SourceConfig, identity: &SourceIdentity, items: &mut CheckItems) {
+fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut CheckItems) {
     const ITEM: &str = "gtid_mode";
     if !source.enable_gtid || identity.enforces_gtids() {
         return items.pass(ITEM);
@@ -225,12 +211,12 @@ mod tests {
                 ("binlog_format", "ROW"),
                 ("binlog_row_image", "FULL"),
             ];
-            let identity = SourceIdentity::from_variables(
+            let identity = ServerInfo::from_variables(
                 variables.map(|(name, value)| (name.to_owned(), value.to_owned())),
             );
             let mut items = CheckItems::default();
             check_binlog_settings(&identity, None, &mut items);
-            let items = items.into_list();
+            let items = items.into_response().items;
             assert_eq!(items.iter().map(|i| i.state.as_str()).collect::<Vec<_>>(), states, "{items:?}");
         }
     }

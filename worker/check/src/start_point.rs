@@ -5,7 +5,8 @@ use dm_proto::{
 };
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceIdentity, check_binlog_available, check_start_time_allowed, resolve_start_time},
+    server::ServerInfo,
+    source::{check_binlog_available, check_start_time_allowed, resolve_start_time},
 };
 use mysql_async::Conn;
 
@@ -28,7 +29,7 @@ pub async fn check_start_position(
 ) {
     let is_incremental = subtask.task_mode == TaskMode::Incremental;
     let checked = match &subtask.start {
-        _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
+        _ if !request.start_time.is_empty() => match ServerInfo::of_source(conn).await {
             Ok(identity) if !identity.is_on("log_bin") => return,
             Ok(identity) => match check_start_time_allowed(subtask.task_mode, &request.start_time) {
                 Ok(()) => resolve_start_time(source, &identity, &request.start_time).await.map(drop),
@@ -39,7 +40,7 @@ pub async fn check_start_position(
         Some(start) if is_incremental && !resumes && start.ensure_specified(&subtask.source_id).is_err() => {
             start.ensure_specified(&subtask.source_id).map_err(Failure::from)
         }
-        Some(start) if is_incremental && !resumes => match SourceIdentity::read(conn).await {
+        Some(start) if is_incremental && !resumes => match ServerInfo::of_source(conn).await {
             // A separate item reports a disabled binlog.
             Ok(identity) if !identity.is_on("log_bin") => return,
             Ok(identity) => check_binlog_available(source, &identity, start).await,
@@ -73,7 +74,7 @@ pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, 
     if !relay.enable || anywhere {
         return;
     }
-    let checked = match SourceIdentity::read(conn).await {
+    let checked = match ServerInfo::of_source(conn).await {
         Ok(identity) => check_binlog_available(source, &identity, &start).await,
         Err(failure) => Err(failure),
     };
@@ -90,7 +91,7 @@ pub async fn check_relay_start_position(source: &SourceConfig, conn: &mut Conn, 
 pub async fn check_validation_start_time(
     request: &CheckRequest,
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     items: &mut CheckItems,
 ) {
     if request.start_time.is_empty() {

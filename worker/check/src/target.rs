@@ -7,15 +7,15 @@ use dm_proto::{
 use dm_worker_core::target_server;
 use dm_worker_db::{
     failure::{Failure, from_mysql},
-    privileges::Grants,
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 
 use super::{CheckItems, base_privileges::check_target_privileges, items::TARGET_CONNECTION};
 
-/// Checks the settings and the privileges on the target. Returns the connection for further checks, or `None`
-/// if the target is unreachable.
-pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<Conn> {
+/// Checks the settings and the privileges on the target. Returns the connection and the target's description, or
+/// `None` if the target is unreachable.
+pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<(Conn, ServerInfo)> {
     let mut conn = match target_server::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -24,54 +24,50 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
         }
     };
     items.pass(TARGET_CONNECTION);
-    if let Err(error) = check_target_settings(&mut conn, subtask, items).await {
-        items.fail(
-            "target_server",
-            &from_mysql(&error, Scope::Downstream, "cannot read the target's settings"),
-        );
+    let reading = async {
+        let innodb: Option<String> = conn
+            .query_first("SELECT SUPPORT FROM information_schema.ENGINES WHERE ENGINE = 'InnoDB'")
+            .await?;
+        Ok((ServerInfo::read(&mut conn).await?, matches!(innodb.as_deref(), Some("YES" | "DEFAULT"))))
+    };
+    match reading.await {
+        Ok((target, has_innodb)) => {
+            check_target_settings(&target, has_innodb, items);
+            check_target_privileges(subtask, &target, items);
+            Some((conn, target))
+        }
+        Err(error) => {
+            items.fail(
+                "target_server",
+                &from_mysql(&error, Scope::Downstream, "cannot read the target's settings"),
+            );
+            None
+        }
     }
-    Some(conn)
 }
 
-/// Checks InnoDB support, `binlog_format`, `read_only` and the account's privileges on the target.
-async fn check_target_settings(
-    conn: &mut Conn,
-    subtask: &SubtaskConfig,
-    items: &mut CheckItems,
-) -> Result<(), mysql_async::Error> {
+fn check_target_settings(target: &ServerInfo, has_innodb: bool, items: &mut CheckItems) {
     let failed = |message: String, remedy: &str| {
         Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy)
     };
-    let innodb: Option<String> =
-        conn.query_first("SELECT SUPPORT FROM information_schema.ENGINES WHERE ENGINE = 'InnoDB'").await?;
-    items.require("target_engine", matches!(innodb.as_deref(), Some("YES" | "DEFAULT")), || {
+    items.require("target_engine", has_innodb, || {
         failed(
             "the InnoDB storage engine is not available on the target".to_owned(),
             "Enable InnoDB on the target.",
         )
     });
-    let variables: Vec<(String, String)> = conn
-        .query("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', 'read_only', 'version')")
-        .await?;
-    let value = |name: &str| {
-        variables.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map_or("", |(_, v)| v.as_str())
-    };
-    let logs_statements = value("log_bin").eq_ignore_ascii_case("ON")
-        && value("binlog_format").eq_ignore_ascii_case("STATEMENT");
+    let logs_statements = target.has_binlog() && target.variable("binlog_format") == "STATEMENT";
     items.require("target_binlog_format", !logs_statements, || {
         failed(
             "binlog_format of the target is STATEMENT, so its replicas could diverge from it".to_owned(),
             "Run 'SET GLOBAL binlog_format=ROW;' on the target.",
         )
     });
-    if matches!(value("read_only").to_ascii_uppercase().as_str(), "ON" | "1") {
+    if target.is_read_only() {
         items.warn(
             "target_read_only",
             "the target has read_only enabled, so only a privileged account can write to it",
             "Check that this is the right server.",
         );
     }
-    let grants = Grants::read(conn).await?;
-    check_target_privileges(subtask, &grants, value("version").contains("MariaDB"), items);
-    Ok(())
 }

@@ -2,7 +2,7 @@
 //! and streaming its binlog. Sessions, assignments, subtasks and the target protocol run the production code.
 use std::sync::{OnceLock, atomic::Ordering};
 
-use dm_worker_db::source::SourceIdentity;
+use dm_worker_db::server::ServerInfo;
 
 use crate::{context::OBEY_STALE_LEADERS, unit::Unit};
 
@@ -10,7 +10,7 @@ use crate::{context::OBEY_STALE_LEADERS, unit::Unit};
 #[derive(Clone, Copy)]
 pub struct SimulatedSource {
     /// Returns the identity of the source with the given id.
-    pub identity: fn(&str) -> SourceIdentity,
+    pub identity: fn(&str) -> ServerInfo,
     /// Creates the unit that replaces the sync unit.
     pub unit: fn() -> Box<dyn Unit>,
 }

@@ -68,7 +68,7 @@ impl Counters {
     /// Raises the counters and sequences that are behind, and returns their number.
     pub async fn raise(&mut self, new: &Gate) -> Result<usize, Failure> {
         // Each TiDB node caches a range of values, which only ALTER TABLE discards.
-        if !new.main.is_tidb {
+        if !new.info.is_tidb() {
             self.refresh_known(new).await?;
         }
         let behind = self.behind();
@@ -76,7 +76,7 @@ impl Counters {
             format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted())
         };
         let mut statements: Vec<String> = behind.iter().map(alter).collect();
-        if new.identity.flavor == Flavor::MariaDb {
+        if new.info.flavor == Flavor::MariaDb {
             for (sequence, &(last, cycle)) in &self.sequences {
                 if read_sequence(&new.pool[0], sequence).await? != Some((last, cycle)) {
                     // SETVAL never moves a sequence backwards.
@@ -100,7 +100,7 @@ impl Counters {
     }
 
     async fn refresh_known(&mut self, new: &Gate) -> Result<(), Failure> {
-        let folds_names = new.identity.server().folds_names;
+        let folds_names = new.info.server().folds_names;
         let key =
             |table: &TableName| if folds_names { table.table.to_lowercase() } else { table.table.clone() };
         let behind: Vec<TableName> = self.behind().into_iter().map(|(table, _)| table).collect();
@@ -136,7 +136,7 @@ async fn read_tables(
     schema: &str,
     only: Option<&[TableName]>,
 ) -> Result<Vec<(TableName, u64)>, Failure> {
-    if gate.identity.flavor == Flavor::MySql && gate.identity.version_at_least([8, 0]) {
+    if gate.info.flavor == Flavor::MySql && gate.info.version_at_least([8, 0]) {
         // By default, the values can be a day old.
         link.execute(READ_ACTION, &["SET SESSION information_schema_stats_expiry = 0".to_owned()]).await?;
     }

@@ -16,7 +16,8 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceIdentity, connect_binlog, corrupt_event_failure, next_event},
+    server::ServerInfo,
+    source::{connect_binlog, corrupt_event_failure, next_event},
 };
 
 use super::{
@@ -51,7 +52,7 @@ impl WriteDetector {
         process: &Process,
         topology: &Arc<Topology>,
         server: &Server,
-        identity: &SourceIdentity,
+        info: &ServerInfo,
         start: Position,
     ) -> Result<Self, Failure> {
         let channel = topology.channels_from(&server.key).first().copied().ok_or_else(|| {
@@ -62,8 +63,8 @@ impl WriteDetector {
             .workaround("End the cutover with `dmctl cutover --finish`.")
         })?;
         let at = StartAt::at_or_before(start.in_binlog());
-        let observer = TransactionObserver::new(process, identity, Rules::new(&channel.subtask)?, &at);
-        let client = Box::pin(connect_binlog(&channel.source, identity, at)).await?;
+        let observer = TransactionObserver::new(process, info, Rules::new(&channel.subtask)?, &at);
+        let client = Box::pin(connect_binlog(&channel.source, info, at)).await?;
         Ok(Self {
             topology: Arc::clone(topology),
             key: server.key.clone(),

@@ -10,7 +10,8 @@ use dm_proto::error::Code;
 use dm_worker_db::{
     connection::{self, convert_rows},
     failure::{Failure, format_mysql_error},
-    source::{SourceIdentity, read_source_end},
+    server::ServerInfo,
+    source::read_source_end,
 };
 use futures::future::{BoxFuture, try_join_all};
 use mysql_async::{Conn, Error, prelude::FromRow};
@@ -30,29 +31,20 @@ pub const NO_SUCH_THREAD: u16 = 1094;
 /// A connection whose errors name its server. A cancelled or timed-out query closes it.
 pub struct Link {
     pub server: Server,
-    pub is_tidb: bool,
+
     conn: Mutex<Option<Conn>>,
 }
 
 impl Link {
     /// Connects, and reads the server's identity.
-    pub async fn open(server: &Server) -> Result<(Self, SourceIdentity), Failure> {
+    pub async fn open(server: &Server) -> Result<(Self, ServerInfo), Failure> {
         let name =
             if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
         let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
-        let mut link = Self { server: server.clone(), is_tidb: false, conn: Mutex::new(Some(conn)) };
+        let link = Self { server: server.clone(), conn: Mutex::new(Some(conn)) };
         link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await?;
-        let tidb = link
-            .rows::<(String, String)>(
-                "read the settings",
-                "SHOW VARIABLES WHERE Variable_name = 'tidb_txn_mode'",
-            )
-            .await?;
-        link.is_tidb = !tidb.is_empty();
-        let identity = link
-            .call("read the settings", |conn| Box::pin(async { Ok(SourceIdentity::read(conn).await) }))
-            .await??;
-        Ok((link, identity))
+        let info = link.call("read the settings", ServerInfo::read).await?;
+        Ok((link, info))
     }
 
     /// Runs `work` with a timeout. `action` completes the message "cannot ... on SERVER".
@@ -135,7 +127,7 @@ impl Link {
 
 /// The locked connections to one server.
 pub struct Gate {
-    pub identity: SourceIdentity,
+    pub info: ServerInfo,
     /// Opens and closes the server. Its statements are short, so that a timeout of the switch rarely interrupts one.
     pub main: Link,
     /// The connections for the work that grows with the number of tables.
@@ -146,17 +138,17 @@ impl Gate {
     /// Connects to a server, and disconnects any other coordinator of `task`.
     pub async fn take(server: &Server, task: &str) -> Result<Self, Failure> {
         let open = |number: usize| async move {
-            let (link, identity) = Link::open(server).await?;
+            let (link, info) = Link::open(server).await?;
             // TiDB does not reveal the holder of a lock.
-            if !link.is_tidb {
+            if !info.is_tidb() {
                 let hash = xxh3_128(format!("{task}\0{}", server.key).as_bytes());
                 link.take_lock(&format!("raft-dm.cutover.{hash:032x}.{number}")).await?;
             }
-            Ok::<_, Failure>((link, identity))
+            Ok::<_, Failure>((link, info))
         };
-        let ((main, identity), pool) =
+        let ((main, info), pool) =
             tokio::try_join!(Box::pin(open(0)), try_join_all((1..=CONNECTIONS).map(open)))?;
-        Ok(Self { identity, main, pool: pool.into_iter().map(|(link, _)| link).collect() })
+        Ok(Self { info, main, pool: pool.into_iter().map(|(link, _)| link).collect() })
     }
 
     /// Returns whether no connection is known to be lost.
@@ -174,14 +166,14 @@ impl Gate {
     }
 
     pub async fn binlog_end(&self) -> Result<Position, Failure> {
-        binlog_end(&self.main, &self.identity).await
+        binlog_end(&self.main, &self.info).await
     }
 }
 
 /// Reads the end of a server's binlog.
-pub async fn binlog_end(link: &Link, identity: &SourceIdentity) -> Result<Position, Failure> {
-    let (action, identity) = ("read the binlog position", identity.clone());
+pub async fn binlog_end(link: &Link, info: &ServerInfo) -> Result<Position, Failure> {
+    let (action, info) = ("read the binlog position", info.clone());
     let end =
-        link.call(action, |conn| Box::pin(async move { Ok(read_source_end(conn, &identity).await) })).await?;
+        link.call(action, |conn| Box::pin(async move { Ok(read_source_end(conn, &info).await) })).await?;
     end.map(Position::from).map_err(|failure| link.failure(action, &failure.error.raw_cause))
 }

@@ -44,6 +44,8 @@ pub enum RetryPolicy {
 pub struct Failure {
     pub error: Error,
     pub retry_policy: RetryPolicy,
+    /// The server's error number, if the server has rejected a login or a statement.
+    pub server_error: Option<u16>,
     /// The binlog position of the transaction that caused the failure, if there is one.
     pub stop_point: Option<Box<StopPoint>>,
     /// The id of the other cluster, if that cluster owns the task on the target.
@@ -260,6 +262,7 @@ impl From<Error> for Failure {
         Self {
             error,
             retry_policy,
+            server_error: None,
             stop_point: None,
             owner_cluster: None,
             advises_reload,
@@ -304,7 +307,7 @@ pub fn login_workaround(code: u16) -> Option<&'static str> {
 pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
 
 /// MySQL's errors for a missing privilege on a database, a table, a column or the server.
-pub(crate) const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
+pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
 
 /// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
 /// what failed, and `scope` on which server.
@@ -325,8 +328,11 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
         }
         _ => (Code::DatabaseOpen, RetryPolicy::Manual),
     };
-    let failure =
+    let mut failure =
         Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(next);
+    if let mysql_async::Error::Server(rejection) = error {
+        failure.server_error = Some(rejection.code);
+    }
     match error {
         mysql_async::Error::Server(e) => match login_workaround(e.code) {
             Some(text) => failure.workaround(text),

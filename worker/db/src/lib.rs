@@ -4,4 +4,6 @@ pub mod catalog;
 pub mod connection;
 pub mod failure;
 pub mod privileges;
+pub mod problem;
+pub mod server;
 pub mod source;

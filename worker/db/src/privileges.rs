@@ -4,26 +4,21 @@
 //! nothing until these privileges show that the account can see the objects.
 use std::collections::BTreeSet;
 
+use dm_dial::Product;
 use dm_schema::{
-    SqlMode, TableName,
+    SqlMode, TableName, is_system_schema,
     lex::{Token, tokenize},
     quote_identifier, quote_string,
 };
 
-use crate::connection::BatchQuery;
-
-/// The variables that decide how names in grants match.
-const VARIABLES_SQL: &str =
-    "SHOW VARIABLES WHERE Variable_name IN ('version', 'partial_revokes', 'lower_case_table_names')";
-
 type Privileges = BTreeSet<String>;
 
 /// What the account may do. Servers include the privileges of its active roles in the output.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Grants {
     /// The account as a GRANT statement names it.
     account: String,
-    version: String,
+    pub(crate) product: Product,
     global: Privileges,
     /// The database-level privileges, by database name pattern.
     databases: Vec<(String, Privileges)>,
@@ -32,7 +27,7 @@ pub struct Grants {
     /// Partial revokes of global privileges, by database name.
     revoked: Vec<(String, Privileges)>,
     has_roles: bool,
-    names: NameMatching,
+    pub(crate) names: NameMatching,
 }
 
 /// How a server matches the names in grants.
@@ -45,24 +40,6 @@ pub struct NameMatching {
 }
 
 impl Grants {
-    /// Queries the privileges of the connected account.
-    pub async fn read(conn: &mut impl BatchQuery) -> mysql_async::Result<Self> {
-        // A line may contain a password hash, which is not always valid UTF-8.
-        let lines: Vec<Vec<u8>> = conn.query_rows("SHOW GRANTS".to_owned()).await?;
-        let lines: Vec<String> =
-            lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect();
-        let mut grants = Self::parse(lines.iter().map(String::as_str));
-        let variables: Vec<(String, String)> = conn.query_rows(VARIABLES_SQL.to_owned()).await?;
-        for (name, value) in variables {
-            match name.as_str() {
-                "version" => grants.version = value,
-                "partial_revokes" => grants.names.literal_names = value == "ON",
-                _ => grants.names.folds_names = value != "0",
-            }
-        }
-        Ok(grants)
-    }
-
     /// Parses the output lines of `SHOW GRANTS`.
     pub fn parse<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
         let mut grants = Self::default();
@@ -172,7 +149,7 @@ impl Grants {
     /// Returns whether the account's privileges let it see the triggers of a table, or of every table of a
     /// database. Always true on TiDB, which has no triggers.
     pub fn sees_triggers(&self, object: &TableName) -> bool {
-        let names: &[&str] = match self.version.contains("MariaDB") {
+        let names: &[&str] = match self.product == Product::MariaDb {
             true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
             false => &["TRIGGER"],
         };
@@ -193,17 +170,8 @@ impl Grants {
     }
 
     /// Returns whether the server is TiDB, which has no triggers, events or stored routines.
-    pub fn is_tidb(&self) -> bool {
-        self.version.contains("TiDB")
-    }
-
-    /// Returns the statement that lets the account read the bodies of other accounts' routines.
-    pub fn grant_routine_bodies(&self) -> String {
-        let number: Vec<u32> = self.version.split(['.', '-']).map_while(|part| part.parse().ok()).collect();
-        if self.version.contains("MariaDB") || number[..] < [8][..] {
-            return format!("GRANT SELECT ON mysql.proc TO {}", self.account);
-        }
-        self.grant_globally(&[if number[..] >= [8, 0, 20][..] { "SHOW_ROUTINE" } else { "SELECT" }])
+    fn is_tidb(&self) -> bool {
+        self.product == Product::TiDb
     }
 
     /// Returns the statement that adds global privileges.
@@ -235,8 +203,12 @@ impl Grants {
         ];
         let mut patterns = self.databases.iter().map(|(pattern, _)| pattern.as_str());
         let exact = patterns.find(|pattern| self.names.specificity(pattern, schema) == Some(usize::MAX));
-        let is_repeated =
-            |name: &str| exact.is_none() && self.has_on_schema(schema, &[name]) && !self.has_global(&[name]);
+        let is_repeated = |name: &str| {
+            exact.is_none()
+                && !is_system_schema(schema)
+                && self.has_on_schema(schema, &[name])
+                && !self.has_global(&[name])
+        };
         let names: Vec<&str> =
             USED.into_iter().filter(|name| privileges.contains(name) || is_repeated(name)).collect();
         format!(

@@ -8,6 +8,7 @@ mod error_class;
 mod forward;
 mod multi_statement;
 mod packet;
+mod product;
 mod query;
 mod server_identity;
 mod session;
@@ -21,6 +22,7 @@ pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
 };
 pub use multi_statement::{RowsOrError, query_until_error};
+pub use product::Product;
 pub use query::Query;
 pub use server_identity::ServerIdentity;
 pub use session::{Session, UnpinnedVariable, open, pinned_value};

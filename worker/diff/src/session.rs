@@ -11,7 +11,7 @@ use dm_worker_core::scan::Throttle;
 use dm_worker_db::{
     connection::{self, QueryTimeout},
     failure::{Failure, RetryPolicy, from_mysql, server_role},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 use futures::FutureExt;
 use mysql_async::{Conn, QueryResult, Row, TextProtocol, Value};
@@ -39,7 +39,7 @@ pub struct Server {
     /// The server's name in messages.
     description: String,
     /// The identity of a source when it was first reached. All its positions must come from that one server.
-    identity: Mutex<Option<SourceIdentity>>,
+    identity: Mutex<Option<ServerInfo>>,
     idle: Mutex<Vec<Conn>>,
 }
 
@@ -59,7 +59,7 @@ impl Server {
     }
 
     /// Connects to a source if necessary, and returns its identity.
-    pub async fn identity(&self) -> Result<SourceIdentity, Failure> {
+    pub async fn identity(&self) -> Result<ServerInfo, Failure> {
         if self.identity.lock().is_none() {
             drop(self.session().await?);
         }
@@ -70,7 +70,7 @@ impl Server {
         let mut conn = connection::connect_for_scan(&self.endpoint, self.scope, &self.description).await?;
         if self.scope == Scope::Upstream {
             let message = format!("cannot read the identity of {}", self.description);
-            let current = self.timeout().run(&message, SourceIdentity::read(&mut conn)).await?;
+            let current = self.timeout().run(&message, ServerInfo::of_source(&mut conn)).await?;
             let id = current.unique_id();
             if self.identity.lock().get_or_insert(current).unique_id() != id {
                 return Err(source_changed_error(&self.description));

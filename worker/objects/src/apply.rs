@@ -5,10 +5,9 @@ use dm_dial::Query as _;
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::Scope,
-    pb::CutoverCheck,
 };
 use dm_schema::TableName;
-use dm_worker_db::{connection::BatchQuery, failure::Failure, source};
+use dm_worker_db::{connection::BatchQuery, failure::Failure, problem::Problem, source};
 use mysql_async::{Conn, Error};
 use tracing::info;
 use xxhash_rust::xxh3::xxh3_64;
@@ -62,7 +61,7 @@ impl<'a> ObjectWriter<'a> {
     pub async fn reconcile(
         &mut self,
         groups: &BTreeSet<ObjectGroup>,
-    ) -> Result<(Comparison, Vec<CutoverCheck>), Failure> {
+    ) -> Result<(Comparison, Vec<Problem>), Failure> {
         let mut account_problems = Box::pin(self.copy_accounts()).await?;
         let mut comparison =
             Box::pin(Comparison::read(&mut self.source, &mut self.target, self.subtask, groups)).await?;
@@ -89,7 +88,7 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Copies the accounts if the task selects them. Their failure does not hold up the other objects.
-    async fn copy_accounts(&mut self) -> Result<Vec<CutoverCheck>, Failure> {
+    async fn copy_accounts(&mut self) -> Result<Vec<Problem>, Failure> {
         if !self.subtask.objects.contains(&ObjectGroup::Accounts) {
             return Ok(Vec::new());
         }
@@ -98,13 +97,13 @@ impl<'a> ObjectWriter<'a> {
         Ok(copied.unwrap_or_else(|failure| vec![from_failure(&failure)]))
     }
 
-    async fn drop_obsolete(&mut self, comparison: &Comparison) -> mysql_async::Result<Vec<CutoverCheck>> {
+    async fn drop_obsolete(&mut self, comparison: &Comparison) -> mysql_async::Result<Vec<Problem>> {
         let mut kept = BTreeMap::new();
         for key in comparison.obsolete.iter().rev() {
             if let Some(rejection) = Rejection::of(drop_object(&mut self.target, key).await)? {
                 let message =
                     format!("cannot drop {key}, which the source no longer has: {}", rejection.message);
-                let problem = CutoverCheck::blocker(OBJECTS, message, "Drop it on the target.");
+                let problem = Problem::blocker(OBJECTS, message, "Drop it on the target.");
                 kept.insert(key, problem.with_statements([key.drop_sql()]));
             }
         }

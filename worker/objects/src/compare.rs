@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proto::{
     config::{ObjectGroup, SubtaskConfig},
     error::Scope,
-    pb::CutoverCheck,
 };
 use dm_schema::TableName;
 use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
-use dm_worker_db::{catalog, failure::Failure};
+use dm_worker_db::{catalog, failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
@@ -18,7 +17,7 @@ use super::{
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
     routes::Routes,
-    server::{SOURCE_TIMEOUT, ServerFacts, TARGET_TIMEOUT},
+    server::{SOURCE_TIMEOUT, TARGET_TIMEOUT},
     translate::Translator,
     verdict::{History, Verdict},
 };
@@ -29,7 +28,7 @@ pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the
 
 /// The objects of the source that the task's filters select.
 pub struct SourceObjects {
-    pub facts: ServerFacts,
+    pub facts: ServerInfo,
     pub routes: Routes,
     pub listed: Vec<ListedObject>,
     /// The routed name of each object, and of a trigger's table.
@@ -42,7 +41,7 @@ impl SourceObjects {
         subtask: &SubtaskConfig,
         groups: &BTreeSet<ObjectGroup>,
     ) -> Result<Self, Failure> {
-        let facts = SOURCE_TIMEOUT.query(SOURCE_ERROR, ServerFacts::read(source)).await?;
+        let facts = SOURCE_TIMEOUT.query(SOURCE_ERROR, ServerInfo::read(source)).await?;
         let schemas = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_databases(source)).await?;
         let mut tables = SOURCE_TIMEOUT.query(SOURCE_ERROR, catalog::list_all_tables(source)).await?;
         tables.retain(|table| table.schema != subtask.meta_schema);
@@ -67,13 +66,13 @@ impl SourceObjects {
     }
 
     /// Returns the name under which the target stores a listed object.
-    pub fn target_key(&self, key: &ObjectKey, target: &ServerFacts) -> ObjectKey {
+    pub fn target_key(&self, key: &ObjectKey, target: &ServerInfo) -> ObjectKey {
         let TableName { schema, table } = &self.names[key].0;
         let table = if key.kind == ObjectKind::View { target.stored_name(table) } else { table.clone() };
         ObjectKey { kind: key.kind, name: TableName::new(target.stored_name(schema), table) }
     }
 
-    pub fn target_schemas(&self, target: &ServerFacts) -> BTreeSet<String> {
+    pub fn target_schemas(&self, target: &ServerInfo) -> BTreeSet<String> {
         let schemas = self.routes.target_schemas().into_iter();
         schemas
             .chain(self.names.values().map(|(name, _)| &name.schema))
@@ -88,9 +87,9 @@ pub enum Need {
     Nothing(Record),
     Write(Box<PendingWrite>),
     /// The task cannot make the object equal.
-    Attention(CutoverCheck),
+    Attention(Problem),
     /// One of the servers did not return its definition.
-    Access(CutoverCheck),
+    Access(Problem),
 }
 
 /// An object to create or replace.
@@ -112,7 +111,7 @@ pub struct ComparedObject {
 
 /// The result of a comparison.
 pub struct Comparison {
-    pub target: ServerFacts,
+    pub target: ServerInfo,
     /// The objects by kind, with triggers in their firing order.
     pub objects: Vec<ComparedObject>,
     /// The objects that the task has migrated and the source no longer has.
@@ -120,8 +119,8 @@ pub struct Comparison {
     /// The records to delete once those objects are dropped.
     pub obsolete_records: Vec<ObjectKey>,
     /// The groups of which the source may have more objects than it lists.
-    pub hidden: BTreeMap<ObjectGroup, CutoverCheck>,
-    pub caveats: Vec<CutoverCheck>,
+    pub hidden: BTreeMap<ObjectGroup, Problem>,
+    pub caveats: Vec<Problem>,
     /// The accounts whose privileges the objects use.
     pub definers: BTreeSet<Account>,
     /// The subtask's stored records.
@@ -141,7 +140,7 @@ impl Comparison {
             SOURCE_TIMEOUT.query(SOURCE_ERROR, show_definitions(source, objects.listed.clone())).await?;
         let opposite = SOURCE_TIMEOUT.query(SOURCE_ERROR, read_opposite_records(source, subtask)).await?;
         let comparing = async {
-            let facts = ServerFacts::read(target).await?;
+            let facts = ServerInfo::read(target).await?;
             let state =
                 TargetState::read(target, subtask, groups, objects.target_schemas(&facts), opposite).await?;
             let servers = (&objects.facts, &facts);
@@ -198,8 +197,8 @@ impl Comparison {
     }
 
     /// Returns the missing privileges, and then the objects that cannot be migrated.
-    pub fn problems(&self, subtask: &SubtaskConfig) -> Vec<CutoverCheck> {
-        let mut problems: Vec<CutoverCheck> = self.hidden.values().cloned().collect();
+    pub fn problems(&self, subtask: &SubtaskConfig) -> Vec<Problem> {
+        let mut problems: Vec<Problem> = self.hidden.values().cloned().collect();
         let pending: Vec<&Definition> = self.writes().into_iter().map(|write| &write.wanted).collect();
         problems.extend(check_creation(&self.target, subtask, &pending));
         for object in &self.objects {
@@ -275,17 +274,14 @@ impl TargetState {
 
 struct Comparer<'a> {
     source: &'a SourceObjects,
-    facts: &'a ServerFacts,
+    facts: &'a ServerInfo,
     state: &'a TargetState,
     translator: Translator<'a>,
 }
 
 impl Comparer<'_> {
     /// Returns what each object needs, and the warnings about objects.
-    fn compare_all(
-        &self,
-        shown: &[(ListedObject, ShownDefinition)],
-    ) -> (Vec<ComparedObject>, Vec<CutoverCheck>) {
+    fn compare_all(&self, shown: &[(ListedObject, ShownDefinition)]) -> (Vec<ComparedObject>, Vec<Problem>) {
         let (mut objects, mut caveats, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (listed, shown) in shown {
             let key = self.source.target_key(&listed.key, self.facts);
@@ -366,8 +362,8 @@ impl Comparer<'_> {
     }
 }
 
-fn substituted(key: &ObjectKey) -> CutoverCheck {
+fn substituted(key: &ObjectKey) -> Problem {
     let message =
         format!("{key} cannot be copied, and the target has a substitute that the task has not created");
-    CutoverCheck::warning(OBJECTS, message, "Check that it does the same as the source's.")
+    Problem::warning(OBJECTS, message, "Check that it does the same as the source's.")
 }

@@ -1,9 +1,9 @@
 //! The part of `dmctl diff` that compares objects and accounts.
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
-    pb::{CutoverCheck, DiffObject, DiffObjectState},
+    pb::{DiffObject, DiffObjectState},
 };
-use dm_worker_db::{failure::Failure, source};
+use dm_worker_db::{failure::Failure, problem::Problem, source};
 use futures::future::BoxFuture;
 
 use super::{
@@ -70,7 +70,7 @@ fn difference(object: &ComparedObject) -> Option<DiffObject> {
     Some(entry(&object.key, if object.exists { state } else { DiffObjectMissing }, reason))
 }
 
-fn with_advice(problem: &CutoverCheck) -> String {
+fn with_advice(problem: &Problem) -> String {
     format!("{}. {}", problem.message, to_failure(problem).error.workaround)
 }
 

@@ -1,9 +1,9 @@
 //! Describes why an object is not migrated. A problem is a line of the cutover's checklist.
-use dm_proto::{
-    error::{Code, Scope},
-    pb::{CutoverCheck, MissingGrant},
+use dm_proto::error::{Code, Scope};
+use dm_worker_db::{
+    failure::{Failure, server_role},
+    problem::Problem,
 };
-use dm_worker_db::failure::{Failure, server_role};
 use mysql_async::{Error, Result};
 
 use super::definition::{ObjectKey, ObjectKind};
@@ -44,7 +44,8 @@ impl Rejection {
         Ok(Some(Self { code: error.code, message }))
     }
 
-    pub fn problem(&self, key: &ObjectKey) -> CutoverCheck {
+    pub fn problem(&self, key: &ObjectKey) -> Problem {
+        let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
         let advice = match self.code {
             1044 | 1142 | 1143 | 1227 | 1370 => {
                 "Grant the privilege in the error to the task's account on the target.".to_owned()
@@ -54,71 +55,67 @@ impl Rejection {
             1418 | 1419 => {
                 "Run \"SET GLOBAL log_bin_trust_function_creators = ON;\" on the target.".to_owned()
             }
-            _ => manual_advice(key),
+            _ => return needs_manual_work(key, message),
         };
-        let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
-        CutoverCheck::blocker(OBJECTS, message, advice)
+
+        Problem::blocker(OBJECTS, message, advice)
     }
 }
 
-/// Returns the advice for an object that cannot be created on the target as it is.
-fn manual_advice(key: &ObjectKey) -> String {
-    match key.kind {
-        ObjectKind::Trigger | ObjectKind::Event => format!(
-            "Change or drop it on the source. To create it yourself after the switch, {IGNORE_ADVICE}."
-        ),
+/// Describes an object that cannot be created on the target as it is.
+fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
+    ignorable(message, |ignore| match key.kind {
+        ObjectKind::Trigger | ObjectKind::Event => {
+            format!("Change or drop it on the source. To create it yourself after the switch, {ignore}.")
+        }
         _ => format!(
             "Change or drop it on the source, or create an equivalent on the target yourself. To switch \
-             without it, {IGNORE_ADVICE}."
+             without it, {ignore}."
         ),
-    }
+    })
 }
 
-pub fn untranslatable(key: &ObjectKey, reason: &str) -> CutoverCheck {
-    CutoverCheck::blocker(OBJECTS, format!("{key} cannot be migrated: {reason}"), manual_advice(key))
+/// Creates a blocker. `advice` receives the instruction for ignoring it, once for task files and once for flags.
+fn ignorable(message: String, advice: impl Fn(&str) -> String) -> Problem {
+    let flag_advice = advice("add `other_objects` to --ignore-checks");
+    Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(IGNORE_ADVICE)) }
+}
+
+pub fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
+    needs_manual_work(key, format!("{key} cannot be migrated: {reason}"))
 }
 
 /// Describes an object that the task must not overwrite. `origin` completes "it".
-pub fn occupied(key: &ObjectKey, origin: &str) -> CutoverCheck {
+pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
     let message = format!("{key} on the target differs from the source's, and it {origin}");
-    let advice = format!("To keep it, {IGNORE_ADVICE}. To get this source's, drop it on the target.");
-    CutoverCheck::blocker(OBJECTS, message, advice).with_statements([key.drop_sql()])
+    ignorable(message, |ignore| format!("To keep it, {ignore}. To get this source's, drop it on the target."))
+        .with_statements([key.drop_sql()])
 }
 
 /// Describes missing privileges, with the statements that grant them.
-pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> CutoverCheck {
+pub fn lacking(scope: Scope, what: &str, grants: impl IntoIterator<Item = String>) -> Problem {
     let server = server_role(scope);
     let message = format!("the task's account on the {server} cannot {what}");
-    CutoverCheck::blocker(PRIVILEGES, message, format!("Run this SQL on the {server}."))
-        .with_grants(scope, grants)
+    Problem::blocker(PRIVILEGES, message, format!("Run this SQL on the {server}.")).with_grants(scope, grants)
 }
 
 /// Keeps the most severe problems, and counts the others.
-pub fn abbreviate(mut problems: Vec<CutoverCheck>) -> Vec<CutoverCheck> {
+pub fn abbreviate(mut problems: Vec<Problem>) -> Vec<Problem> {
     problems.sort_by_key(|problem| !problem.is_blocker());
     if problems.len() > MAX_PROBLEMS {
         let message = format!("further problems with objects: {}", problems.len() - MAX_PROBLEMS);
         problems.truncate(MAX_PROBLEMS);
-        problems.push(CutoverCheck::warning(OBJECTS, message, "They are listed once the others are fixed."));
+        problems.push(Problem::warning(OBJECTS, message, "They are listed once the others are fixed."));
     }
     problems
 }
 
 /// Converts a problem into an error or a finding.
-pub fn to_failure(problem: &CutoverCheck) -> Failure {
-    let advice = match problem.statements.as_slice() {
-        [] => problem.advice.clone(),
-        statements => {
-            format!("{}: \"{};\"", problem.advice.trim_end_matches(['.', ':']), statements.join("; "))
-        }
-    };
-    let grant =
-        |sql: &String| Some(MissingGrant { on_target: problem.grants_on_target?, statement: sql.clone() });
-    let grants = problem.statements.iter().filter_map(grant).collect();
-    Failure { grants, ..Failure::new(Code::ObjectNotMigrated, &problem.message).workaround(advice) }
+pub fn to_failure(problem: &Problem) -> Failure {
+    problem.to_failure(Code::ObjectNotMigrated)
 }
 
 /// Converts a failed step into a problem.
-pub fn from_failure(failure: &Failure) -> CutoverCheck {
-    CutoverCheck::blocker(OBJECTS, failure.message_with_cause(), failure.error.workaround.as_ref())
+pub fn from_failure(failure: &Failure) -> Problem {
+    Problem::from_failure(OBJECTS, failure)
 }

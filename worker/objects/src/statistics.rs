@@ -4,14 +4,14 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_dial::Query as _;
 use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{context::SubtaskContext, guards::MigratedTables, rules::Rules};
-use dm_worker_db::{connection::QueryTimeout, failure::Failure, source};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, server::ServerInfo, source};
 use futures::future::BoxFuture;
 use mysql_async::{Conn, Error};
 use tracing::{info, warn};
 
 use super::{
     privileges::ACCESS_DENIED,
-    server::{SOURCE_TIMEOUT, ServerFacts, TARGET_TIMEOUT, connect_target},
+    server::{SOURCE_TIMEOUT, TARGET_TIMEOUT, connect_target},
 };
 
 /// A histogram can need a scan of its table.
@@ -49,7 +49,7 @@ async fn analyze_tables(context: &SubtaskContext, rules: &Rules) -> Result<(), F
     }
     info!(tables = tables.len(), "refreshing the statistics on the target");
     let mut target = connect_target(&context.subtask).await?;
-    let facts = TARGET_TIMEOUT.query(ERROR_MESSAGE, ServerFacts::read(&mut target)).await?;
+    let facts = TARGET_TIMEOUT.query(ERROR_MESSAGE, ServerInfo::read(&mut target)).await?;
     for (table, histograms) in &tables {
         for sql in analyze_statements(&facts, table, histograms) {
             ANALYZE_TIMEOUT.query(ERROR_MESSAGE, analyze(&mut target, &sql)).await?;
@@ -73,10 +73,10 @@ async fn analyze(target: &mut Conn, sql: &str) -> mysql_async::Result<()> {
 }
 
 async fn read_histograms(source: &mut Conn) -> mysql_async::Result<BTreeMap<TableName, Histograms>> {
-    let (facts, mut tables) = (ServerFacts::read(source).await?, BTreeMap::<_, Histograms>::new());
-    let sql = match facts.is_mariadb {
+    let (facts, mut tables) = (ServerInfo::read(source).await?, BTreeMap::<_, Histograms>::new());
+    let sql = match facts.is_mariadb() {
         true => MARIADB_HISTOGRAMS_SQL,
-        false if facts.is_mysql_since(&[8]) => MYSQL_HISTOGRAMS_SQL,
+        false if facts.is_mysql_since([8]) => MYSQL_HISTOGRAMS_SQL,
         false => return Ok(tables),
     };
     let rows: Vec<(String, String, String, u32)> = match source.query(sql).await {
@@ -93,15 +93,15 @@ async fn read_histograms(source: &mut Conn) -> mysql_async::Result<BTreeMap<Tabl
 }
 
 /// Returns the statements for one table. MySQL 5.7 has no histograms, and TiDB builds them without being asked.
-fn analyze_statements(target: &ServerFacts, table: &TableName, histograms: &Histograms) -> Vec<String> {
+fn analyze_statements(target: &ServerInfo, table: &TableName, histograms: &Histograms) -> Vec<String> {
     let mut statements = vec![format!("ANALYZE TABLE {table}")];
-    if target.is_mariadb && !histograms.is_empty() {
+    if target.is_mariadb() && !histograms.is_empty() {
         let columns: Vec<String> = histograms.keys().map(|column| quote_identifier(column)).collect();
         statements.push(format!(
             "ANALYZE TABLE {table} PERSISTENT FOR COLUMNS ({}) INDEXES ()",
             columns.join(", ")
         ));
-    } else if target.is_mysql_since(&[8]) {
+    } else if target.is_mysql_since([8]) {
         let mut by_size: BTreeMap<u32, Vec<String>> = BTreeMap::new();
         for (column, buckets) in histograms {
             by_size.entry(*buckets).or_default().push(quote_identifier(column));

@@ -3,10 +3,10 @@ use std::collections::BTreeSet;
 
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
-    pb::{CutoverCheck, CutoverCheckState},
+    error::Code,
 };
 use dm_worker_core::guards::{format_name_list, is_ignored};
-use dm_worker_db::{failure::Failure, source};
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo, source};
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 use tracing::warn;
@@ -18,7 +18,7 @@ use super::{
     privileges::{check_definers, hidden_on_source},
     problem::{IGNORE_ADVICE, ITEM, OBJECTS, abbreviate, to_failure},
     read::list_objects,
-    server::{ServerFacts, TARGET_TIMEOUT, connect_target},
+    server::{TARGET_TIMEOUT, connect_target},
     triggers::{Trigger, try_triggers},
 };
 use crate::accounts::review_accounts;
@@ -27,7 +27,7 @@ use crate::accounts::review_accounts;
 pub fn review_objects<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
-) -> BoxFuture<'a, Result<Vec<CutoverCheck>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
     Box::pin(async move {
         let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
         let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
@@ -38,14 +38,14 @@ pub fn review_objects<'a>(
                 0 => "the target lacks no view or stored program".to_owned(),
                 _ => format!("views and stored programs that are current or will be created: {count}"),
             };
-            lines.push(CutoverCheck::passed(OBJECTS, message));
+            lines.push(Problem::passed(OBJECTS, message));
         }
         if subtask.objects.contains(&ObjectGroup::Accounts) {
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
             lines.extend(review_accounts(source, subtask, &definers).await?);
         }
         for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
-            line.set_state(CutoverCheckState::CutoverCheckWarning);
+            line.tolerate();
         }
         Ok(lines)
     })
@@ -56,11 +56,13 @@ pub fn preview_objects<'a>(
     source: &'a mut Conn,
     target: &'a mut Conn,
     subtask: &'a SubtaskConfig,
-) -> BoxFuture<'a, Vec<Failure>> {
+) -> BoxFuture<'a, Vec<Problem>> {
     Box::pin(async move {
         match Box::pin(review_selected(source, target, subtask)).await {
-            Ok((_, problems)) => problems.iter().map(to_failure).collect(),
-            Err(failure) => vec![failure],
+            Ok((_, problems)) => {
+                problems.into_iter().map(|problem| problem.with_code(Code::ObjectNotMigrated)).collect()
+            }
+            Err(failure) => vec![Problem::from_failure(ITEM, &failure)],
         }
     })
 }
@@ -70,13 +72,17 @@ pub async fn preview_accounts(
     source: &SourceConfig,
     conn: &mut Conn,
     subtask: &SubtaskConfig,
-) -> Result<Vec<Failure>, Failure> {
+) -> Result<Vec<Problem>, Failure> {
     if !subtask.objects.contains(&ObjectGroup::Accounts) {
         return Ok(Vec::new());
     }
     let definers = SourceObjects::definers(conn, subtask).await?;
     let lines = review_accounts(source, subtask, &definers).await?;
-    Ok(lines.iter().filter(|line| line.is_blocker()).map(to_failure).collect())
+    Ok(lines
+        .into_iter()
+        .filter(Problem::is_blocker)
+        .map(|line| line.with_code(Code::ObjectNotMigrated))
+        .collect())
 }
 
 /// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
@@ -93,7 +99,7 @@ pub fn prepare_switch<'a>(
         let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
         let mut triggers: Vec<Trigger> =
             comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
-        if is_ignored(subtask, ITEM) || !problems.iter().any(CutoverCheck::is_blocker) {
+        if is_ignored(subtask, ITEM) || !problems.iter().any(Problem::is_blocker) {
             let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
             problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
         }
@@ -112,7 +118,7 @@ async fn review_selected(
     source: &mut Conn,
     target: &mut Conn,
     subtask: &SubtaskConfig,
-) -> Result<(usize, Vec<CutoverCheck>), Failure> {
+) -> Result<(usize, Vec<Problem>), Failure> {
     if subtask.objects.is_empty() {
         return Ok((0, Vec::new()));
     }
@@ -133,14 +139,14 @@ async fn review_unselected(
     source: &mut Conn,
     target: &mut Conn,
     subtask: &SubtaskConfig,
-) -> Result<Vec<CutoverCheck>, Failure> {
+) -> Result<Vec<Problem>, Failure> {
     let mut groups = &BTreeSet::from(ObjectGroup::ALL) - &subtask.objects;
     groups.remove(&ObjectGroup::Accounts);
     if groups.is_empty() {
         return Ok(Vec::new());
     }
     let objects = Box::pin(SourceObjects::list(source, subtask, &groups)).await?;
-    let facts = TARGET_TIMEOUT.query(TARGET_ERROR, ServerFacts::read(target)).await?;
+    let facts = TARGET_TIMEOUT.query(TARGET_ERROR, ServerInfo::read(target)).await?;
     let schemas = objects.target_schemas(&facts);
     let existing = TARGET_TIMEOUT.query(TARGET_ERROR, list_objects(target, &groups, &schemas)).await?;
     let existing: BTreeSet<ObjectKey> = existing.into_iter().map(|object| object.key).collect();
@@ -152,7 +158,7 @@ async fn review_unselected(
         let lacking = (!names.is_empty()).then(|| missing_group(group, &names, &facts));
         for mut line in lacking.into_iter().chain(hidden_on_source(&objects.facts, &objects.routes, group)) {
             if group != ObjectGroup::Triggers {
-                line.set_state(CutoverCheckState::CutoverCheckWarning);
+                line.tolerate();
             }
             lines.push(line);
         }
@@ -160,9 +166,9 @@ async fn review_unselected(
     Ok(lines)
 }
 
-fn missing_group(group: ObjectGroup, names: &[String], target: &ServerFacts) -> CutoverCheck {
+fn missing_group(group: ObjectGroup, names: &[String], target: &ServerInfo) -> Problem {
     let name = group.as_str();
-    let mut advice = match target.grants.is_tidb() && group != ObjectGroup::Views {
+    let mut advice = match target.is_tidb() && group != ObjectGroup::Views {
         true => format!("TiDB runs no {name}, so the application must do their work."),
         false => {
             format!("Add `{name}` to `objects` in the task file, then run `stop-task` and `start-task`.")
@@ -171,9 +177,5 @@ fn missing_group(group: ObjectGroup, names: &[String], target: &ServerFacts) -> 
     if group == ObjectGroup::Triggers {
         advice = format!("{advice} To switch without them, {IGNORE_ADVICE}.");
     }
-    CutoverCheck::blocker(
-        OBJECTS,
-        format!("the target lacks these {name}: {}", format_name_list(names)),
-        advice,
-    )
+    Problem::blocker(OBJECTS, format!("the target lacks these {name}: {}", format_name_list(names)), advice)
 }

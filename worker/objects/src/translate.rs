@@ -2,21 +2,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::{Query as _, query_until_error};
-use dm_proto::pb::CutoverCheck;
 use dm_schema::{
     charset::{charset_of_collation, normalise_charset},
     collation::KnownCollations,
     lex::resolve_executable_comments,
     quote_string,
 };
-use dm_worker_db::catalog;
+use dm_worker_db::{catalog, problem::Problem, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
     definition::{Definition, ObjectKey, ObjectKind},
     problem::OBJECTS,
     routes::Routes,
-    server::ServerFacts,
 };
 
 /// Without one of these modes of MariaDB, a program can be valid but have other results.
@@ -26,8 +24,8 @@ const WRONG_VALUE_FOR_VARIABLE: u16 = 1231;
 /// What the target supports.
 pub struct Translator<'a> {
     routes: &'a Routes,
-    source: &'a ServerFacts,
-    target: &'a ServerFacts,
+    source: &'a ServerInfo,
+    target: &'a ServerInfo,
     unknown_modes: BTreeSet<String>,
     collations: KnownCollations,
     database_charsets: BTreeMap<String, String>,
@@ -38,11 +36,11 @@ impl<'a> Translator<'a> {
     pub async fn probe(
         conn: &mut Conn,
         routes: &'a Routes,
-        (source, target): (&'a ServerFacts, &'a ServerFacts),
+        (source, target): (&'a ServerInfo, &'a ServerInfo),
         modes: BTreeSet<String>,
     ) -> mysql_async::Result<Self> {
         let mut unknown_modes = BTreeSet::new();
-        for mode in modes.into_iter().filter(|_| !target.grants.is_tidb()).collect::<Vec<_>>() {
+        for mode in modes.into_iter().filter(|_| !target.is_tidb()).collect::<Vec<_>>() {
             let request = [format!("SET sql_mode = {}", quote_string(&mode)), "SET sql_mode = 0".to_owned()];
             match query_until_error(conn, &request).await?.pop() {
                 Some(Err(e)) if e.code == WRONG_VALUE_FOR_VARIABLE => unknown_modes.extend([mode]),
@@ -50,11 +48,11 @@ impl<'a> Translator<'a> {
                 _ => {}
             }
         }
-        if source.is_mariadb != target.is_mariadb {
+        if source.is_mariadb() != target.is_mariadb() {
             // The families expand this mode differently, and a definition lists its parts anyway.
             unknown_modes.insert("ANSI".to_owned());
         }
-        let collations: Vec<String> = match target.is_mariadb {
+        let collations: Vec<String> = match target.is_mariadb() {
             true => catalog::list_collations(conn).await?.into_iter().map(|(_, name)| name).collect(),
             false => conn.query("SELECT COLLATION_NAME FROM information_schema.COLLATIONS").await?,
         };
@@ -75,7 +73,7 @@ impl<'a> Translator<'a> {
         let mut wanted = Definition { key: key.clone(), ..original.clone() };
         if key.kind == ObjectKind::View {
             wanted.body = self.routes.route_view(original, routed_schema);
-        } else if self.target.grants.is_tidb() {
+        } else if self.target.is_tidb() {
             return Err("TiDB runs no stored programs".to_owned());
         } else if let Some(name) = self.routes.misdirected_name(original, routed_schema) {
             return Err(format!("its body names {name}, which a route renames or moves"));
@@ -85,13 +83,14 @@ impl<'a> Translator<'a> {
         }
         let (lost, kept): (Vec<&str>, Vec<&str>) =
             original.settings.modes().partition(|mode| self.unknown_modes.contains(*mode));
-        if let Some(mode) = lost.iter().find(|mode| self.source.is_mariadb && ESSENTIAL_MODES.contains(mode))
+        if let Some(mode) =
+            lost.iter().find(|mode| self.source.is_mariadb() && ESSENTIAL_MODES.contains(mode))
         {
             return Err(format!("it depends on the sql_mode {mode}, which the target lacks"));
         }
         wanted.settings.sql_mode = kept.join(",");
         self.replace_collations(&mut wanted);
-        if self.target.is_mariadb && !self.source.is_mariadb {
+        if self.target.is_mariadb() && !self.source.is_mariadb() {
             // MariaDB would execute a comment that the source ignores.
             let resolved = resolve_executable_comments(&wanted.body, wanted.settings.lexer_mode(), false);
             wanted.body = resolved.map_err(|error| error.to_string())?.into_owned();
@@ -123,7 +122,7 @@ impl<'a> Translator<'a> {
     }
 
     /// Returns warnings about a stored program that may behave differently although its text is the same.
-    pub fn caveats(&self, original: &Definition, key: &ObjectKey) -> Vec<CutoverCheck> {
+    pub fn caveats(&self, original: &Definition, key: &ObjectKey) -> Vec<Problem> {
         let mut warnings = Vec::new();
         if key.kind == ObjectKind::View {
             return warnings;
@@ -131,7 +130,7 @@ impl<'a> Translator<'a> {
         if let Some(table) = self.routes.excluded_table(original) {
             let message = format!("{key} may use {table}, which the task does not migrate");
             let advice = "Add the table to the task's `block-allow-list`, or create it on the target.";
-            warnings.push(CutoverCheck::warning(OBJECTS, message, advice));
+            warnings.push(Problem::warning(OBJECTS, message, advice));
         }
         let before = charset_of_collation(&original.database_collation).map(normalise_charset);
         let after = self.database_charsets.get(&key.name.schema).map(|charset| normalise_charset(charset));
@@ -141,7 +140,7 @@ impl<'a> Translator<'a> {
             );
             let advice =
                 "If that matters, declare its parameters and variables with CHARACTER SET on the source.";
-            warnings.push(CutoverCheck::warning(OBJECTS, message, advice));
+            warnings.push(Problem::warning(OBJECTS, message, advice));
         }
         warnings
     }

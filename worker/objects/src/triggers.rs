@@ -2,11 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::Query as _;
-use dm_proto::{
-    config::{ObjectGroup, SubtaskConfig},
-    pb::CutoverCheck,
-};
+use dm_proto::config::{ObjectGroup, SubtaskConfig};
 use dm_schema::TableName;
+use dm_worker_db::problem::Problem;
 use mysql_async::{Conn, Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -57,7 +55,7 @@ pub(super) async fn try_triggers(
     target: &mut Conn,
     subtask: &SubtaskConfig,
     triggers: &mut Vec<Trigger>,
-) -> Result<Vec<CutoverCheck>> {
+) -> Result<Vec<Problem>> {
     let name = format!("trigger_trial_{:016x}", xxh3_64(subtask.task.as_bytes()));
     let scratch = TableName::new(&subtask.meta_schema, &name);
     // The guards would take DROP TRIGGER for a sign of a trigger that they have missed.

@@ -5,11 +5,7 @@ use std::{
 };
 
 use dm_dial::Query as _;
-use dm_proto::{
-    config::ObjectGroup,
-    error::Code,
-    pb::{CutoverCheck, CutoverCheckState},
-};
+use dm_proto::{config::ObjectGroup, error::Code};
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement, SkipReason, StoredObject},
@@ -23,6 +19,8 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
+    problem::{Impact, Problem},
+    server::ServerInfo,
     source::{self, read_binlog_status},
 };
 use futures::future::BoxFuture;
@@ -36,7 +34,7 @@ use super::{
     definition::{ObjectKey, ObjectKind},
     problem::{ITEM, OBJECTS, abbreviate, from_failure, to_failure},
     records::{Record, delete_record, read_records},
-    server::{SOURCE_TIMEOUT, ServerFacts, TARGET_TIMEOUT, connect_target},
+    server::{SOURCE_TIMEOUT, TARGET_TIMEOUT, connect_target},
 };
 
 /// Catches what the binlog does not show, such as a change on the target.
@@ -88,7 +86,7 @@ pub fn keep_objects_current(context: &SubtaskContext) -> BoxFuture<'_, ()> {
                     report(context, &known);
                 }
             }
-            let interval = match (known.iter().any(CutoverCheck::is_blocker), known.is_empty()) {
+            let interval = match (known.iter().any(Problem::is_blocker), known.is_empty()) {
                 (true, _) => (began.elapsed() * RETRY_BACKOFF).clamp(RETRY_INTERVAL, MAX_RETRY_INTERVAL),
                 (false, false) => MAX_RETRY_INTERVAL,
                 (false, true) => REFRESH_INTERVAL,
@@ -102,10 +100,7 @@ pub fn keep_objects_current(context: &SubtaskContext) -> BoxFuture<'_, ()> {
 
 /// Updates the target. The source's catalog is ahead of the stream, so a new problem counts only if it is still
 /// there when the stream has caught up: a view may need a column that the target does not have yet.
-async fn update_and_confirm(
-    context: &SubtaskContext,
-    known: &[CutoverCheck],
-) -> Result<Vec<CutoverCheck>, Failure> {
+async fn update_and_confirm(context: &SubtaskContext, known: &[Problem]) -> Result<Vec<Problem>, Failure> {
     let problems = Box::pin(update_target(context)).await?;
     if problems.iter().all(|problem| known.contains(problem)) {
         return Ok(problems);
@@ -128,7 +123,7 @@ async fn update_and_confirm(
 }
 
 /// Updates the target once, and returns the problems. Fails only if a server is unreachable.
-async fn update_target(context: &SubtaskContext) -> Result<Vec<CutoverCheck>, Failure> {
+async fn update_target(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
     let updating = async {
         // The stream can hold this lock while it waits for other sources, which need the target's lock.
         let _names = context.status.guards.objects.names.lock().await;
@@ -140,9 +135,7 @@ async fn update_target(context: &SubtaskContext) -> Result<Vec<CutoverCheck>, Fa
         }
         let (_, mut problems) = Box::pin(writer.reconcile(&live_groups(context))).await?;
         // The user's substitute for an object needs no further action.
-        problems.retain(|p| {
-            p.is_blocker() || (p.state() == CutoverCheckState::CutoverCheckWarning && p.name != OBJECTS)
-        });
+        problems.retain(|p| p.is_blocker() || (p.impact == Impact::Warning && p.name != OBJECTS));
         Ok(problems)
     };
     match updating.await {
@@ -151,7 +144,7 @@ async fn update_target(context: &SubtaskContext) -> Result<Vec<CutoverCheck>, Fa
     }
 }
 
-fn report(context: &SubtaskContext, problems: &[CutoverCheck]) {
+fn report(context: &SubtaskContext, problems: &[Problem]) {
     let shown = if is_ignored(&context.subtask, ITEM) { Vec::new() } else { abbreviate(problems.to_vec()) };
     context.status.set_findings(ITEM, &Vec::from_iter(shown.iter().map(to_failure)));
 }
@@ -199,7 +192,7 @@ pub fn release_names<'context: 'a, 'a>(
         }
         let mut target = connect_target(subtask).await?;
         let dropping = async {
-            let facts = ServerFacts::read(&mut target).await?;
+            let facts = ServerInfo::read(&mut target).await?;
             for key in obstacles(&records, &subtask.source_id, &names, |name| facts.stored_name(name)) {
                 drop_object(&mut target, key).await?;
                 delete_record(&mut target, subtask, key).await?;

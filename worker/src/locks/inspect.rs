@@ -8,7 +8,7 @@ use dm_proto::{config::TaskConfig, pb::LockWait};
 use dm_schema::quote_string;
 use dm_target::{ConnectionActivity, PendingRequest, source_ddl_lock_name};
 use dm_worker_core::{desired::DesiredSubtask, target_server};
-use dm_worker_db::{connection::QueryTimeout, failure::Failure, privileges::Grants};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 use tracing::debug;
 
@@ -183,7 +183,7 @@ impl Inspection {
 
 /// Explains what makes the target show the holder of a lock.
 async fn visibility_advice(conn: &mut Conn, is_row_lock: bool) -> mysql_async::Result<String> {
-    let grants = Grants::read(conn).await?;
+    let grants = ServerInfo::read(conn).await?.grants;
     let settings = query_if_allowed::<(String, bool)>(conn, "SELECT VERSION(), @@performance_schema").await?;
     let (version, has_schema) = settings.and_then(|mut rows| rows.pop()).unwrap_or_default();
     let (is_mariadb, is_mysql_57) = (version.contains("MariaDB"), version.starts_with("5.7"));

@@ -9,7 +9,10 @@ use dm_worker_core::{
     metrics::SourceRelayMetrics,
     stream::{BinlogFeed, BinlogReader},
 };
-use dm_worker_db::source::{self, SourceIdentity, binlog_failure, connect_binlog};
+use dm_worker_db::{
+    server::ServerInfo,
+    source::{self, binlog_failure, connect_binlog},
+};
 use tracing::{info, warn};
 
 use super::{
@@ -42,7 +45,7 @@ impl RelayActor {
     ) -> Result<std::convert::Infallible, Interruption> {
         let metrics = self.process.metrics.relay.for_source(&self.source_id);
         let mut conn = source::connect(source).await?;
-        let identity = SourceIdentity::read(&mut conn).await?;
+        let identity = ServerInfo::of_source(&mut conn).await?;
         // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
         let writer = self.reuse_or_open_writer(source, &identity, &metrics).await?;
@@ -81,7 +84,7 @@ impl RelayActor {
     async fn reuse_or_open_writer(
         &mut self,
         source: &SourceConfig,
-        identity: &SourceIdentity,
+        identity: &ServerInfo,
         metrics: &Arc<SourceRelayMetrics>,
     ) -> Result<SharedWriter, Interruption> {
         let server = identity.unique_id();
@@ -197,7 +200,7 @@ async fn verify_continuity(
 
 /// Returns the part of a relay log subdirectory's name that identifies the server, as in DM: `server_uuid` on
 /// MySQL, and `<gtid_domain_id>-<server_id>` on MariaDB, which has no UUID.
-fn subdirectory_uuid(identity: &SourceIdentity) -> String {
+fn subdirectory_uuid(identity: &ServerInfo) -> String {
     match identity.flavor {
         Flavor::MySql => identity.variable("server_uuid").to_owned(),
         Flavor::MariaDb => format!("{}-{}", identity.variable("gtid_domain_id"), identity.server_id),

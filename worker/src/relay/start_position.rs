@@ -11,7 +11,8 @@ use dm_worker_core::{context::Process, status::NeededBinlog};
 use dm_worker_db::{
     connection::QueryTimeout,
     failure::Failure,
-    source::{SourceCatalog, SourceIdentity, connect_binlog, effective_start, next_event},
+    server::ServerInfo,
+    source::{SourceCatalog, connect_binlog, effective_start, next_event},
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -28,7 +29,7 @@ pub async fn choose_start_position(
     process: &Process,
     source_id: &str,
     source: &Arc<SourceConfig>,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
 ) -> Result<StartAt, Interruption> {
     let server = identity.unique_id();
     let mut files = Vec::new();
@@ -94,7 +95,7 @@ async fn collect_needed_binlogs(process: &Process, source_id: &str) -> Vec<Neede
 
 /// Returns the binlog file in which the source starts a stream from `at`, or `None` after an error or
 /// timeout.
-async fn find_start_file(source: &SourceConfig, identity: &SourceIdentity, at: StartAt) -> Option<String> {
+async fn find_start_file(source: &SourceConfig, identity: &ServerInfo, at: StartAt) -> Option<String> {
     let lookup = async {
         let mut client = connect_binlog(source, identity, at).await?;
         let first = next_event(&mut client).await?;

@@ -22,7 +22,8 @@ use dm_worker_core::{
 use dm_worker_db::{
     connection::SharedConnection,
     failure::Failure,
-    source::{self, SourceIdentity, check_start_time_allowed},
+    server::ServerInfo,
+    source::{self, check_start_time_allowed},
 };
 use dm_worker_diff::LoadedSubtask;
 use dm_worker_load::{LoadUnit, dump};
@@ -196,13 +197,13 @@ impl Attempt {
         Ok(Arc::new(profile))
     }
 
-    async fn read_source_identity(&self, source: &SourceConfig) -> Result<SourceIdentity, Failure> {
+    async fn read_source_identity(&self, source: &SourceConfig) -> Result<ServerInfo, Failure> {
         #[cfg(feature = "simulation")]
         if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
             return Ok((simulated.identity)(&self.source_id));
         }
         let mut conn = source::connect(source).await?;
-        let identity = SourceIdentity::read(&mut conn).await?;
+        let identity = ServerInfo::of_source(&mut conn).await?;
         // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
         Ok(identity)

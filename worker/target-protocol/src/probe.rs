@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dm_dial::ServerIdentity;
+use dm_dial::{Product, ServerIdentity};
 use mysql_async::{Row, prelude::FromRow};
 
 use crate::error::{Recovery, TargetError};
@@ -159,10 +159,10 @@ impl Probe {
     async fn query_features(&mut self) -> Result<(Profile, bool), TargetError> {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
-            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'log_bin', {}, \
+            "SHOW VARIABLES WHERE Variable_name IN ({}, 'local_infile', 'log_bin', {}, \
              'binlog_transaction_dependency_tracking', 'binlog_transaction_dependency_history_size', \
-             'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', \
-             'tidb_txn_mode'{names})",
+             'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp'{names})",
+            Product::VARIABLES,
             ServerIdentity::VARIABLES
         );
         let queries = [
@@ -178,7 +178,7 @@ impl Probe {
         let variables: BTreeMap<String, String> = convert_rows(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
-        let tidb = variables.contains_key("tidb_txn_mode");
+        let tidb = Product::from_variables(value) == Product::TiDb;
         let mut profile = Profile {
             version: value("version").to_owned(),
             server: ServerIdentity::from_variables(value),

@@ -19,7 +19,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{
@@ -129,14 +129,14 @@ fn server_uuid(source: &str) -> String {
 }
 
 /// Returns the server identity that the product derives from the source's system variables.
-pub fn identity(source: &str) -> SourceIdentity {
+pub fn identity(source: &str) -> ServerInfo {
     let variables = [
         ("version", "9.7.0"),
         ("server_id", "1"),
         ("gtid_mode", "ON"),
         ("server_uuid", &server_uuid(source)),
     ];
-    SourceIdentity::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
+    ServerInfo::from_variables(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
 }
 
 fn txn(source: &str, n: u64) -> TxnId {

@@ -28,7 +28,7 @@ use dm_worker_core::{
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 use tokio::time::{Instant, timeout_at};
@@ -128,7 +128,7 @@ async fn try_definitions(
     if missing.is_empty() {
         return Ok(());
     }
-    let dialect = translation::definition_dialect(SourceIdentity::read(source).await?.flavor, profile);
+    let dialect = translation::definition_dialect(ServerInfo::of_source(source).await?.flavor, profile);
     // A third of the time is kept for the target.
     let read_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 2 / 3;
     let groups = read_definitions(missing, &dialect, (source, cache), read_end, report).await?;

@@ -45,7 +45,7 @@ impl Findings {
         if let Some(subtask) = subtask {
             ignored::apply_ignored_items(&subtask.ignore_checks, &mut items);
         }
-        for item in items.into_list() {
+        for item in items.into_response().items {
             let severity = match item.state() {
                 CheckState::Success => continue,
                 CheckState::Failure if subtask.is_some() => Severity::Critical,

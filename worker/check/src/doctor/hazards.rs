@@ -4,7 +4,7 @@ use dm_proto::{
     pb::{Finding, Severity},
 };
 use dm_worker_core::target_server;
-use dm_worker_db::{failure::Failure, source};
+use dm_worker_db::{failure::Failure, server::ServerInfo, source};
 
 use super::findings::{Findings, finding_kind};
 use crate::{CheckItems, hazards, other_objects};
@@ -21,8 +21,17 @@ pub async fn diagnose_hazards(
     }
     let (mut source, mut target) =
         tokio::try_join!(source::connect(config), target_server::connect(subtask))?;
+    let (source_info, target_info) =
+        tokio::try_join!(ServerInfo::of_source(&mut source), ServerInfo::of_target(&mut target))?;
     let mut items = CheckItems::default();
-    hazards::check_hazards(subtask, true, &mut source, Some(&mut target), &mut items).await;
+    hazards::check_hazards(
+        subtask,
+        true,
+        (&mut source, &source_info),
+        Some((&mut target, &target_info)),
+        &mut items,
+    )
+    .await;
     findings.add_items(items, Some(subtask));
     for finding in &mut findings.list {
         let Finding { task, source, kind, .. } = finding;

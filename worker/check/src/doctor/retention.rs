@@ -6,10 +6,14 @@ use dm_proto::{
 };
 use dm_worker_db::{
     failure::{Failure, from_mysql},
-    source::{self, SourceIdentity, binlog_file_create_time, check_binlog_available},
+    server::ServerInfo,
+    source::{self, binlog_file_create_time, check_binlog_available},
 };
 
-use super::{findings::Findings, server::ServerSettings};
+use super::{
+    findings::Findings,
+    server::{binlog_expiry, read_clock},
+};
 
 const HOUR: u64 = 3600;
 /// With less retention left, the operator must act immediately.
@@ -35,8 +39,8 @@ pub fn format_duration(seconds: u64) -> String {
 }
 
 /// Warns if the source's binlog expiry is short, regardless of the state of its tasks.
-pub fn diagnose_binlog_expiry(server: &ServerSettings, findings: &mut Findings) {
-    if let Some(expiry) = server.binlog_expiry().filter(|expiry| *expiry < MIN_RETENTION_SECS) {
+pub fn diagnose_binlog_expiry(server: &ServerInfo, findings: &mut Findings) {
+    if let Some(expiry) = binlog_expiry(server).filter(|expiry| *expiry < MIN_RETENTION_SECS) {
         let advice = format!(
             "A task that is paused for longer must copy its tables again. To allow more time, {RAISE_RETENTION_ADVICE}."
         );
@@ -61,12 +65,12 @@ pub async fn diagnose_retention(
     findings: &mut Findings,
 ) -> Result<(), Failure> {
     let mut conn = source::connect(source).await?;
-    let identity = SourceIdentity::read(&mut conn).await?;
+    let identity = ServerInfo::of_source(&mut conn).await?;
     if !identity.is_on("log_bin") {
         // A separate finding reports a disabled binlog.
         return Ok(());
     }
-    let server = ServerSettings::read(&mut conn, Scope::Upstream).await?;
+    let now = read_clock(&mut conn, Scope::Upstream).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
     let files = source::list_binlog_files(&mut conn).await.map_err(failed)?;
     let files: Vec<String> = files.into_iter().map(|(name, _)| name).collect();
@@ -75,15 +79,15 @@ pub async fn diagnose_retention(
     for (task, position) in behind {
         let subject = format!("task {task} on {}", findings.object);
         let at = files.iter().position(|file| Some(file) == position.file.as_ref());
-        let mut finding = match (at, server.binlog_expiry()) {
+        let mut finding = match (at, binlog_expiry(&identity)) {
             (Some(_), None) => continue,
             (Some(at), Some(expiry)) => {
                 // The last write to a file happened when the next file was created.
                 let closed = match files.get(at + 1) {
                     Some(next) => binlog_file_create_time(source, &identity, next).await?,
-                    None => server.now,
+                    None => now,
                 };
-                expiry_finding(&subject, (closed + expiry).saturating_sub(server.now))
+                expiry_finding(&subject, (closed + expiry).saturating_sub(now))
             }
             (None, _) => match purged_binlog_finding(source, &identity, position, &subject).await? {
                 Some(finding) => finding,
@@ -127,7 +131,7 @@ fn expiry_finding(subject: &str, seconds_left: u64) -> Finding {
 /// decide this, because a GTID position can also be served from other files or by another server.
 async fn purged_binlog_finding(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     position: &StartPosition,
     subject: &str,
 ) -> Result<Option<Finding>, Failure> {

@@ -6,12 +6,12 @@ use dm_proto::{
     pb::Severity,
     worker::ExaminedTask,
 };
-use dm_worker_db::{failure::Failure, source::SourceIdentity};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{
     findings::Findings,
     retention::{self, reads_binlog},
-    server::ServerSettings,
+    server::{binlog_expiry, describe_version, diagnose_server},
     tables,
 };
 use crate::{AUXILIARY_CONNECTIONS, CheckItems, dump_lock, source, source_connections_needed};
@@ -27,7 +27,7 @@ pub async fn diagnose_source(
     // The requirements for the source depend on each task's mode and rules.
     for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
         let (mut items, subtask) = (CheckItems::default(), task.map(|(_, subtask)| subtask));
-        conn = source::check_source(config, subtask, &mut items).await.map(|(conn, _)| conn);
+        conn = source::check_source(config, subtask, &mut items).await;
         // A started task either has its snapshot already or needs none.
         items.list_mut().retain(|item| item.name != dump_lock::ITEM);
         findings.add_items(items, subtask);
@@ -35,25 +35,25 @@ pub async fn diagnose_source(
             break;
         }
     }
-    let Some(mut conn) = conn else { return Ok(()) };
-    let identity = SourceIdentity::read(&mut conn).await?;
-    let server = ServerSettings::read(&mut conn, Scope::Upstream).await?;
-    let kept = server
-        .binlog_expiry()
+    let Some((mut conn, server)) = conn else { return Ok(()) };
+
+    let kept = binlog_expiry(&server)
         .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::format_duration(s)));
     let (host, port) = (&config.from.host, config.from.port);
-    findings.description =
-        Some(format!("{} at {host}:{port}: {}, its binlog {kept}", findings.object, server.version()));
+    findings.description = Some(format!(
+        "{} at {host}:{port}: {}, its binlog {kept}",
+        findings.object,
+        describe_version(&server)
+    ));
     let needs = |(task, subtask): &(&ExaminedTask, SubtaskConfig)| {
         if task.copies { source_connections_needed(subtask) } else { AUXILIARY_CONNECTIONS }
     };
-    server
-        .diagnose(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
+    diagnose_server(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
         .await?;
     let following: Vec<&SubtaskConfig> =
         tasks.iter().map(|(_, subtask)| subtask).filter(|s| reads_binlog(s)).collect();
-    if identity.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
-        diagnose_binlog_settings(config, &identity, &server, findings);
+    if server.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
+        diagnose_binlog_settings(config, &server, findings);
         retention::diagnose_binlog_expiry(&server, findings);
     }
     tables::diagnose_tables(&mut conn, &following, findings).await?;
@@ -64,14 +64,9 @@ pub async fn diagnose_source(
 
 /// Warns about settings that make a failover or a crash of the source unsafe: no GTIDs, `sync_binlog` and
 /// `innodb_flush_log_at_trx_commit`.
-fn diagnose_binlog_settings(
-    config: &SourceConfig,
-    identity: &SourceIdentity,
-    server: &ServerSettings,
-    findings: &mut Findings,
-) {
-    if !identity.uses_gtids(config) && !config.enable_gtid {
-        let setting = if identity.flavor == Flavor::MariaDb { "gtid_strict_mode" } else { "gtid_mode" };
+fn diagnose_binlog_settings(config: &SourceConfig, server: &ServerInfo, findings: &mut Findings) {
+    if !server.uses_gtids(config) && !config.enable_gtid {
+        let setting = if server.flavor == Flavor::MariaDb { "gtid_strict_mode" } else { "gtid_mode" };
         findings.add(
             Severity::Warning,
             "gtid-off",

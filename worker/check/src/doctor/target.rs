@@ -12,7 +12,10 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{findings::Findings, server::ServerSettings};
+use super::{
+    findings::Findings,
+    server::{describe_version, diagnose_server},
+};
 use crate::{CheckItems, target, target_connections_needed};
 
 /// Repeats the pre-checks of the target, and adds findings about its settings. Returns the position in the
@@ -24,17 +27,16 @@ pub async fn diagnose_target(
     let mut items = CheckItems::default();
     let conn = target::check_target(subtask, &mut items).await;
     findings.add_items(items, Some(subtask));
-    let Some(mut conn) = conn else { return Ok(None) };
-    let server = ServerSettings::read(&mut conn, Scope::Downstream).await?;
-    findings.description = Some(format!("{}: {}", findings.object, server.version()));
-    server
-        .diagnose(
-            &mut conn,
-            (&subtask.target, Scope::Downstream),
-            target_connections_needed(subtask),
-            findings,
-        )
-        .await?;
+    let Some((mut conn, server)) = conn else { return Ok(None) };
+
+    findings.description = Some(format!("{}: {}", findings.object, describe_version(&server)));
+    diagnose_server(
+        &mut conn,
+        (&subtask.target, Scope::Downstream),
+        target_connections_needed(subtask),
+        findings,
+    )
+    .await?;
     if let Some(value) = server.non_durable_value("innodb_flush_log_at_trx_commit") {
         findings.add(
             Severity::Warning,

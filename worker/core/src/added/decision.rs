@@ -10,7 +10,8 @@ use dm_target::ExecutedSet;
 use dm_worker_db::{
     catalog::{self, Occupancy},
     failure::{Failure, from_mysql},
-    source::{SourceIdentity, read_binlog_status},
+    server::ServerInfo,
+    source::read_binlog_status,
 };
 use mysql_async::Conn;
 
@@ -117,7 +118,7 @@ impl RuleChangeCheck<'_> {
         if can_load && self.previous.resumable_load_rules == Some(load_rules_text(self.subtask)) {
             return Ok(load);
         }
-        let identity = SourceIdentity::read(source).await?;
+        let identity = ServerInfo::of_source(source).await?;
         let candidates = LoadCandidates::new(&rules, &added.tables)?;
         let mut obstacle = None;
         // A `full` task does not replicate, so the binlog cannot supply the rows.
@@ -175,7 +176,7 @@ impl RuleChangeCheck<'_> {
     async fn scan_unread_ddl(
         &self,
         source: &mut Conn,
-        identity: &SourceIdentity,
+        identity: &ServerInfo,
         candidates: &LoadCandidates<'_>,
         added: &mut TableChanges,
     ) -> Result<Option<Obstacle>, Failure> {

@@ -14,7 +14,7 @@ use dm_worker_db::{
     catalog::{self, Occupancy},
     connection::QueryTimeout,
     failure::{Failure, from_mysql},
-    source::SourceIdentity,
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 
@@ -129,7 +129,7 @@ impl<'a> LoadCandidates<'a> {
     pub async fn foreign_key_obstacle(
         &self,
         source: &mut Conn,
-        identity: &SourceIdentity,
+        identity: &ServerInfo,
         subtask: &SubtaskConfig,
     ) -> Result<Option<Obstacle>, Failure> {
         let checked = foreign_key_checks(subtask);

@@ -2,13 +2,16 @@
 //! replica that was restored from a dump without them.
 use dm_binlog::{GtidSet, MySqlGtidSet};
 use dm_target::ExecutedSet;
-use dm_worker_db::source::{SourceGtids, SourceIdentity, gtid_domain};
+use dm_worker_db::{
+    server::ServerInfo,
+    source::{SourceGtids, gtid_domain},
+};
 
 /// Returns whether the `missing` GTIDs all precede the task's `start`, and the source otherwise continues the
 /// `applied` history. The source must not be able to assign a missing GTID to a new transaction, which the
 /// task would skip.
 pub fn lacks_only_earlier_gtids(
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     source: &SourceGtids,
     applied: &ExecutedSet,
     start: &GtidSet,
@@ -81,7 +84,7 @@ mod tests {
     #[test]
     fn only_a_server_that_continues_the_history_is_accepted() {
         let set = |text: &str| GtidSet::parse(Flavor::MySql, &expand(text)).unwrap();
-        let identity = SourceIdentity::from_variables([("server_uuid".to_owned(), expand("C"))]);
+        let identity = ServerInfo::from_variables([("server_uuid".to_owned(), expand("C"))]);
         for (start, applied, executed, is_accepted) in [
             ("A:1-5", "A:1-9", "A:6-9", true),
             ("A:1-5", "A:1-5", "A:6-9", true),

@@ -6,7 +6,8 @@ use dm_schema::ddl::DdlStatement;
 use dm_target::{ExecutedSet, ResumePoint, TxnId};
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceIdentity, connect_binlog, corrupt_event_failure, next_event},
+    server::ServerInfo,
+    source::{connect_binlog, corrupt_event_failure, next_event},
 };
 
 use crate::transaction::{
@@ -22,7 +23,7 @@ use crate::transaction::{
 /// there.
 pub async fn scan_unapplied_ddl(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     executed: &ExecutedSet,
     until: &BinlogPosition,
     mut visit: impl FnMut(&[DdlStatement], Option<u32>),

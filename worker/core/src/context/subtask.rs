@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_target::Profile;
-use dm_worker_db::{connection::SharedConnection, source::SourceIdentity};
+use dm_worker_db::{connection::SharedConnection, server::ServerInfo};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +24,7 @@ pub struct SubtaskContext {
     pub source: Arc<SourceConfig>,
     pub subtask: Arc<SubtaskConfig>,
     /// The server behind the source's address, as seen at the beginning of the attempt.
-    pub identity: SourceIdentity,
+    pub identity: ServerInfo,
     /// The target's features, as detected at the start of the attempt.
     pub profile: Arc<Profile>,
     /// The shared connection for queries on the target.

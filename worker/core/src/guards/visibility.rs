@@ -23,13 +23,6 @@ pub const MAX_ADVISED_GRANTS: usize = 50;
 /// Represents any name that neither a filter nor a grant mentions.
 const ANY_NAME: &str = "\u{1}";
 
-/// Reads the privileges of the connected account. `scope` names the server in an error.
-pub async fn read_grants(conn: &mut impl BatchQuery, scope: Scope) -> Result<Grants, Failure> {
-    Grants::read(conn).await.map_err(|e| {
-        from_mysql(&e, scope, format!("cannot read the grants of the account on the {}", server_role(scope)))
-    })
-}
-
 /// Returns the databases of the source that the account can see.
 pub async fn read_schemas(source: &mut impl BatchQuery) -> Result<Vec<String>, Failure> {
     let schemas = catalog::list_visible_databases(source).await;

@@ -9,6 +9,7 @@ use dm_target::Feature;
 use dm_worker_db::{
     connection::SharedConnection,
     failure::{Failure, RetryPolicy},
+    server::ServerInfo,
     source::{self, read_binlog_status},
 };
 use tokio::time::{Instant, sleep};
@@ -20,7 +21,7 @@ use super::{
     damage,
     hazard::{Hazard, is_ignored},
     migrated::MigratedTables,
-    replica::ReplicaState,
+    replica::unlogged_changes,
     timeout::{with_guard_timeout, with_timeout},
     visibility,
 };
@@ -83,8 +84,7 @@ pub struct GuardWatch<'a> {
     /// The unit applies the binlog.
     streams: bool,
     target: SharedConnection,
-    /// Open only while the source could be a replica that does not log its updates.
-    replica_source: Option<SharedConnection>,
+
     counts: StatementCounts,
     rescan_until: Instant,
     scan: Option<Scan>,
@@ -99,13 +99,12 @@ pub struct GuardWatch<'a> {
 impl<'a> GuardWatch<'a> {
     /// Creates the guards for one unit. `streams` is true if the unit applies the binlog.
     pub fn new(context: &'a SubtaskContext, streams: bool) -> Result<Self, Failure> {
-        let watches_replica = streams && !is_ignored(&context.subtask, Hazard::UnloggedReplica.item());
         Ok(Self {
             context,
             rules: Rules::for_attempt(context)?,
             streams,
             target: context.target_connection.clone(),
-            replica_source: watches_replica.then(|| SharedConnection::new(context.source.from.clone())),
+
             counts: StatementCounts::default(),
             rescan_until: Instant::now(),
             scan: None,
@@ -272,12 +271,8 @@ impl<'a> GuardWatch<'a> {
 
     /// Fails if the source is applying replicated changes without writing them to its binlog.
     async fn poll_replica(&mut self) -> Result<(), GuardError> {
-        let Some(source) = &mut self.replica_source else { return Ok(()) };
-        let state = ReplicaState::read(source, &self.context.identity).await?;
-        if state == ReplicaState::LogsUpdates {
-            self.replica_source = None;
-        }
-        self.enforce_hazard(Hazard::UnloggedReplica, &state.offenders(), true).await
+        let source = ServerInfo::of_source(&mut source::connect(&self.context.source).await?).await?;
+        self.enforce_hazard(Hazard::UnloggedReplica, unlogged_changes(&source).as_slice(), true).await
     }
 
     /// Compares the foreign keys and checks the privileges again if the last result is stale and the backoff
@@ -366,8 +361,9 @@ impl<'a> GuardWatch<'a> {
         }
         let migrated = MigratedTables::read(source, &self.rules).await?;
         let schemas = visibility::read_schemas(source).await?;
-        let source_grants = visibility::read_grants(source, Scope::Upstream).await?;
-        let target_grants = visibility::read_grants(&mut self.target, Scope::Downstream).await?;
+        let source_grants = ServerInfo::of_source(source).await?.grants;
+        let target_grants =
+            ServerInfo::of_target(&mut crate::target_server::connect(subtask).await?).await?.grants;
         self.blind_to_triggers =
             migrated.tables.iter().any(|table| !target_grants.sees_triggers(&table.target));
         let mut findings = visibility::hidden_triggers_and_events(&target_grants, &migrated);

@@ -14,10 +14,7 @@ use dm_binlog::{
     position_after,
 };
 use dm_proto::{error::Code, worker::ErrorOperator};
-use dm_worker_db::{
-    failure::Failure,
-    source::{SourceIdentity, corrupt_event_failure},
-};
+use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
 
 use self::replace::Annotation;
 pub(crate) use super::statement::SourceSyntax;
@@ -80,7 +77,7 @@ impl Assembler {
     }
 
     /// Sets the server that wrote the binlog, which determines how statements are parsed.
-    pub fn set_source(&mut self, identity: &SourceIdentity) {
+    pub fn set_source(&mut self, identity: &ServerInfo) {
         self.author = SourceSyntax {
             mariadb: identity.flavor == Flavor::MariaDb,
             lower_case: identity.stores_lower_case_names(),

@@ -4,10 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dm_binlog::{BinlogPosition, Decoder, Event};
 use dm_replication::StartAt;
-use dm_worker_db::{
-    failure::Failure,
-    source::{SourceIdentity, corrupt_event_failure},
-};
+use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
 
 use super::{
     Transaction,
@@ -37,7 +34,7 @@ pub struct TransactionObserver {
 impl TransactionObserver {
     /// Creates an observer for a stream that starts `at`. It has its own spool quota, so that it cannot exhaust the
     /// sync unit's.
-    pub fn new(process: &Process, identity: &SourceIdentity, rules: Rules, at: &StartAt) -> Self {
+    pub fn new(process: &Process, identity: &ServerInfo, rules: Rules, at: &StartAt) -> Self {
         let (directory, limit) = (process.settings.data_dir.clone(), process.settings.spool_limit_bytes);
         let space =
             SpoolSpace::new(directory, limit, SPOOL_MEMORY_LIMIT_BYTES, Arc::default(), Arc::default());

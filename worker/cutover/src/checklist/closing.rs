@@ -1,13 +1,10 @@
 //! Decides which accounts, events and settings a switch changes, and describes that for the operator.
 use std::collections::BTreeSet;
 
-use dm_proto::{
-    config::ObjectGroup,
-    pb::{CutoverCheck, StopWrites},
-};
+use dm_proto::{config::ObjectGroup, pb::StopWrites};
 use dm_schema::TableName;
 use dm_worker_core::guards::format_name_list;
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, problem::Problem, server::Capability};
 use dm_worker_objects::accounts::{Account, Login, held_accounts};
 
 use super::{Checklist, Survey, survey::NEW_TABLE};
@@ -55,20 +52,23 @@ pub fn plan_closing(topology: &Topology, survey: &mut Survey) -> ServerPlan {
     let names = survey.logins.iter().flatten().map(|login| login.account.user.clone());
     survey.writers.named_users = users.contains("").then(|| names.collect());
     // A TiDB node lists only its own sessions.
-    survey.writers.users = if survey.is_tidb { BTreeSet::new() } else { users };
+    survey.writers.users = if survey.info.is_tidb() { BTreeSet::new() } else { users };
     let closes_server = survey.server.side == Side::Old
         && topology.options.stop_writes() == StopWrites::Accounts
         && survey.is_dedicated()
-        && survey.can_set_read_only()
-        && !survey.is_on("read_only");
+        && survey.info.can(Capability::SetReadOnly)
+        && !survey.info.is_on("read_only");
     let strictest =
-        if survey.setting("super_read_only").is_empty() { ReadOnly::Plain } else { ReadOnly::Super };
+        if survey.info.variable("super_read_only").is_empty() { ReadOnly::Plain } else { ReadOnly::Super };
     ServerPlan {
         unlock: lock.clone(),
         lock,
         events: survey.events.clone(),
         read_only: closes_server.then_some(strictest),
-        lax_settings: lax_settings(survey).into_iter().filter(|_| survey.can_set_durability()).collect(),
+        lax_settings: lax_settings(survey)
+            .into_iter()
+            .filter(|_| survey.info.can(Capability::SetDurability))
+            .collect(),
         ..ServerPlan::default()
     }
 }
@@ -77,8 +77,8 @@ pub fn plan_closing(topology: &Topology, survey: &mut Survey) -> ServerPlan {
 pub fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
     let values = DURABILITY_SETTINGS
         .iter()
-        .filter_map(|name| Some(((*name).to_owned(), survey.setting(name).parse().ok()?)));
-    values.filter(|(_, value)| *value != 1 && !survey.is_tidb).collect()
+        .filter_map(|name| Some(((*name).to_owned(), survey.info.variable(name).parse().ok()?)));
+    values.filter(|(_, value)| *value != 1 && !survey.info.is_tidb()).collect()
 }
 
 /// Adds to `changes` what opens a server of the new side: the counterparts of what the switch closes on the old side,
@@ -124,7 +124,7 @@ pub async fn plan_opening(
     }
     changes.events = survey.read_events(link).await?;
     changes.events.retain(|event| !event.enabled && events.contains(&event.name));
-    changes.read_only = (survey.is_on("read_only") && !survey.is_tidb).then_some(ReadOnly::Plain);
+    changes.read_only = (survey.info.is_on("read_only") && !survey.info.is_tidb()).then_some(ReadOnly::Plain);
     Ok(())
 }
 
@@ -136,21 +136,21 @@ pub fn list(accounts: impl IntoIterator<Item = impl ToString>) -> String {
 pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }: &mut Checklist) {
     for survey in surveys.values().filter(|survey| !survey.events.is_empty()) {
         let events = list(survey.events.iter().map(|event| &event.name));
-        checks.push(CutoverCheck::passed(
+        checks.push(Problem::passed(
             "objects",
             format!("these events will be disabled on {}: {events}", survey.server),
         ));
     }
     if topology.options.stop_writes() != StopWrites::Accounts {
         let message = "no account will be locked, so the switch cannot prove that writes have stopped, and both sides stay writable";
-        return checks.push(CutoverCheck::warning(
+        return checks.push(Problem::warning(
             NAME,
             message,
             "Make sure that every client is stopped, including scheduled jobs.",
         ));
     }
     if surveys.values().any(|survey| survey.logins.is_none()) {
-        return checks.push(CutoverCheck::warning(
+        return checks.push(Problem::warning(
             NAME,
             "the accounts to lock are unknown",
             "Grant the missing privileges first.",
@@ -166,7 +166,7 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
             .any(|login| names_account(admin, &login.account))
     };
     for admin in topology.options.admins.iter().filter(|admin| !exists(admin)) {
-        checks.push(CutoverCheck::warning(
+        checks.push(Problem::warning(
             NAME,
             format!("`--admin {admin}` matches no account"),
             "Use the form USER or USER@HOST.",
@@ -178,7 +178,7 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
 }
 
 /// Warns about the old side's writers that could not log in to the new side after the switch.
-fn check_counterparts(channel: &Channel, plan: &Plan, new: &Survey) -> Option<CutoverCheck> {
+fn check_counterparts(channel: &Channel, plan: &Plan, new: &Survey) -> Option<Problem> {
     let (mut absent, unlock) = (plan.server(&channel.from).lock, plan.server(&channel.to).unlock);
     absent.retain(|account| {
         let same_user: Vec<&Login> =
@@ -189,24 +189,24 @@ fn check_counterparts(channel: &Channel, plan: &Plan, new: &Survey) -> Option<Cu
     let message =
         format!("these writing accounts are missing or stay locked on {}: {}", new.server, list(&absent));
     let advice = "Create or unlock the accounts that the application needs there, or add `accounts` to the task's `objects`.";
-    (!absent.is_empty()).then(|| CutoverCheck::warning(NAME, message, advice))
+    (!absent.is_empty()).then(|| Problem::warning(NAME, message, advice))
 }
 
-fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<CutoverCheck> {
+fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
     let (server, locked) = (&survey.server, list(&plan.lock));
     let setting =
         if plan.read_only.is_some() { "become read-only" } else { "stay writable for other accounts" };
     let mut checks = vec![match (server.side, plan.lock.is_empty()) {
-        (Side::Old, false) => CutoverCheck::passed(
+        (Side::Old, false) => Problem::passed(
             NAME,
             format!("{server} will {setting}, and these accounts will be locked and disconnected: {locked}"),
         ),
-        (Side::Old, true) => CutoverCheck::warning(
+        (Side::Old, true) => Problem::warning(
             NAME,
             format!("{server} has no writing account to lock, and will {setting}"),
             "Check that the application uses neither the task's account nor one in `--admin`.",
         ),
-        (Side::New, false) => CutoverCheck::warning(
+        (Side::New, false) => Problem::warning(
             NAME,
             format!(
                 "these accounts can already write on {server}, and will be locked during the switch: {locked}"
@@ -214,15 +214,15 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
             "Lock the application's accounts there now; the switch unlocks them. Name administrators with `--admin`.",
         ),
         (Side::New, true) => {
-            CutoverCheck::passed(NAME, format!("the application cannot write on {server} before the switch"))
+            Problem::passed(NAME, format!("the application cannot write on {server} before the switch"))
         }
     }];
-    if !plan.lock.is_empty() && !survey.grants.has_on_schema(NEW_TABLE, &["SELECT"]) {
+    if !plan.lock.is_empty() && !survey.info.grants.has_on_schema(NEW_TABLE, &["SELECT"]) {
         let message = format!(
             "account {} cannot see all databases on {server}, so their users count as writers",
             survey.account
         );
-        let check = CutoverCheck::warning(
+        let check = Problem::warning(
             NAME,
             message,
             format!("If other applications use {server}, run this statement there."),
@@ -238,7 +238,7 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
         let message = format!(
             "no administrator is exempt on {server}, so only the task's account may be able to reopen it"
         );
-        checks.push(CutoverCheck::warning(NAME, message, "Name your own account with `--admin`."));
+        checks.push(Problem::warning(NAME, message, "Name your own account with `--admin`."));
     }
     checks
 }

@@ -9,11 +9,11 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{
     error::with_task,
-    pb::{CutoverCheck, StopWrites},
+    pb::StopWrites,
     worker::{AssignedCutover, CheckCutoverResponse},
 };
 use dm_worker_core::context::Process;
-use dm_worker_db::{connection::QueryTimeout, failure::Failure};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem};
 use dm_worker_objects::review_objects;
 use futures::future::BoxFuture;
 
@@ -31,7 +31,7 @@ const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
 
 /// The result of the checks.
 pub struct Checklist {
-    pub checks: Vec<CutoverCheck>,
+    pub checks: Vec<Problem>,
     pub plan: Plan,
     /// By server key.
     pub surveys: BTreeMap<String, Survey>,
@@ -49,13 +49,13 @@ pub fn check_cutover<'a>(
             let Checklist { checks, plan, .. } =
                 Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, true)).await?;
             Ok(CheckCutoverResponse {
-                checks,
+                checks: checks.into_iter().map(Into::into).collect(),
                 servers: plan.to_wire(&topology),
                 plan_digest: plan.digest(&topology),
             })
         });
         let mut response = checked.await.unwrap_or_else(|failure| CheckCutoverResponse {
-            checks: vec![blocker("servers", &failure)],
+            checks: vec![Problem::from_failure("servers", &failure).into()],
             ..Default::default()
         });
         let task = record.cutover.unwrap_or_default().task;
@@ -100,7 +100,8 @@ impl Checklist {
         closing::describe_closing(topology, &mut list);
         for channel in topology.channels() {
             let reviewed = review_objects(&channel.source, &channel.subtask).await;
-            list.checks.extend(reviewed.unwrap_or_else(|failure| vec![blocker("objects", &failure)]));
+            list.checks
+                .extend(reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]));
         }
         list.checks.push(check_hook(process, list.plan.uses_hook));
         if is_dry_run || topology.options.reverse {
@@ -114,20 +115,14 @@ impl Checklist {
     }
 }
 
-fn check_hook(process: &Process, uses_hook: bool) -> CutoverCheck {
+fn check_hook(process: &Process, uses_hook: bool) -> Problem {
     match locate_hook(&process.settings) {
-        Ok(path) => CutoverCheck::passed(
-            "hook",
-            format!("worker {} will run {}", process.settings.name, path.display()),
-        ),
-        Err(failure) if uses_hook => blocker("hook", &failure),
-        Err(_) => CutoverCheck::passed(
-            "hook",
-            "no `cutover-hook` is set, so the switch repoints no proxy or DNS name",
-        ),
+        Ok(path) => {
+            Problem::passed("hook", format!("worker {} will run {}", process.settings.name, path.display()))
+        }
+        Err(failure) if uses_hook => Problem::from_failure("hook", &failure),
+        Err(_) => {
+            Problem::passed("hook", "no `cutover-hook` is set, so the switch repoints no proxy or DNS name")
+        }
     }
-}
-
-fn blocker(name: &str, failure: &Failure) -> CutoverCheck {
-    CutoverCheck::blocker(name, failure.message_with_cause(), failure.error.workaround.clone())
 }

@@ -1,12 +1,15 @@
 //! The privileges that a switch needs in addition to those of the task, on each kind of server.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use dm_binlog::Flavor;
-use dm_proto::{
-    error::shell_word,
-    pb::{CutoverCheck, StopWrites},
+use dm_proto::{error::shell_word, pb::StopWrites};
+use dm_schema::TableName;
+use dm_worker_db::{
+    problem::Problem,
+    server::{
+        Capability::{self, *},
+        MissingPrivileges, Role, ServerInfo,
+    },
 };
-use dm_schema::quote_identifier;
 use dm_worker_objects::accounts::Account;
 
 use super::{
@@ -19,134 +22,42 @@ use crate::{
 };
 
 const NAME: &str = "privileges";
-const WRITE_PRIVILEGES: [&str; 7] = ["SELECT", "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP"];
 
-impl Survey {
-    fn is_mariadb(&self) -> bool {
-        self.identity.flavor == Flavor::MariaDb
-    }
-
-    fn is_mysql_8(&self) -> bool {
-        !self.is_mariadb() && self.identity.version_at_least([8, 0])
-    }
-
-    /// Returns this server's name for a part of SUPER.
-    fn part_of_super(&self, mysql_8: &'static str, mariadb: &'static str) -> &'static str {
-        match (self.is_mysql_8(), self.is_mariadb() && self.identity.version_at_least([10, 5])) {
-            (true, _) => mysql_8,
-            (_, true) => mariadb,
-            _ => "SUPER",
-        }
-    }
-
-    fn has_part_of_super(&self, name: &str) -> bool {
-        let split_off_since = if name == "READ_ONLY ADMIN" { [10, 11] } else { [11, 0] };
-        let is_split_off = self.is_mariadb() && self.identity.version_at_least(split_off_since);
-        self.grants.has_global(&[name]) || (!is_split_off && self.grants.has_global(&["SUPER"]))
-    }
-
-    fn kill_privilege(&self) -> &'static str {
-        self.part_of_super("CONNECTION_ADMIN", "CONNECTION ADMIN")
-    }
-
-    pub fn can_kill(&self) -> bool {
-        self.has_part_of_super(self.kill_privilege())
-    }
-
-    /// Returns the privileges to set `read_only` and to write in spite of it.
-    fn read_only_privileges(&self) -> [&'static str; 2] {
-        ["SYSTEM_VARIABLES_ADMIN", "CONNECTION_ADMIN"].map(|name| self.part_of_super(name, "READ_ONLY ADMIN"))
-    }
-
-    pub fn can_set_read_only(&self) -> bool {
-        self.read_only_privileges().iter().all(|name| self.has_part_of_super(name))
-    }
-
-    pub fn can_set_durability(&self) -> bool {
-        ["SUPER", "BINLOG ADMIN"]
-            .iter()
-            .all(|name| self.has_part_of_super(self.part_of_super("SYSTEM_VARIABLES_ADMIN", name)))
-    }
-
-    pub fn can_list_xa(&self) -> bool {
-        !self.is_mysql_8() || self.grants.has_global(&["XA_RECOVER_ADMIN"])
-    }
-
-    fn has_binlog(&self) -> bool {
-        self.identity.is_on("log_bin") && !self.is_tidb
-    }
-
-    pub fn shows_binlog_position(&self) -> bool {
-        self.has_binlog()
-            && (self.grants.has_global(&["BINLOG MONITOR"]) || self.has_part_of_super("REPLICATION CLIENT"))
-    }
-}
-
-/// The privileges that the task's account lacks on one server.
+/// The privileges that the task's account lacks on one server, with their purposes.
 struct Missing<'a> {
     survey: &'a Survey,
-    /// By the object of a GRANT statement.
-    privileges: BTreeMap<String, BTreeSet<&'static str>>,
+    privileges: MissingPrivileges<'a>,
     purposes: Vec<&'static str>,
 }
 
 impl<'a> Missing<'a> {
     fn new(survey: &'a Survey) -> Self {
-        Self { survey, privileges: BTreeMap::new(), purposes: Vec::new() }
+        Self { survey, privileges: MissingPrivileges::new(&survey.info), purposes: Vec::new() }
     }
 
-    fn add(&mut self, object: &str, privilege: &'static str, purpose: &'static str) {
-        self.privileges.entry(object.to_owned()).or_default().insert(privilege);
+    fn add_purpose(&mut self, purpose: &'static str) {
         if !self.purposes.contains(&purpose) {
             self.purposes.push(purpose);
         }
     }
 
-    fn global(&mut self, privilege: &'static str, purpose: &'static str) {
-        if !self.survey.grants.has_global(&[privilege]) {
-            self.add("*.*", privilege, purpose);
+    fn global(&mut self, capability: Capability, purpose: &'static str) {
+        if self.privileges.require(capability) {
+            self.add_purpose(purpose);
         }
     }
 
-    fn part_of_super(&mut self, privilege: &'static str, purpose: &'static str) {
-        if !self.survey.has_part_of_super(privilege) {
-            self.add("*.*", privilege, purpose);
+    fn on_schema(&mut self, schema: &str, capabilities: &[Capability], purpose: &'static str) {
+        for capability in capabilities {
+            if self.privileges.require_on(*capability, &TableName::schema_only(schema)) {
+                self.add_purpose(purpose);
+            }
         }
     }
 
-    fn on_schema(&mut self, schema: &str, privileges: &[&'static str], purpose: &'static str) {
-        let grants = &self.survey.grants;
-        let has = |privilege: &&str| grants.has_on_schema(schema, &[privilege]);
-        if privileges.iter().all(has) {
-            return;
-        }
-        // A grant on the database hides the account's grants on matching patterns, so it must repeat them.
-        let others = [
-            "INDEX",
-            "REFERENCES",
-            "TRIGGER",
-            "EVENT",
-            "EXECUTE",
-            "LOCK TABLES",
-            "SHOW VIEW",
-            "CREATE VIEW",
-            "CREATE ROUTINE",
-            "ALTER ROUTINE",
-        ];
-        let kept = WRITE_PRIVILEGES.into_iter().chain(others).filter(has);
-        for privilege in privileges
-            .iter()
-            .copied()
-            .chain(kept)
-            .filter(|privilege| !grants.has_global(&[privilege]) || !has(privilege))
-        {
-            self.add(&format!("{}.*", quote_identifier(schema)), privilege, purpose);
-        }
-    }
-
-    fn on_migrated(&mut self, privileges: &[&'static str], purpose: &'static str) {
+    fn on_migrated(&mut self, capabilities: &[Capability], purpose: &'static str) {
         for schema in &self.survey.schemas {
-            self.on_schema(schema, privileges, purpose);
+            self.on_schema(schema, capabilities, purpose);
         }
     }
 
@@ -154,62 +65,55 @@ impl<'a> Missing<'a> {
     fn for_definers<'d>(&mut self, definers: impl Iterator<Item = &'d Account>, purpose: &'static str) {
         let survey = self.survey;
         for definer in definers.filter(|definer| **definer != survey.account) {
-            let mysql_8 =
-                if survey.identity.version_at_least([8, 2]) { "SET_ANY_DEFINER" } else { "SET_USER_ID" };
-            self.part_of_super(survey.part_of_super(mysql_8, "SET USER"), purpose);
+            self.global(SetDefiner, purpose);
             if survey.logins.iter().flatten().any(|login| login.account == *definer && login.has_system_user)
             {
-                self.global("SYSTEM_USER", purpose);
+                self.global(ManageSystemUsers, purpose);
             }
         }
     }
 
-    fn into_blocker(self, name: &str, alternative: &str) -> Option<CutoverCheck> {
+    fn into_blocker(self, name: &str, alternative: &str) -> Option<Problem> {
         let Survey { server, account, .. } = self.survey;
         let message =
             format!("account {account} lacks the privileges on {server} to {}", self.purposes.join(", "));
-        let grant = |(object, privileges): (String, BTreeSet<&str>)| {
-            format!("GRANT {} ON {object} TO {}", Vec::from_iter(privileges).join(", "), account.quoted())
-        };
-        let check = CutoverCheck::blocker(name, message, format!("Run this SQL on {server}.{alternative}"));
-        (!self.purposes.is_empty()).then(|| check.with_statements(self.privileges.into_iter().map(grant)))
+        let check = Problem::blocker(name, message, format!("Run this SQL on {server}.{alternative}"));
+        (!self.purposes.is_empty()).then(|| check.with_statements(self.privileges.into_statements()))
     }
 }
 
 /// Checks the privileges for the changes that `plan` makes on one server.
-pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<CutoverCheck> {
-    let (mut missing, locks_accounts) =
-        (Missing::new(survey), topology.options.stop_writes() == StopWrites::Accounts);
+pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
+    let mut missing = Missing::new(survey);
+    let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     let is_blind = locks_accounts && survey.logins.is_none();
     if is_blind {
-        missing.add("`mysql`.*", "SELECT", "find the accounts that can write");
+        missing.privileges.add_on_schema(survey.info.privileges_for(ReadRows), "mysql");
+        missing.add_purpose("find the accounts that can write");
     }
     if is_blind || !plan.unlock.is_empty() {
-        missing.global("CREATE USER", "lock and unlock accounts");
+        missing.global(LockAccounts, "lock and unlock accounts");
     }
-    if (is_blind && !survey.is_tidb) || !survey.writers.users.is_empty() {
-        missing.global("PROCESS", "close connections");
+    if (is_blind && !survey.info.is_tidb()) || !survey.writers.users.is_empty() {
+        missing.global(ListSessions, "close connections");
         if survey.writers.kill_procedure.is_none() {
-            missing.part_of_super(survey.kill_privilege(), "close connections");
+            missing.global(KillSessions, "close connections");
         }
     }
     missing.for_definers(
         plan.events.iter().map(|event| &event.definer),
         "disable and enable events without changing their definers",
     );
-    if survey.is_on("read_only") && (plan.read_only.is_some() || !plan.lock.is_empty()) {
-        survey
-            .read_only_privileges()
-            .into_iter()
-            .for_each(|name| missing.part_of_super(name, "change a read-only server"));
+    if survey.info.role() == Role::ReadOnly && (plan.read_only.is_some() || !plan.lock.is_empty()) {
+        missing.global(SetReadOnly, "change a read-only server");
     }
     if survey.server.side == Side::Old {
-        missing.on_migrated(&["EVENT"], "see the events");
+        missing.on_migrated(&[ManageEvents], "see the events");
         if survey.uses_xa || !locks_accounts {
-            missing.on_migrated(&["LOCK TABLES"], "wait for open transactions");
+            missing.on_migrated(&[LockTables], "wait for open transactions");
         }
-        if survey.uses_xa && !survey.can_list_xa() {
-            missing.global("XA_RECOVER_ADMIN", "list prepared XA transactions");
+        if survey.uses_xa {
+            missing.global(ListXaTransactions, "list prepared XA transactions");
         }
     }
     let alternative = if locks_accounts {
@@ -218,7 +122,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         ""
     };
     let passed = || {
-        CutoverCheck::passed(
+        Problem::passed(
             NAME,
             format!("account {} has the privileges for the switch on {}", survey.account, survey.server),
         )
@@ -231,16 +135,19 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     checks.into_iter().flatten().collect()
 }
 
+/// Returns the statement that gives the task's account a global capability.
+pub fn grant(server: &ServerInfo, capability: Capability) -> String {
+    server.grants.grant_globally(server.privileges_for(capability))
+}
+
 /// MySQL 8 lets only an account with SYSTEM_USER lock or disconnect another such account.
-fn check_system_users(topology: &Topology, survey: &Survey) -> Option<CutoverCheck> {
+fn check_system_users(topology: &Topology, survey: &Survey) -> Option<Problem> {
     let mut protected = writers(topology, survey);
-    protected.retain(|login| {
-        login.has_system_user && !login.locked && !survey.grants.has_global(&["SYSTEM_USER"])
-    });
+    protected.retain(|login| login.has_system_user && !login.locked && !survey.info.can(ManageSystemUsers));
     let flags: BTreeSet<String> =
         protected.iter().map(|login| format!("--admin {}", shell_word(&login.account.user))).collect();
     let names = list(protected.iter().map(|login| &login.account));
-    let check = CutoverCheck::blocker(
+    let check = Problem::blocker(
         NAME,
         format!(
             "account {} cannot lock these accounts on {}, because they have SYSTEM_USER: {names}",
@@ -252,40 +159,32 @@ fn check_system_users(topology: &Topology, survey: &Survey) -> Option<CutoverChe
             survey.server
         ),
     );
-    (!protected.is_empty())
-        .then(|| check.with_statements([format!("GRANT SYSTEM_USER ON *.* TO {}", survey.account.quoted())]))
+    (!protected.is_empty()).then(|| check.with_statements([grant(&survey.info, ManageSystemUsers)]))
 }
 
-fn check_position(survey: &Survey) -> Option<CutoverCheck> {
+fn check_position(survey: &Survey) -> Option<Problem> {
     let Survey { server, account, .. } = survey;
     let message = format!(
         "account {account} cannot read the binlog position of {server}, so the switch will not record it"
     );
-    let check = CutoverCheck::warning(NAME, message, format!("Run this statement on {server}."));
-    (survey.has_binlog() && !survey.shows_binlog_position())
-        .then(|| check.with_statements([format!("GRANT REPLICATION CLIENT ON *.* TO {}", account.quoted())]))
+    let check = Problem::warning(NAME, message, format!("Run this statement on {server}."));
+    (survey.info.has_binlog() && !survey.info.can(ReadBinlogPosition))
+        .then(|| check.with_statements([grant(&survey.info, ReadBinlogPosition)]))
 }
 
 /// Checks the privileges for replicating from the new side to the old side. `name` is the name of the line.
-pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Option<CutoverCheck> {
+pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Option<Problem> {
     let mut missing = Missing::new(survey);
     if survey.server.side == Side::New {
-        if !survey.shows_binlog_position() {
-            missing.global("REPLICATION CLIENT", "read the binlog");
-        }
-        missing.global("REPLICATION SLAVE", "read the binlog");
+        missing.global(ReadBinlog, "read the binlog");
         return missing.into_blocker(name, "");
     }
-    missing
-        .on_migrated(&[&WRITE_PRIVILEGES[..], &["INDEX", "REFERENCES", "TRIGGER"]].concat(), "apply changes");
-    missing.on_schema(topology.meta_schema(), &WRITE_PRIVILEGES, "keep a checkpoint");
+    missing.on_migrated(&[WriteRows, ChangeTables, ManageTriggers], "apply changes");
+    missing.on_schema(topology.meta_schema(), &[WriteRows, DropTables], "keep a checkpoint");
     missing.for_definers(survey.trigger_definers.iter(), "remove and restore triggers");
     let mut alternative = "";
-    if !survey.trigger_definers.is_empty()
-        && !survey.is_on("log_bin_trust_function_creators")
-        && !survey.grants.has_global(&["SUPER"])
-    {
-        missing.global("SUPER", "remove and restore triggers");
+    if !survey.trigger_definers.is_empty() && !survey.info.can(LogPrograms) {
+        missing.global(LogPrograms, "remove and restore triggers");
         alternative = " Setting `log_bin_trust_function_creators` can replace SUPER.";
     }
     missing.into_blocker(name, alternative)

@@ -2,9 +2,8 @@
 use std::collections::BTreeSet;
 
 use dm_binlog::Flavor;
-use dm_proto::pb::{CutoverCheck, StopWrites};
-use dm_worker_db::failure::Failure;
-use mysql_async::Row;
+use dm_proto::pb::StopWrites;
+use dm_worker_db::{failure::Failure, problem::Problem, server::Capability};
 
 use super::{
     Checklist, Survey,
@@ -17,29 +16,7 @@ use crate::{
 };
 
 const NAME: &str = "servers";
-/// The global variables that a survey reads.
-pub const SETTINGS: [&str; 20] = [
-    "time_zone",
-    "system_time_zone",
-    "sql_mode",
-    "character_set_server",
-    "collation_server",
-    "transaction_isolation",
-    "tx_isolation",
-    "lower_case_table_names",
-    "auto_increment_increment",
-    "auto_increment_offset",
-    "explicit_defaults_for_timestamp",
-    "max_connections",
-    "max_allowed_packet",
-    "event_scheduler",
-    "read_only",
-    "super_read_only",
-    "innodb_flush_log_at_trx_commit",
-    "sync_binlog",
-    "log_bin_trust_function_creators",
-    "group_replication_single_primary_mode",
-];
+
 const MUST_BE_EQUAL: [&str; 9] = [
     "time_zone",
     "sql_mode",
@@ -60,15 +37,12 @@ pub async fn check_old_server(
     link: &Link,
     topology: &Topology,
     survey: &Survey,
-) -> Result<Vec<CutoverCheck>, Failure> {
+) -> Result<Vec<Problem>, Failure> {
     let (server, mut checks) = (&survey.server, Vec::new());
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
-    if receives_replicated_writes(link, survey).await? {
-        let check = if locks_accounts || topology.options.reverse {
-            CutoverCheck::blocker
-        } else {
-            CutoverCheck::warning
-        };
+    if survey.info.is_applying() || survey.info.has_writable_peers() {
+        let check =
+            if locks_accounts || topology.options.reverse { Problem::blocker } else { Problem::warning };
         let advice = "Use the primary as the source. Or stop the application, wait until this server has all its writes, \
                       and switch with `--stop-writes manual` and without `--reverse`.";
         checks.push(check(
@@ -77,23 +51,20 @@ pub async fn check_old_server(
             advice,
         ));
     }
-    if survey.is_on("super_read_only")
+    if survey.info.is_on("super_read_only")
         && (locks_accounts || topology.options.reverse || !survey.events.is_empty())
     {
-        let check = CutoverCheck::blocker(
+        let check = Problem::blocker(
             NAME,
             format!("{server} has super_read_only, which rejects the switch's changes"),
             format!("Run this statement on {server}."),
         );
         checks.push(check.with_statements(["SET GLOBAL super_read_only = OFF".to_owned()]));
     }
-    let has_account_lock = survey.identity.version_at_least(if survey.identity.flavor == Flavor::MariaDb {
-        [10, 4]
-    } else {
-        [5, 7]
-    });
+    let has_account_lock =
+        survey.info.version_at_least(if survey.info.flavor == Flavor::MariaDb { [10, 4] } else { [5, 7] });
     if locks_accounts && !has_account_lock {
-        checks.push(CutoverCheck::blocker(
+        checks.push(Problem::blocker(
             NAME,
             format!("the version of {server} cannot lock accounts"),
             "Use `--stop-writes manual` or `--stop-writes hook`.",
@@ -101,7 +72,7 @@ pub async fn check_old_server(
     }
     checks.extend(check_transactions(link, survey).await?);
     if checks.is_empty() {
-        checks.push(CutoverCheck::passed(NAME, format!("{server} can be closed")));
+        checks.push(Problem::passed(NAME, format!("{server} can be closed")));
     }
     let is_exempt = |user: &String| {
         *user == survey.account.user
@@ -119,7 +90,7 @@ pub async fn check_old_server(
             "these users are active in migrated databases on {server}, and will not be locked: {}",
             list(users)
         );
-        checks.push(CutoverCheck::warning(
+        checks.push(Problem::warning(
             "accounts",
             message,
             "If the application logs in as one of them, give it an account of its own first.",
@@ -128,28 +99,10 @@ pub async fn check_old_server(
     Ok(checks)
 }
 
-async fn receives_replicated_writes(link: &Link, survey: &Survey) -> Result<bool, Failure> {
-    let action = "read the replication status";
-    let sql = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'wsrep_cluster_size')";
-    let counters: Vec<(String, u64)> = link.rows(action, sql).await?;
-    let has_peers = counters.iter().any(|(name, count)| *count > u64::from(name == "wsrep_cluster_size"))
-        || survey.setting("group_replication_single_primary_mode") == "OFF";
-    if has_peers || survey.identity.flavor == Flavor::MariaDb {
-        return Ok(has_peers);
-    }
-    let (sql, column) = match survey.identity.version_at_least([8, 1]) {
-        true => ("SHOW REPLICA STATUS", "Replica_SQL_Running"),
-        false => ("SHOW SLAVE STATUS", "Slave_SQL_Running"),
-    };
-    let channels: Vec<Row> = link.rows(action, sql).await?;
-    Ok(channels
-        .iter()
-        .any(|channel| matches!(channel.get_opt::<String, _>(column), Some(Ok(running)) if running == "Yes")))
-}
-
-async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<CutoverCheck>, Failure> {
+async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>, Failure> {
     let (server, mut checks) = (&survey.server, Vec::new());
-    let mut prepared = if survey.can_list_xa() { undecided_xa(link).await? } else { Vec::new() };
+    let mut prepared =
+        if survey.info.can(Capability::ListXaTransactions) { undecided_xa(link).await? } else { Vec::new() };
     for _ in 1..XA_WAITS {
         if !prepared.is_empty() {
             let still = undecided_xa(link).await?;
@@ -158,20 +111,20 @@ async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<CutoverC
     }
     if !prepared.is_empty() {
         let advice = "Let the application commit or roll back the transactions that `XA RECOVER` lists.";
-        checks.push(CutoverCheck::blocker(
+        checks.push(Problem::blocker(
             NAME,
             format!("{server} has prepared XA transactions: {}", list(prepared)),
             advice,
         ));
     }
-    if survey.grants.has_global(&["PROCESS"]) {
+    if survey.info.grants.has_global(&["PROCESS"]) {
         let sql =
             "SELECT trx_mysql_thread_id FROM information_schema.INNODB_TRX WHERE trx_rows_modified > 10000";
         let sessions: Vec<u64> = link.rows("list the open transactions", sql).await?;
         if !sessions.is_empty() {
             let message =
                 format!("these sessions have large open transactions on {server}: {}", list(sessions));
-            checks.push(CutoverCheck::warning(
+            checks.push(Problem::warning(
                 NAME,
                 message,
                 "Wait for them. Their rollback would be part of the pause.",
@@ -186,22 +139,22 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         checks.extend(compare_settings(old, new));
-        if !old.sequences.is_empty() && new.identity.flavor != Flavor::MariaDb {
+        if !old.sequences.is_empty() && new.info.flavor != Flavor::MariaDb {
             let message =
                 format!("these sequences are not migrated to {}: {}", new.server, list(&old.sequences));
-            checks.push(CutoverCheck::warning(
+            checks.push(Problem::warning(
                 "objects",
                 message,
                 "Check that the application does not need them.",
             ));
         }
-        if old.identity.server() == new.identity.server() {
+        if old.info.server() == new.info.server() {
             if topology.options.stop_writes() == StopWrites::Accounts {
                 let message = format!(
                     "{} is also {}, so locking an account would close both sides",
                     old.server, new.server
                 );
-                checks.push(CutoverCheck::blocker(
+                checks.push(Problem::blocker(
                     NAME,
                     message,
                     "Use `--stop-writes manual` or `--stop-writes hook`.",
@@ -212,15 +165,17 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
     }
 }
 
-fn compare_settings(old: &Survey, new: &Survey) -> Vec<CutoverCheck> {
-    let number = |survey: &Survey, name| survey.setting(name).parse::<u64>().ok().filter(|limit| *limit > 0);
+fn compare_settings(old: &Survey, new: &Survey) -> Vec<Problem> {
+    let number =
+        |survey: &Survey, name| survey.info.variable(name).parse::<u64>().ok().filter(|limit| *limit > 0);
     let differing =
         MUST_BE_EQUAL.into_iter().filter(|name| effective_value(old, name) != effective_value(new, name));
     let shrinking = MUST_NOT_SHRINK
         .into_iter()
         .filter(|name| number(old, name).zip(number(new, name)).is_some_and(|(old, new)| new < old));
-    let scheduler = (!old.events.is_empty() && old.is_on("event_scheduler") != new.is_on("event_scheduler"))
-        .then_some("event_scheduler");
+    let scheduler = (!old.events.is_empty()
+        && old.info.is_on("event_scheduler") != new.info.is_on("event_scheduler"))
+    .then_some("event_scheduler");
     let warn = |name| {
         let message = format!(
             "{name} is '{}' on {}, but '{}' on {}",
@@ -229,38 +184,34 @@ fn compare_settings(old: &Survey, new: &Survey) -> Vec<CutoverCheck> {
             effective_value(new, name),
             new.server
         );
-        CutoverCheck::warning(
+        Problem::warning(
             "settings",
             message,
             "Use the same value, or check that the application works with the new one.",
         )
     };
-    let mut checks: Vec<CutoverCheck> = differing.chain(shrinking).chain(scheduler).map(warn).collect();
+    let mut checks: Vec<Problem> = differing.chain(shrinking).chain(scheduler).map(warn).collect();
     if checks.is_empty() {
-        checks.push(CutoverCheck::passed(
+        checks.push(Problem::passed(
             "settings",
             format!("{} has the time zone, sql_mode and collation of {}", new.server, old.server),
         ));
     }
     let lax: Vec<String> = lax_settings(new).into_iter().map(|(name, _)| name).collect();
-    if !lax.is_empty() && !new.can_set_durability() {
+    if !lax.is_empty() && !new.info.can(Capability::SetDurability) {
         let message =
             format!("a crash of {} right after the switch could lose the last replicated rows", new.server);
-        checks.push(CutoverCheck::warning(
-            "settings",
-            message,
-            format!("Set {} to 1 there.", lax.join(" and ")),
-        ));
+        checks.push(Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and "))));
     }
     checks
 }
 
 /// Returns a setting without the differences in spelling between server versions.
 fn effective_value(survey: &Survey, name: &str) -> String {
-    match (name, survey.setting(name)) {
-        ("time_zone", "SYSTEM") => survey.setting("system_time_zone").to_owned(),
+    match (name, survey.info.variable(name)) {
+        ("time_zone", "SYSTEM") => survey.info.variable("system_time_zone").to_owned(),
         ("time_zone", "+00:00") => "UTC".to_owned(),
-        ("transaction_isolation", "") => survey.setting("tx_isolation").to_owned(),
+        ("transaction_isolation", "") => survey.info.variable("tx_isolation").to_owned(),
         ("sql_mode", modes) => Vec::from_iter(
             modes.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect::<BTreeSet<_>>(),
         )

@@ -3,9 +3,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
 use dm_proto::pb::StopWrites;
-use dm_schema::{TableName, quote_string};
+use dm_schema::TableName;
 use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
-use dm_worker_db::{catalog, failure::Failure, privileges::Grants, source::SourceIdentity};
+use dm_worker_db::{
+    catalog,
+    failure::Failure,
+    server::{Capability, ServerInfo},
+};
 use dm_worker_objects::{
     EventState,
     accounts::{Account, Login, read_logins},
@@ -13,7 +17,6 @@ use dm_worker_objects::{
 };
 use mysql_async::{Conn, Error};
 
-use super::servers::SETTINGS;
 use crate::{
     gate::Link,
     sessions::WriterSessions,
@@ -32,12 +35,11 @@ const XA_PREPARE: &str = "Com_xa_prepare";
 /// The state of a server before the switch.
 pub struct Survey {
     pub server: Server,
-    pub identity: SourceIdentity,
-    pub is_tidb: bool,
+    pub info: ServerInfo,
+
     /// The task's account on this server.
     pub account: Account,
-    pub grants: Grants,
-    settings: BTreeMap<String, String>,
+
     /// All visible tables outside the system databases and the meta schema.
     pub all_tables: Vec<TableName>,
     /// The migrated tables, databases and sequences, by their names on this server.
@@ -64,20 +66,16 @@ impl Survey {
         topology: &Topology,
         surveyed: &BTreeMap<String, Self>,
     ) -> Result<(Link, Self), Failure> {
-        let (link, identity) = Link::open(server).await?;
+        let (link, info) = Link::open(server).await?;
         let counts = StatementCounts::read(&link).await?;
         let account: Vec<String> = link.rows("read the current account", "SELECT CURRENT_USER()").await?;
-        let names = SETTINGS.map(quote_string).join(", ");
-        let settings = link
-            .rows("read the settings", format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"))
-            .await?;
+
         let mut survey = Self {
             server: server.clone(),
-            identity,
-            is_tidb: link.is_tidb,
+            info,
+
             account: Account::parse(&account.concat()),
-            grants: link.call("read the account's grants", |conn| Box::pin(Grants::read(conn))).await?,
-            settings: BTreeMap::from_iter(settings),
+
             all_tables: link
                 .call("list the tables", |conn| Box::pin(catalog::list_user_tables(conn)))
                 .await?,
@@ -96,7 +94,7 @@ impl Survey {
             Side::Old => survey.read_migrated(&link, topology).await?,
             Side::New => survey.derive_migrated(topology, surveyed)?,
         }
-        if !survey.is_tidb {
+        if !survey.info.is_tidb() {
             survey.read_programs(&link).await?;
         }
         if topology.options.stop_writes() == StopWrites::Accounts {
@@ -129,7 +127,7 @@ impl Survey {
         schemas.retain(|schema| migrates(&TableName::new(schema, NEW_TABLE)));
         self.schemas =
             schemas.into_iter().chain(self.tables.iter().map(|table| table.schema.clone())).collect();
-        if self.identity.flavor == Flavor::MariaDb {
+        if self.info.flavor == Flavor::MariaDb {
             self.sequences =
                 link.call("list the sequences", |conn| Box::pin(catalog::list_sequences(conn))).await?;
             self.sequences.retain(migrates);
@@ -165,8 +163,9 @@ impl Survey {
         let kills = routines
             .iter()
             .find(|(_, schema, name)| schema == "mysql" && ["rds_kill", "az_kill"].contains(&name.as_str()));
-        self.writers.kill_procedure =
-            kills.filter(|_| !self.can_kill()).map(|(_, _, name)| format!("mysql.{name}"));
+        self.writers.kill_procedure = kills
+            .filter(|_| !self.info.can(Capability::KillSessions))
+            .map(|(_, _, name)| format!("mysql.{name}"));
         let triggers =
             "SELECT DEFINER, EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS";
         let triggers: Vec<(String, String, String)> = link.rows("list the triggers", triggers).await?;
@@ -191,24 +190,12 @@ impl Survey {
 
     /// Returns a name as this server stores it.
     pub fn stored_name(&self, name: TableName) -> TableName {
-        match self.setting("lower_case_table_names") {
-            "1" => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
-            _ => name,
-        }
-    }
-
-    /// Returns one of [`SETTINGS`], or an empty string if the server lacks it.
-    pub fn setting(&self, name: &str) -> &str {
-        self.settings.get(name).map_or("", String::as_str)
-    }
-
-    pub fn is_on(&self, name: &str) -> bool {
-        !matches!(self.setting(name), "" | "OFF" | "0" | "DISABLED")
+        TableName::new(self.info.stored_name(&name.schema), self.info.stored_name(&name.table))
     }
 
     /// Returns whether the server has nothing but the migrated tables, so that it can be closed as a whole.
     pub fn is_dedicated(&self) -> bool {
-        self.all_tables.len() == self.tables.len() && self.grants.has_on_schema(NEW_TABLE, &["SELECT"])
+        self.all_tables.len() == self.tables.len() && self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
     }
 }
 

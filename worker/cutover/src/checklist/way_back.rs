@@ -2,15 +2,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
-    CheckState,
     config::{SourceConfig, with_values},
-    pb::{CutoverCheck, CutoverCheckState},
     worker::{CheckRequest, SubtaskFiles},
 };
 use dm_schema::{FilterDecision, TableName};
-use dm_worker_check::run_pre_check;
-use dm_worker_core::{context::ProfileCache, guards::Hazard};
-use dm_worker_db::failure::Failure;
+use dm_worker_check::find_problems;
+use dm_worker_core::guards::Hazard;
+use dm_worker_db::{
+    failure::Failure,
+    problem::{Impact, Problem},
+};
 
 use super::{Checklist, Survey, closing::list, privileges, survey::NEW_TABLE};
 use crate::{
@@ -33,7 +34,7 @@ pub async fn check_way_back(
             Ok(rules) => plan.reverse = rules,
             Err(reason) => {
                 let advice = "Switch without `--reverse`. The source then keeps the data as of the switch.";
-                found.push(CutoverCheck::blocker(NAME, format!("there is no way back: {reason}"), advice));
+                found.push(Problem::blocker(NAME, format!("there is no way back: {reason}"), advice));
             }
         }
     }
@@ -48,16 +49,16 @@ pub async fn check_way_back(
             found.extend(warn_about_new_tables(rules));
         }
     }
-    if !found.iter().any(CutoverCheck::is_blocker) {
+    if !found.iter().any(Problem::is_blocker) {
         let message = if topology.options.reverse {
             "replication will continue in the opposite direction"
         } else {
             "`--reverse` would keep a way back"
         };
-        found.insert(0, CutoverCheck::passed(NAME, message));
+        found.insert(0, Problem::passed(NAME, message));
     }
     for check in found.iter_mut().filter(|check| check.is_blocker() && !topology.options.reverse) {
-        check.set_state(CutoverCheckState::CutoverCheckWarning);
+        check.tolerate();
     }
     checks.extend(found);
     Ok(())
@@ -69,10 +70,10 @@ fn invert_rules(
     surveys: &BTreeMap<String, Survey>,
     target: &Survey,
 ) -> Result<Result<BTreeMap<String, ReverseRules>, String>, Failure> {
-    if target.is_tidb {
+    if target.info.is_tidb() {
         return Ok(Err("the target is TiDB, which has no binlog".to_owned()));
     }
-    if !target.identity.is_on("log_bin") {
+    if !target.info.is_on("log_bin") {
         return Ok(Err("binary logging is disabled on the target".to_owned()));
     }
     // The origins of each of the target's tables, and of the tables that may be created in each of its databases.
@@ -145,7 +146,7 @@ fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -
 /// Runs the pre-check of a reverse task, without the items that the switch itself resolves.
 async fn pre_check(
     SubtaskFiles { source_config, task_config }: SubtaskFiles,
-) -> Result<Vec<CutoverCheck>, Failure> {
+) -> Result<Vec<Problem>, Failure> {
     let without_position = (["mysql-instances", "0", "meta"].map(str::to_owned).to_vec(), None);
     let request = CheckRequest {
         source_id: SourceConfig::parse(&source_config)?.source_id,
@@ -155,28 +156,26 @@ async fn pre_check(
         ..CheckRequest::default()
     };
     let resolved = BTreeSet::from([Hazard::Triggers.item(), Hazard::Events.item(), "target_read_only"]);
-    let items = run_pre_check(&request, &ProfileCache::default()).await.items;
-    let checks = items.into_iter().filter(|item| !resolved.contains(item.name.as_str())).filter_map(|item| {
-        let message = format!("the reverse task, in which source and target are swapped: {}", item.message);
-        match CheckState::parse(&item.state)? {
-            CheckState::Failure => Some(CutoverCheck::blocker(NAME, message, item.instruction)),
-            CheckState::Warning if item.name == "target_columns" => {
-                Some(CutoverCheck::warning(NAME, message, item.instruction))
-            }
-            // The other warnings repeat those of the task's own pre-check.
-            CheckState::Warning | CheckState::Success => None,
-        }
+    let mut problems = find_problems(&request).await;
+    // The other warnings repeat those of the task's own pre-check.
+    problems.retain(|problem| {
+        problem.is_blocker() || (problem.impact == Impact::Warning && problem.name == "target_columns")
     });
-    Ok(checks.collect())
+    problems.retain(|problem| !resolved.contains(problem.name.as_str()));
+    for problem in &mut problems {
+        NAME.clone_into(&mut problem.name);
+        problem.message =
+            format!("the reverse task, in which source and target are swapped: {}", problem.message);
+    }
+    Ok(problems)
 }
 
-fn warn_about_new_tables(rules: &ReverseRules) -> Option<CutoverCheck> {
+fn warn_about_new_tables(rules: &ReverseRules) -> Option<Problem> {
     let databases = rules.partial_databases();
     let message = format!(
         "tables that are created later in these databases of the target are not replicated back: {}",
         list(&databases)
     );
-    (!databases.is_empty()).then(|| {
-        CutoverCheck::warning(NAME, message, "Create no tables there before `dmctl cutover --finish`.")
-    })
+    (!databases.is_empty())
+        .then(|| Problem::warning(NAME, message, "Create no tables there before `dmctl cutover --finish`."))
 }

@@ -3,7 +3,7 @@ use std::time::Instant;
 
 use dm_proto::{error::Code, pb::StopWrites, worker::CutoverStep};
 use dm_worker_core::guards::format_name_list;
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::Capability};
 
 use super::{Steps, now_ms, open::set_events};
 use crate::{
@@ -35,8 +35,8 @@ pub async fn binlog_ends(steps: &Steps) -> StepResult {
     };
     for server in topology.servers_of(in_charge) {
         if is_replicated {
-            let (link, identity) = Link::open(server).await?;
-            let end = binlog_end(&link, &identity).await?.to_wire();
+            let (link, info) = Link::open(server).await?;
+            let end = binlog_end(&link, &info).await?.to_wire();
             step.drain_to.extend(
                 topology.channels_from(&server.key).iter().map(|channel| (channel.key.clone(), end.clone())),
             );
@@ -92,7 +92,8 @@ async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Po
         unlock_tables(&gate.pool[0]).await?;
     }
     // A prepared XA transaction outlives its connection, and MySQL commits it even under `super_read_only`.
-    let may_have_xa = survey.can_list_xa() || StatementCounts::read(&gate.main).await?.has_prepared_xa();
+    let may_have_xa = survey.info.can(Capability::ListXaTransactions)
+        || StatementCounts::read(&gate.main).await?.has_prepared_xa();
     let undecided = if may_have_xa { undecided_xa(&gate.main).await? } else { Vec::new() };
     if !undecided.is_empty() {
         let message =

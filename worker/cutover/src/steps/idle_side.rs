@@ -99,18 +99,18 @@ async fn watch_server(
     let mut detector = match open {
         Some(detector) => detector,
         None => {
-            let (link, identity) = Link::open(server).await?;
+            let (link, info) = Link::open(server).await?;
             let files = link.call("list the binlog files", |conn| Box::pin(list_binlog_files(conn))).await?;
-            if identity.unique_id() != stored.server
+            if info.unique_id() != stored.server
                 || !files.iter().any(|(file, size)| *file == stored.file && *size >= stored.pos)
             {
                 // After a failover or a purge, nobody can tell whether there were writes.
                 return Ok((
-                    binlog_end(&link, &identity).await?,
+                    binlog_end(&link, &info).await?,
                     Some(ForeignWrite { position: stored, tables: Vec::new() }),
                 ));
             }
-            WriteDetector::open(&steps.process, &steps.topology, server, &identity, stored.clone()).await?
+            WriteDetector::open(&steps.process, &steps.topology, server, &info, stored.clone()).await?
         }
     };
     let (started, mut found) = (Instant::now(), None::<ForeignWrite>);

@@ -3,7 +3,7 @@ use dm_proto::{error::Code, pb::CutoverStage, worker::CutoverStep};
 use dm_schema::TableName;
 use dm_target::SealSql;
 use dm_worker_core::guards::format_name_list;
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::Capability};
 
 use super::{Steps, prepare::raise_counters};
 use crate::{
@@ -54,7 +54,7 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
     let completions = seals(steps, gate).into_iter().map(|seal| seal.complete).collect();
     gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
-    if steps.survey(gate.key())?.shows_binlog_position() {
+    if gate.info.has_binlog() && gate.info.can(Capability::ReadBinlogPosition) {
         gate.binlog_end().await.map(Some)
     } else {
         Ok(None)
@@ -76,7 +76,7 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
         return Ok(plan);
     }
     let mut detector =
-        WriteDetector::open(&steps.process, &steps.topology, server, &gate.identity, closed).await?;
+        WriteDetector::open(&steps.process, &steps.topology, server, &gate.info, closed).await?;
     let Some(write) = detector.first_write_before(&end.in_binlog()).await? else { return Ok(plan) };
     let (tables, position) = (format_name_list(&write.tables), write.position.to_wire());
     Err(Failure::new(Code::CutoverFailed, format!("writes have not stopped: {server} changed {tables} at {position}")).workaround(

@@ -12,8 +12,10 @@ use dm_replication::{
     ReplicationErrorKind, StartAt,
 };
 
-use super::SourceIdentity;
-use crate::failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy};
+use crate::{
+    failure::{Failure, PRIVILEGE_ERRORS, Repair, RetryPolicy},
+    server::ServerInfo,
+};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection that is silent for this many heartbeat intervals is considered half-open.
@@ -26,7 +28,7 @@ const SERVER_ID_COUNT: u32 = 3_000_000_000;
 /// Opens a stream of the source's binlog.
 pub async fn connect_binlog(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     start: StartAt,
 ) -> Result<BinlogClient, Failure> {
     open_binlog(source, identity, start).await.map_err(|e| binlog_failure(&e))
@@ -36,7 +38,7 @@ pub async fn connect_binlog(
 /// inspect.
 pub async fn open_binlog(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     start: StartAt,
 ) -> Result<BinlogClient, ReplicationError> {
     BinlogClient::connect(&replication_config(source, identity, start)).await
@@ -46,7 +48,7 @@ pub async fn open_binlog(
 /// client opens a stream at the start of the file and never reads from it.
 pub async fn pin_binlog_file(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     file: &str,
 ) -> Result<BinlogClient, Failure> {
     let config = replication_config(source, identity, StartAt::beginning_of_file(file));
@@ -55,10 +57,7 @@ pub async fn pin_binlog_file(
 
 /// Checks that the replication client can log in to the source. A working SQL connection does not show this,
 /// because the SQL driver has its own authentication code.
-pub async fn check_replication_login(
-    source: &SourceConfig,
-    identity: &SourceIdentity,
-) -> Result<(), Failure> {
+pub async fn check_replication_login(source: &SourceConfig, identity: &ServerInfo) -> Result<(), Failure> {
     let login_failure = |error| {
         let mut failure = binlog_failure(&error);
         failure.error.message = "cannot log in to the source as a replication client".to_owned();
@@ -75,7 +74,7 @@ pub async fn next_event(client: &mut BinlogClient) -> Result<Bytes, Failure> {
     client.next().await.map_err(|e| binlog_failure(&e))
 }
 
-fn replication_config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> ReplicationConfig {
+fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: StartAt) -> ReplicationConfig {
     let from = &source.from;
     ReplicationConfig {
         host: from.host.clone(),

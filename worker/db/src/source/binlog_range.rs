@@ -5,11 +5,8 @@ use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet, LAST_32_BIT_POS
 use dm_proto::{config::SourceConfig, error::Code};
 use dm_replication::StartAt;
 
-use super::{
-    SourceIdentity,
-    binlog::{connect_binlog, corrupt_event_failure, next_event},
-};
-use crate::{connection::QueryTimeout, failure::Failure};
+use super::binlog::{connect_binlog, corrupt_event_failure, next_event};
+use crate::{connection::QueryTimeout, failure::Failure, server::ServerInfo};
 
 /// The server may have to skip an entire binlog file before it sends the first event.
 const READ_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
@@ -31,7 +28,7 @@ pub struct BinlogRangeSummary {
 /// range, and whether they may include DDL. If `end` is beyond 4 GiB, reads nothing and assumes DDL.
 pub async fn summarise_binlog_range(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     after: GtidSet,
     end: &BinlogPosition,
 ) -> Result<BinlogRangeSummary, Failure> {

@@ -4,7 +4,10 @@ use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use mysql_async::{Conn, Row};
 
-use crate::failure::{Failure, from_mysql};
+use crate::{
+    failure::{Failure, from_mysql},
+    server::ServerInfo,
+};
 
 /// The result of `SHOW MASTER STATUS`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -44,7 +47,7 @@ pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>,
 }
 
 /// Returns the statement that shows the end of the binlog on a MySQL server.
-pub fn binlog_status_sql(identity: &super::SourceIdentity) -> &'static str {
+pub fn binlog_status_sql(identity: &ServerInfo) -> &'static str {
     if identity.version_at_least([8, 2]) { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" }
 }
 

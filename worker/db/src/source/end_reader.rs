@@ -9,8 +9,11 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{SourceIdentity, connect, read_binlog_status};
-use crate::failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql};
+use super::{connect, read_binlog_status};
+use crate::{
+    failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql},
+    server::ServerInfo,
+};
 
 /// The end of a source's binlog at one moment.
 #[derive(Debug, Clone)]
@@ -27,7 +30,7 @@ pub struct SourceEnd {
 /// handshake.
 pub struct BinlogEndReader {
     source: Arc<SourceConfig>,
-    conn: Option<(Conn, SourceIdentity)>,
+    conn: Option<(Conn, ServerInfo)>,
 }
 
 impl BinlogEndReader {
@@ -47,7 +50,7 @@ impl BinlogEndReader {
         // The server closes idle connections. Read the identity again, because the address may lead to a
         // different server.
         let mut conn = connect(&self.source).await?;
-        let identity = SourceIdentity::read(&mut conn).await?;
+        let identity = ServerInfo::of_source(&mut conn).await?;
         let end = read_source_end(&mut conn, &identity).await?;
         self.conn = Some((conn, identity));
         Ok(end)
@@ -55,7 +58,7 @@ impl BinlogEndReader {
 }
 
 /// Queries the current binlog position and the executed GTID set.
-pub async fn read_source_end(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
+pub async fn read_source_end(conn: &mut Conn, identity: &ServerInfo) -> Result<SourceEnd, Failure> {
     let end = read_binlog_status(conn).await?;
     let end = end.ok_or_else(|| {
         Failure::new(

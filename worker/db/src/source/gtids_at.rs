@@ -8,16 +8,18 @@ use dm_proto::{
 use dm_replication::StartAt;
 
 use super::{
-    SourceIdentity,
     binlog::{connect_binlog, corrupt_event_failure, next_event},
     connect,
 };
-use crate::failure::{Failure, from_mysql};
+use crate::{
+    failure::{Failure, from_mysql},
+    server::ServerInfo,
+};
 
 /// Returns the GTID set of all transactions before `position`, in the source's text form.
 pub async fn gtids_at(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
     match identity.flavor {
@@ -48,7 +50,7 @@ pub async fn gtids_at(
 /// that follow.
 async fn scan_gtids_up_to(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
     let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(&position.file)).await?;

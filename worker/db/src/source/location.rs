@@ -2,13 +2,13 @@
 use dm_binlog::{BinlogLocation, Flavor};
 use serde::{Deserialize, Serialize};
 
-use super::SourceIdentity;
+use crate::server::ServerInfo;
 
 /// A binlog location together with its server, because a position is valid only on the server that wrote it.
 /// The field names are part of stored formats.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerLocation {
-    /// The result of [`SourceIdentity::unique_id`].
+    /// The result of [`ServerInfo::unique_id`].
     pub server: String,
     #[serde(flatten)]
     pub at: BinlogLocation,
@@ -17,7 +17,7 @@ pub struct ServerLocation {
 impl ServerLocation {
     /// Returns whether GTIDs, rather than positions, show which transactions of `source` precede this location.
     /// MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
-    pub fn is_compared_by_gtid(&self, source: &SourceIdentity) -> bool {
+    pub fn is_compared_by_gtid(&self, source: &ServerInfo) -> bool {
         let has_position = self.server == source.unique_id() && !self.at.position.file.is_empty();
         !self.at.gtids.is_empty() && (source.flavor == Flavor::MySql || !has_position)
     }

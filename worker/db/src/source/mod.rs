@@ -1,5 +1,4 @@
-//! Access to the source database: SQL connections, replication connections, and queries about its identity
-//! and its binlog.
+//! Access to the source database: SQL connections, replication connections, and queries about its binlog.
 mod binlog;
 mod binlog_range;
 mod binlog_status;
@@ -7,7 +6,7 @@ mod connect;
 mod end_reader;
 mod exact_definition;
 mod gtids_at;
-mod identity;
+
 mod location;
 mod source_catalog;
 mod source_fingerprint;
@@ -25,7 +24,7 @@ pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::gtids_at;
-pub use identity::SourceIdentity;
+
 pub use location::ServerLocation;
 pub use source_catalog::SourceCatalog;
 pub use source_fingerprint::{

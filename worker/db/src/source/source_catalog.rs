@@ -9,14 +9,12 @@ use dm_target::strip_auto_increment;
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 
-use super::{
-    connect, exact_definition::exact_definition, identity::SourceIdentity, list_binlog_files,
-    read_binlog_status,
-};
+use super::{connect, exact_definition::exact_definition, list_binlog_files, read_binlog_status};
 use crate::{
     catalog,
     connection::QueryTimeout,
     failure::{Failure, from_mysql},
+    server::ServerInfo,
 };
 
 /// How often a definition may change while it is being read. More changes mean that the table is altered in a
@@ -218,7 +216,7 @@ impl SourceCatalog {
 
 /// Returns the server's current binlog position and executed GTID set.
 async fn read_binlog_location(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
-    let identity = SourceIdentity::read(conn).await?;
+    let identity = ServerInfo::of_source(conn).await?;
     let end = read_binlog_status(conn).await?.unwrap_or_default();
     Ok(BinlogLocation { gtids: identity.executed_gtids(), ..end.location })
 }

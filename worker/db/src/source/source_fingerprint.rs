@@ -8,11 +8,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{
-    SourceIdentity,
-    binlog::{binlog_failure, corrupt_event_failure, open_binlog},
-};
-use crate::{connection::QueryTimeout, failure::Failure};
+use super::binlog::{binlog_failure, corrupt_event_failure, open_binlog};
+use crate::{connection::QueryTimeout, failure::Failure, server::ServerInfo};
 
 const OPEN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10)).with_code(Code::BinlogRead);
 /// A server may search an entire binlog file for a GTID position before it sends anything.
@@ -97,7 +94,7 @@ pub fn hash_event(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumA
 
 impl SourceFingerprint {
     /// Builds a fingerprint from the server's identity and the creation time of binlog file `file`.
-    pub async fn read(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<Self, Failure> {
+    pub async fn read(source: &SourceConfig, identity: &ServerInfo, file: &str) -> Result<Self, Failure> {
         let found = read_stream_start(source, identity, StartAt::beginning_of_file(file), false).await?;
         let found = found.map_err(|e| binlog_failure(&e))?;
         Ok(Self {
@@ -155,7 +152,7 @@ impl SourceFingerprint {
 /// outer error is a timeout or a corrupt stream.
 pub async fn read_stream_start(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     start: StartAt,
     hash_first_event: bool,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
@@ -172,7 +169,7 @@ pub async fn read_stream_start(
 /// a timeout.
 async fn read_leading_events(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     start: StartAt,
     hash_first_event: bool,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {

@@ -9,10 +9,11 @@ use dm_proto::{
 };
 use dm_target::ExecutedSet;
 
-use super::{SourceIdentity, connect};
+use super::connect;
 use crate::{
     connection::QueryTimeout,
     failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql},
+    server::ServerInfo,
 };
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10));
@@ -38,12 +39,12 @@ pub enum SourceGtids {
 
 impl SourceGtids {
     /// Reads the GTID state of the source on a new connection, with a timeout.
-    pub async fn read(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
+    pub async fn read(source: &SourceConfig, identity: &ServerInfo) -> Result<Self, Failure> {
         QUERY_TIMEOUT.run(READ_ERROR_MESSAGE, Self::query_variables(source, identity)).await
     }
 
     /// Connects to the source and parses its GTID variables. The caller must apply a timeout.
-    async fn query_variables(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
+    async fn query_variables(source: &SourceConfig, identity: &ServerInfo) -> Result<Self, Failure> {
         let sql = match identity.flavor {
             Flavor::MySql => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged, ''",
             Flavor::MariaDb => {

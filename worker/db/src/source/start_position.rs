@@ -6,11 +6,8 @@ use dm_proto::{
 };
 use dm_replication::StartAt;
 
-use super::{
-    SourceIdentity,
-    binlog::{connect_binlog, corrupt_event_failure, next_event},
-};
-use crate::failure::Failure;
+use super::binlog::{connect_binlog, corrupt_event_failure, next_event};
+use crate::{failure::Failure, server::ServerInfo};
 
 /// Reduces a start position to either its GTID set or its file and offset.
 ///
@@ -19,7 +16,7 @@ use crate::failure::Failure;
 pub fn effective_start(
     start: &StartPosition,
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
 ) -> Result<StartPosition, Failure> {
     match start {
         StartPosition { gtid: Some(_), file, .. }
@@ -45,7 +42,7 @@ pub fn effective_start(
 /// Checks that the source can still stream its binlog from `start`.
 pub async fn check_binlog_available(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     start: &StartPosition,
 ) -> Result<(), Failure> {
     let start = effective_start(start, source, identity)?;

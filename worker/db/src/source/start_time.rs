@@ -13,13 +13,13 @@ use dm_schema::quote_string;
 use tracing::info;
 
 use super::{
-    SourceIdentity,
     binlog::{connect_binlog, corrupt_event_failure, next_event},
     connect,
 };
 use crate::{
     connection::QueryTimeout,
     failure::{Failure, from_mysql},
+    server::ServerInfo,
 };
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
@@ -46,7 +46,7 @@ pub fn check_start_time_allowed(mode: TaskMode, start_time: &str) -> Result<(), 
 /// binlog if there is none yet. Fails if the time is in the future or precedes the oldest binlog file.
 pub async fn position_at_start_time(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     text: &str,
 ) -> Result<BinlogPosition, Failure> {
     let (moment, files) = resolve_start_time(source, identity, text).await?;
@@ -71,7 +71,7 @@ pub async fn position_at_start_time(
 /// Returns the position of the first transaction that the source still has, or the end of its binlog.
 pub async fn oldest_position(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
 ) -> Result<BinlogPosition, Failure> {
     // An empty name requests the oldest file.
     scan_to_time(source, identity, "", 0).await
@@ -83,7 +83,7 @@ pub async fn oldest_position(
 /// the purged transactions.
 pub async fn resolve_start_time(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     text: &str,
 ) -> Result<(u64, Vec<String>), Failure> {
     let StartTime { moment, now, files } = QUERY_TIMEOUT
@@ -151,7 +151,7 @@ async fn query_start_time(source: &SourceConfig, text: &str) -> Result<StartTime
 /// Returns the Unix time at which the source created a binlog file.
 pub async fn binlog_file_create_time(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     file: &str,
 ) -> Result<u64, Failure> {
     let reading = async {
@@ -175,7 +175,7 @@ pub async fn binlog_file_create_time(
 /// the Unix time `moment`. Returns the end of the binlog if there is no such transaction yet.
 async fn scan_to_time(
     source: &SourceConfig,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     file: &str,
     moment: u64,
 ) -> Result<BinlogPosition, Failure> {

@@ -1,7 +1,6 @@
 //! Lists the target tables of a subtask, each with the source tables whose rows it receives.
 use std::collections::BTreeMap;
 
-use dm_proto::error::Scope;
 use dm_schema::TableName;
 use dm_worker_core::{
     checkpoint::lookalikes::read_lookalikes,
@@ -12,6 +11,7 @@ use dm_worker_core::{
 use dm_worker_db::{
     catalog::{self, TableSize},
     failure::Failure,
+    server::ServerInfo,
 };
 
 use crate::servers::{Servers, Source};
@@ -181,9 +181,8 @@ pub async fn hidden_tables(source: &Source) -> Result<Option<Failure>, Failure> 
     }
     let mut session = source.server.session().await?;
     let conn = session.begin_use()?;
-    let reading = async {
-        Ok((visibility::read_grants(conn, Scope::Upstream).await?, visibility::read_schemas(conn).await?))
-    };
+    let reading =
+        async { Ok((ServerInfo::of_source(conn).await?.grants, visibility::read_schemas(conn).await?)) };
     let (grants, schemas) =
         source.server.timeout().run("cannot read the privileges of the source's account", reading).await?;
     session.end_use();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_replication::StartAt;
 use dm_worker_core::context::{Process, SnapshotBounds};
-use dm_worker_db::source::{SourceIdentity, binlog_status_sql};
+use dm_worker_db::{server::ServerInfo, source::binlog_status_sql};
 use mysql_async::Row;
 
 use super::binlog_range::BinlogRange;
@@ -31,7 +31,7 @@ pub struct SourceSnapshot {
 /// must be a result of [`wait_for_commits`].
 pub async fn open(
     session: &mut Session<'_>,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     committed: Option<BinlogPosition>,
 ) -> TableResult<SourceSnapshot> {
     if identity.flavor == Flavor::MariaDb {
@@ -97,7 +97,7 @@ struct CommitState {
 }
 
 impl CommitState {
-    fn queries(identity: &SourceIdentity) -> [String; 3] {
+    fn queries(identity: &ServerInfo) -> [String; 3] {
         [
             binlog_status_sql(identity),
             "SHOW GLOBAL STATUS LIKE 'Ongoing_anonymous_transaction_count'",
@@ -135,7 +135,7 @@ async fn open_on_mariadb(session: &mut Session<'_>) -> TableResult<SourceSnapsho
 /// Opens a snapshot on MySQL, which lies between `gtid_executed` before and the end of the binlog afterwards.
 async fn open_on_mysql(
     session: &mut Session<'_>,
-    identity: &SourceIdentity,
+    identity: &ServerInfo,
     by_gtid: bool,
 ) -> TableResult<SourceSnapshot> {
     let mut before = CommitState::queries(identity).to_vec();

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{TableName, quote_identifier};
-use dm_worker_db::{connection::BatchQuery, privileges::NameMatching};
+use dm_worker_db::{connection::BatchQuery, privileges::NameMatching, server::ServerInfo};
 use mysql_async::{Conn, Error, Result};
 use serde_json::Value;
 
@@ -33,12 +33,12 @@ const GRANT_TABLES: [&str; 11] = [
 ];
 
 const SERVER_QUERIES: [(&str, &str); 4] = [
-    ("session", "SELECT CURRENT_USER() AS `account`, VERSION() AS `version`"),
+    ("session", "SELECT CURRENT_USER() AS `account`"),
     ("privileges", "SHOW PRIVILEGES"),
     ("plugins", "SHOW PLUGINS"),
     (
         "variables",
-        "SHOW VARIABLES WHERE Variable_name IN ('partial_revokes', 'lower_case_table_names', 'mandatory_roles', \
+        "SHOW VARIABLES WHERE Variable_name IN ('mandatory_roles', \
          'activate_all_roles_on_login', 'activate_mandatory_roles')",
     ),
 ];
@@ -107,7 +107,7 @@ pub struct AccountCatalog {
     pub own: Account,
     pub names: NameMatching,
     pub is_mariadb: bool,
-    pub is_tidb: bool,
+    pub server: ServerInfo,
     pub has_roles: bool,
     /// The roles that every user has: `mandatory_roles`, or PUBLIC.
     pub mandatory_roles: BTreeSet<Account>,
@@ -122,7 +122,7 @@ impl AccountCatalog {
     /// Reads the catalog. Fails unless the account can read every grant table.
     pub async fn read(conn: &mut Conn) -> Result<Self> {
         let results = QueryResults::read(conn).await?;
-        let mut catalog = Self::without_accounts(&results)?;
+        let mut catalog = Self::without_accounts(&results, ServerInfo::read(conn).await?)?;
         let documents = results.rows("global_priv").map(|row| Ok((row.account(""), row.json("priv")?)));
         let documents = documents.collect::<Result<BTreeMap<_, _>>>()?;
         for row in results.rows("user") {
@@ -133,16 +133,14 @@ impl AccountCatalog {
         Ok(catalog)
     }
 
-    fn without_accounts(results: &QueryResults) -> Result<Self> {
-        let (Some(session), Some(user)) = (results.rows("session").next(), results.rows("user").next())
-        else {
+    fn without_accounts(results: &QueryResults, server: ServerInfo) -> Result<Self> {
+        let (Some(session), Some(_)) = (results.rows("session").next(), results.rows("user").next()) else {
             return Err(Error::Other("the table mysql.user is missing or empty".into()));
         };
-        let is_mariadb = user.get("is_role").is_some();
-        let is_tidb = session.text("version").contains("TiDB");
+        let is_mariadb = server.is_mariadb();
         let active = results.rows("plugins").filter(|row| row.text("status") == "ACTIVE");
         let mut plugins: BTreeSet<String> = active.map(|row| row.text("name").to_lowercase()).collect();
-        if is_tidb && !plugins.contains(NATIVE) && !plugins.contains(CACHING_SHA2) {
+        if server.is_tidb() && !plugins.contains(NATIVE) && !plugins.contains(CACHING_SHA2) {
             // TiDB does not list its built-in authentication methods.
             plugins.extend([NATIVE, CACHING_SHA2, "auth_socket"].map(str::to_owned));
         }
@@ -151,12 +149,9 @@ impl AccountCatalog {
             accounts: BTreeMap::new(),
             rights: BTreeMap::new(),
             own: Account::parse(session.text("account")),
-            names: NameMatching {
-                literal_names: results.variable("partial_revokes") == "ON",
-                folds_names: results.variable("lower_case_table_names") != "0",
-            },
+            names: server.name_matching(),
             is_mariadb,
-            is_tidb,
+            server,
             has_roles: is_mariadb || results.0.contains_key("role_edges"),
             mandatory_roles: match is_mariadb {
                 true => BTreeSet::from([public_role()]),

@@ -1,10 +1,7 @@
 //! The routines, views and triggers through which an account can act with a definer's privileges.
 use dm_dial::Query;
 use dm_schema::{TableName, is_system_schema};
-use dm_worker_db::{
-    catalog::list_user_databases,
-    privileges::{Grants, NameMatching},
-};
+use dm_worker_db::{catalog::list_user_databases, privileges::NameMatching, server::ServerInfo};
 use mysql_async::{Conn, Result, Row};
 
 use super::{Account, grant_row::GrantRow, right::Level};
@@ -35,22 +32,21 @@ struct EntryPoint {
 pub struct EntryPoints {
     visible: Vec<EntryPoint>,
     databases: Vec<TableName>,
-    grants: Grants,
+    server: ServerInfo,
     names: NameMatching,
 }
 
 impl EntryPoints {
-    pub async fn read(conn: &mut Conn, names: NameMatching) -> Result<Self> {
-        let grants = Grants::read(conn).await?;
+    pub async fn read(conn: &mut Conn, server: &ServerInfo) -> Result<Self> {
         let mut databases = list_user_databases(conn).await?;
-        databases.extend(grants.revoked_schemas().map(str::to_owned));
+        databases.extend(server.grants.revoked_schemas().map(str::to_owned));
         // TiDB has no stored programs, and its views are not updatable.
-        let visible = if grants.is_tidb() { Vec::new() } else { list_entry_points(conn).await? };
+        let visible = if server.is_tidb() { Vec::new() } else { list_entry_points(conn).await? };
         Ok(Self {
             visible,
             databases: databases.into_iter().map(TableName::schema_only).collect(),
-            grants,
-            names,
+            server: server.clone(),
+            names: server.name_matching(),
         })
     }
 
@@ -64,13 +60,16 @@ impl EntryPoints {
 
     /// Returns whether a privilege may apply to an entry point that the connected account cannot see.
     pub fn may_be_hidden(&self, level: &Level, privilege: &str) -> bool {
-        if self.grants.is_tidb() || !(privilege == "EXECUTE" || DML_AND_SELECT.contains(&privilege)) {
+        if self.server.is_tidb() || !(privilege == "EXECUTE" || DML_AND_SELECT.contains(&privilege)) {
             return false;
         }
         let is_visible = |object: &TableName| match privilege {
-            "EXECUTE" => self.grants.sees_routines(&object.schema),
-            "SELECT" => self.grants.has_on_table(object, &["SELECT"]),
-            _ => self.grants.sees_triggers(object) && self.grants.has_on_table(object, &["SELECT"]),
+            "EXECUTE" => self.server.grants.sees_routines(&object.schema),
+            "SELECT" => self.server.grants.has_on_table(object, &["SELECT"]),
+            _ => {
+                self.server.grants.sees_triggers(object)
+                    && self.server.grants.has_on_table(object, &["SELECT"])
+            }
         };
         // A pattern also stands for the matching databases that are not listed.
         let named = level.object();

@@ -26,7 +26,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     pb,
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, problem::Problem};
 use futures::future::BoxFuture;
 
 pub use self::{
@@ -44,7 +44,7 @@ pub fn copy_accounts<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
     definers: &'a BTreeSet<Account>,
-) -> BoxFuture<'a, Result<Vec<pb::CutoverCheck>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
     Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         // Lock before reading the source, so that an older state never overwrites a newer state.
@@ -63,7 +63,7 @@ pub fn review_accounts<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
     definers: &'a BTreeSet<Account>,
-) -> BoxFuture<'a, Result<Vec<pb::CutoverCheck>, Failure>> {
+) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
     Box::pin(async move {
         let mut servers = Connections::open(source, subtask).await?;
         match servers.read(subtask, definers).await? {

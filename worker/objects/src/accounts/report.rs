@@ -3,8 +3,9 @@ use std::collections::BTreeSet;
 
 use dm_proto::{
     error::Scope,
-    pb::{CutoverCheck, DiffObject, DiffObjectState},
+    pb::{DiffObject, DiffObjectState},
 };
+use dm_worker_db::problem::Problem;
 use mysql_async::ServerError;
 
 use super::{
@@ -39,7 +40,7 @@ pub struct Reporter<'a> {
 }
 
 impl Reporter<'_> {
-    pub fn checklist(&self, plans: &[AccountPlan]) -> Vec<CutoverCheck> {
+    pub fn checklist(&self, plans: &[AccountPlan]) -> Vec<Problem> {
         let mut lines = Vec::from_iter(self.privileges_line(plans));
         for plan in plans {
             lines.extend(self.password_line(plan));
@@ -76,14 +77,14 @@ impl Reporter<'_> {
         advice: &str,
         account: &Account,
         steps: &[&Step],
-    ) -> CutoverCheck {
+    ) -> Problem {
         let advice = match steps.iter().any(|step| matches!(step, Step::CreateUser | Step::Password)) {
             true => format!("{advice} {FILL_IN_PASSWORD}"),
             false => advice.to_owned(),
         };
         let line = match is_blocker {
-            true => CutoverCheck::blocker(CHECK_NAME, message, advice),
-            false => CutoverCheck::warning(CHECK_NAME, message, advice),
+            true => Problem::blocker(CHECK_NAME, message, advice),
+            false => Problem::warning(CHECK_NAME, message, advice),
         };
         line.with_statements(steps.iter().map(|step| step.sql(account, &self.snapshot.target)))
     }
@@ -96,17 +97,16 @@ impl Reporter<'_> {
         }
     }
 
-    fn privileges_line(&self, plans: &[AccountPlan]) -> Option<CutoverCheck> {
+    fn privileges_line(&self, plans: &[AccountPlan]) -> Option<Problem> {
         let target = &self.snapshot.target;
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_essential(step));
         let missing: BTreeSet<Right> = steps.flat_map(|step| missing_rights(step, target)).collect();
         let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
-        let line =
-            CutoverCheck::blocker("privileges", message, "Run the SQL on the target as an administrator.");
+        let line = Problem::blocker("privileges", message, "Run the SQL on the target as an administrator.");
         (!missing.is_empty()).then(|| line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
     }
 
-    fn password_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+    fn password_line(&self, plan: &AccountPlan) -> Option<Problem> {
         let account = &plan.account;
         let definition = &self.snapshot.wanted.get(account)?.definition;
         let plugins = definition.credential.plugins();
@@ -119,7 +119,7 @@ impl Reporter<'_> {
                 let message = format!(
                     "the passwords of account {account} on the source and the target cannot be compared"
                 );
-                return Some(CutoverCheck::warning(
+                return Some(Problem::warning(
                     CHECK_NAME,
                     message,
                     "Check that the account has the same password on both servers.",
@@ -144,7 +144,7 @@ impl Reporter<'_> {
     }
 
     /// Reports the steps that the target has rejected or will reject, unless another line covers them.
-    fn rejected_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+    fn rejected_line(&self, plan: &AccountPlan) -> Option<Problem> {
         let account = &plan.account;
         let is_missing = plan.steps.first()?.is_create();
         let was_attempted = matches!(self.progress, Progress::Applied(_))
@@ -177,7 +177,7 @@ impl Reporter<'_> {
         Some(self.line(blocking.is_some(), message, advice, account, &steps))
     }
 
-    fn manual_line(&self, plan: &AccountPlan) -> Option<CutoverCheck> {
+    fn manual_line(&self, plan: &AccountPlan) -> Option<Problem> {
         let account = &plan.account;
         let steps: Vec<&Step> = plan.manual_steps.iter().collect();
         let message = match &plan.shadows {
@@ -202,7 +202,7 @@ impl Reporter<'_> {
         ))
     }
 
-    fn unsupported_line(&self, account: &Account) -> Option<CutoverCheck> {
+    fn unsupported_line(&self, account: &Account) -> Option<Problem> {
         let unsupported: Vec<&str> =
             self.snapshot.wanted.get(account)?.unsupported.iter().map(String::as_str).collect();
         let message = format!(
@@ -210,10 +210,10 @@ impl Reporter<'_> {
             unsupported.join(", ")
         );
         let advice = "If the account needs any of this, grant an equivalent on the target.";
-        (!unsupported.is_empty()).then(|| CutoverCheck::warning(CHECK_NAME, message, advice))
+        (!unsupported.is_empty()).then(|| Problem::warning(CHECK_NAME, message, advice))
     }
 
-    fn secondary_password_line(&self, account: &Account) -> Option<CutoverCheck> {
+    fn secondary_password_line(&self, account: &Account) -> Option<Problem> {
         let is_lost = self.snapshot.wanted.get(account)?.definition.has_secondary_password
             && !self
                 .snapshot
@@ -226,7 +226,7 @@ impl Reporter<'_> {
             "Change its clients to the primary password, then run ALTER USER {} DISCARD OLD PASSWORD on the source.",
             account.quoted()
         );
-        is_lost.then(|| CutoverCheck::warning(CHECK_NAME, message, advice))
+        is_lost.then(|| Problem::warning(CHECK_NAME, message, advice))
     }
 }
 
@@ -283,7 +283,7 @@ pub fn difference(plan: &AccountPlan) -> Option<DiffObject> {
 }
 
 /// Converts the blocker for unreadable grant tables into an entry of the diff.
-pub fn not_compared(blocker: &CutoverCheck) -> DiffObject {
+pub fn not_compared(blocker: &Problem) -> DiffObject {
     DiffObject {
         kind: "account".to_owned(),
         name: "*".to_owned(),

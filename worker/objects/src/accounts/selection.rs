@@ -228,7 +228,9 @@ impl<'a> AccountSelector<'a> {
 /// Returns a right as `server` names it, or `None` if the server does not have it.
 pub fn supported_right(right: &Right, server: &AccountCatalog) -> Option<Right> {
     let name = match right {
-        Right::Privilege { level: Level::Routine(..), .. } | Right::Proxy { .. } if server.is_tidb => {
+        Right::Privilege { level: Level::Routine(..), .. } | Right::Proxy { .. }
+            if server.server.is_tidb() =>
+        {
             return None;
         }
         // MySQL 8.0 has removed this table. Drivers for older servers read it to find the parameters of routines.

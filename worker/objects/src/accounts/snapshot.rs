@@ -4,17 +4,15 @@ use std::{
     time::Duration,
 };
 
-use dm_dial::Query;
-use dm_proto::{
-    config::{SourceConfig, SubtaskConfig},
-    pb::CutoverCheck,
-};
+use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_schema::quote_identifier;
 use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
 use dm_worker_db::{
     catalog::{list_all_tables, list_user_databases},
     connection::QueryTimeout,
     failure::Failure,
+    problem::Problem,
+    server::{Capability, ServerInfo},
 };
 use mysql_async::{Conn, Error};
 
@@ -63,7 +61,7 @@ impl Connections {
         &mut self,
         subtask: &SubtaskConfig,
         definers: &BTreeSet<Account>,
-    ) -> Result<Result<AccountSnapshot, Vec<CutoverCheck>>, Failure> {
+    ) -> Result<Result<AccountSnapshot, Vec<Problem>>, Failure> {
         let source_id = subtask.source_id.clone();
         let source = read_catalog(&mut self.source, SOURCE_TIMEOUT, &format!("source {source_id}")).await?;
         let (source, target) =
@@ -74,11 +72,10 @@ impl Connections {
         let message = "cannot read which accounts the task has created";
         let ledger = none_if_denied(Box::pin(AccountLedger::read(&mut self.target, subtask)));
         let Some(ledger) = TARGET_TIMEOUT.query(message, ledger).await? else {
-            let privileges = "SELECT, INSERT, DELETE, CREATE";
             return Ok(Err(vec![privilege_blocker(
-                &target.own,
+                &target.server,
                 "the target",
-                privileges,
+                Capability::WriteRows,
                 &subtask.meta_schema,
             )]));
         };
@@ -98,7 +95,7 @@ impl Connections {
         &mut self,
         snapshot: &AccountSnapshot,
         progress: Progress<'_>,
-    ) -> Result<Vec<CutoverCheck>, Failure> {
+    ) -> Result<Vec<Problem>, Failure> {
         let plans = plan_accounts(snapshot);
         let mut writers = BTreeSet::new();
         // Listing the source's stored programs is the slowest part, and only decides how severe a difference is.
@@ -125,24 +122,27 @@ async fn none_if_denied<T>(
     }
 }
 
-fn privilege_blocker(own: &Account, server: &str, privileges: &str, database: &str) -> CutoverCheck {
-    let database = quote_identifier(database);
-    let message = format!("account {own} cannot read the accounts in database {database} of {server}");
-    CutoverCheck::blocker("privileges", message, format!("Run this statement on {server}."))
-        .with_statements([format!("GRANT {privileges} ON {database}.* TO {}", own.quoted())])
+fn privilege_blocker(info: &ServerInfo, server: &str, needed: Capability, database: &str) -> Problem {
+    let message = format!(
+        "account {} cannot read the accounts in database {} of {server}",
+        info.grants.account(),
+        quote_identifier(database)
+    );
+    Problem::blocker("privileges", message, format!("Run this statement on {server}."))
+        .with_statements([info.grants.grant_on_schema(info.privileges_for(needed), database)])
 }
 
 async fn read_catalog(
     conn: &mut Conn,
     timeout: QueryTimeout,
     server: &str,
-) -> Result<Result<AccountCatalog, CutoverCheck>, Failure> {
+) -> Result<Result<AccountCatalog, Problem>, Failure> {
     let message = format!("cannot read the accounts of {server}");
     if let Some(catalog) =
         timeout.query(&message, none_if_denied(Box::pin(AccountCatalog::read(conn)))).await?
     {
         return Ok(Ok(catalog));
     }
-    let own: Option<String> = timeout.query(&message, conn.query_first("SELECT CURRENT_USER()")).await?;
-    Ok(Err(privilege_blocker(&Account::parse(&own.unwrap_or_default()), server, "SELECT", "mysql")))
+    let info = timeout.query(&message, ServerInfo::read(conn)).await?;
+    Ok(Err(privilege_blocker(&info, server, Capability::ReadRows, "mysql")))
 }

@@ -59,7 +59,7 @@ pub(super) async fn find_writers(
     catalog: &AccountCatalog,
     tables: &[TableName],
 ) -> Result<BTreeSet<Account>> {
-    let entry_points = EntryPoints::read(conn, catalog.names).await?;
+    let entry_points = EntryPoints::read(conn, &catalog.server).await?;
     let databases = tables.iter().map(|table| TableName::schema_only(&table.schema)).collect();
     Ok(WriteAnalysis { catalog, entry_points, tables, databases }.writers())
 }

@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use dm_proto::{
-    config::{SourceConfig, SubtaskConfig, TaskConfig},
-    pb::CutoverCheck,
-};
+use dm_proto::config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_tests::{Database, FixtureOptions, Migration, Pair, SourceFile, TaskFile, wait_until};
+use dm_worker_db::problem::Problem;
 use dm_worker_objects::review_objects;
 use easy_ext::ext;
 use mysql_async::{Row, Value, prelude::Queryable as _};
@@ -82,10 +80,10 @@ pub impl Migration {
         .await
     }
 
-    async fn blockers(&self) -> Result<Vec<CutoverCheck>> {
+    async fn blockers(&self) -> Result<Vec<Problem>> {
         let (source, subtask) = self.configs()?;
         let lines = review_objects(&source, &subtask).await?;
-        Ok(lines.into_iter().filter(CutoverCheck::is_blocker).collect())
+        Ok(lines.into_iter().filter(Problem::is_blocker).collect())
     }
 
     /// Returns the number of objects that `dmctl diff` has compared, followed by those that are not equal.

@@ -7,7 +7,8 @@ use dm_worker_core::transaction::{
 };
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceCatalog, SourceFingerprint, SourceIdentity},
+    server::ServerInfo,
+    source::{SourceCatalog, SourceFingerprint},
 };
 
 use super::{
@@ -30,7 +31,7 @@ pub struct FingerprintCandidates {
 }
 
 impl FingerprintCandidates {
-    pub fn new(identity: &SourceIdentity, executed: &ExecutedSet) -> Self {
+    pub fn new(identity: &ServerInfo, executed: &ExecutedSet) -> Self {
         Self {
             server: identity.unique_id(),
             by_position: matches!(executed, ExecutedSet::Position(_)),

@@ -11,7 +11,7 @@ use dm_worker_core::{
     tables::{other_sources::OtherSourcesSnapshot, schema_tracker::SchemaTracker},
     target_server::DatabaseContents,
 };
-use dm_worker_db::{failure::Failure, source::SourceIdentity};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::zone_rules::ZoneRules;
 
@@ -21,7 +21,7 @@ pub struct Facts<'a> {
     /// The source's table definitions at this binlog position, and the task's filters and routes.
     pub catalog: &'a SchemaTracker,
     /// The flavour, version and settings of the source server.
-    pub source: &'a SourceIdentity,
+    pub source: &'a ServerInfo,
     pub target: &'a Profile,
     pub dialect: &'a Dialect,
     /// The `timezone` of the task.

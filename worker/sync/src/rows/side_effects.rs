@@ -10,6 +10,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     failure::Failure,
+    server::ServerInfo,
     source::{self, corrupt_event_failure},
 };
 use dm_worker_objects::count_object_changes;
@@ -104,7 +105,9 @@ impl<'a> SideEffectGuard<'a> {
             return Ok(None);
         }
         let reading = async {
-            visibility::read_grants(&mut source::connect(&self.context.source).await?, Scope::Upstream).await
+            Ok::<_, Failure>(
+                ServerInfo::of_source(&mut source::connect(&self.context.source).await?).await?.grants,
+            )
         };
         let grants = with_guard_timeout(
             Scope::Upstream,

@@ -8,7 +8,8 @@ use dm_worker_core::{context::SubtaskContext, target_server};
 use dm_worker_db::{
     connection::QueryTimeout,
     failure::{Failure, RetryPolicy, format_mysql_error, from_mysql},
-    source::{self, SourceIdentity, read_binlog_status},
+    server::ServerInfo,
+    source::{self, read_binlog_status},
 };
 use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
@@ -70,7 +71,7 @@ impl ConnectionPool {
         };
         configure_session(&mut conn, scope).await?;
         if end == Server::Source {
-            let now = SourceIdentity::read(&mut conn).await?.unique_id();
+            let now = ServerInfo::of_source(&mut conn).await?.unique_id();
             if now != self.context.identity.unique_id() {
                 let message = format!("the source's address leads to a different server: {now}");
                 return Err(Failure::new(Code::SourceIdentityChanged, message)

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use dm_dial::Query;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig},
-    pb::{CutoverCheck, DiffObject},
+    pb::DiffObject,
 };
 use dm_tests::{Database, DatabaseOptions, Flavor, Server};
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, problem::Problem};
 use dm_worker_objects::accounts::{Account, copy_accounts, diff_accounts, held_accounts, review_accounts};
 use mysql_async::{Conn, Error};
 
@@ -80,7 +80,7 @@ pub async fn is_allowed(server: &Database, user: &str, script: &str) -> bool {
 }
 
 /// Runs the statements of checklist lines as printed, with the password filled in.
-pub async fn follow_advice(server: &Database, lines: &[CutoverCheck]) {
+pub async fn follow_advice(server: &Database, lines: &[Problem]) {
     for statement in lines.iter().flat_map(|line| &line.statements) {
         server.run(&[&statement.replace("<password>", PASSWORD)]).await.unwrap();
     }
@@ -88,7 +88,7 @@ pub async fn follow_advice(server: &Database, lines: &[CutoverCheck]) {
 
 /// Returns the only line that contains `text`.
 #[track_caller]
-pub fn line_with<'a>(lines: &'a [CutoverCheck], text: &str) -> &'a CutoverCheck {
+pub fn line_with<'a>(lines: &'a [Problem], text: &str) -> &'a Problem {
     let found: Vec<_> = lines.iter().filter(|line| line.message.contains(text)).collect();
     assert_eq!(found.len(), 1, "{text}: {lines:#?}");
     found[0]
@@ -127,15 +127,15 @@ impl Task {
         self.subtask.routes.push(route);
     }
 
-    pub async fn try_copy(&self) -> Result<Vec<CutoverCheck>, Failure> {
+    pub async fn try_copy(&self) -> Result<Vec<Problem>, Failure> {
         without_hashes(copy_accounts(&self.source, &self.subtask, &self.definers).await)
     }
 
-    pub async fn copy(&self) -> Vec<CutoverCheck> {
+    pub async fn copy(&self) -> Vec<Problem> {
         self.try_copy().await.unwrap()
     }
 
-    pub async fn review(&self) -> Vec<CutoverCheck> {
+    pub async fn review(&self) -> Vec<Problem> {
         without_hashes(review_accounts(&self.source, &self.subtask, &self.definers).await.unwrap())
     }
 

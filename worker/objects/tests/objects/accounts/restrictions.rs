@@ -1,6 +1,7 @@
 //! Restricted accounts, and features that the target lacks.
-use dm_proto::pb::{CutoverCheck, DiffObjectState};
+use dm_proto::pb::DiffObjectState;
 use dm_tests::{DatabaseOptions, Server};
+use dm_worker_db::problem::Problem;
 
 use super::fixture::*;
 
@@ -24,7 +25,7 @@ async fn advised_privileges_suffice(source: Server, target: Server) {
 
     let lines = f.task.review().await;
     assert_eq!(f.task.copy().await, lines);
-    let blockers: Vec<_> = lines.into_iter().filter(CutoverCheck::is_blocker).collect();
+    let blockers: Vec<_> = lines.into_iter().filter(Problem::is_blocker).collect();
     assert!(blockers.len() == 1 && !blockers[0].statements.concat().contains("SUPER"), "{blockers:#?}");
     follow_advice(&f.target, &blockers).await;
     assert!(is_allowed(&f.target, "mover", "DELETE FROM shop.t; DELETE FROM new_crm.t").await);

@@ -15,7 +15,7 @@ use dm_worker_core::{
         statement::SessionVariables,
     },
 };
-use dm_worker_db::source::SourceIdentity;
+use dm_worker_db::server::ServerInfo;
 
 use super::event::plan_event;
 use crate::ddl::{
@@ -30,7 +30,7 @@ fn plan_sql(sql: &str, version: &str, cache: &FactCache) -> Result<Plan, RuleErr
     let catalog = SchemaTracker::new(rules, Vec::new(), false, StoredTables::default());
     let facts = Facts {
         catalog: &catalog,
-        source: &SourceIdentity::from_variables([("version".to_owned(), version.to_owned())]),
+        source: &ServerInfo::from_variables([("version".to_owned(), version.to_owned())]),
         dialect: &Dialect::between(Flavor::MySql, Flavor::MySql, KnownCollations::default()),
         target: &Profile::default(),
         task_time_zone: None,

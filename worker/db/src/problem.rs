@@ -1,0 +1,147 @@
+//! The result of a check. The pre-check, `doctor` and the cutover's checklist all produce this type, and convert it only
+//! when they send it.
+
+use dm_proto::{
+    CheckState,
+    error::{Code, Error, Scope},
+    pb::{CutoverCheck, CutoverCheckState, MissingGrant},
+    worker::CheckItem,
+};
+
+use crate::failure::Failure;
+
+/// What a problem means for the operation that was checked.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Impact {
+    /// The check has passed. Reports list such results too.
+    #[default]
+    None,
+    Warning,
+    Blocker,
+}
+
+/// What one check has found.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Problem {
+    /// The name of the pre-check's item, or of the checklist's line.
+    pub name: String,
+    pub impact: Impact,
+    pub message: String,
+    pub advice: String,
+    /// The advice in terms of the flags of `dmctl migrate`, if it differs.
+    pub flag_advice: String,
+    /// The SQL to which the advice refers.
+    pub statements: Vec<String>,
+    /// The statements that give the task's account what it lacks.
+    pub grants: Vec<MissingGrant>,
+    pub error: Option<Box<Error>>,
+    /// The server's error number, if the server has rejected a login or a statement.
+    pub server_error: Option<u16>,
+    /// The rule of the task that the result concerns.
+    pub rule: String,
+}
+
+impl Problem {
+    pub fn passed(name: &str, message: impl Into<String>) -> Self {
+        Self { name: name.to_owned(), message: message.into(), ..Self::default() }
+    }
+
+    pub fn warning(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { impact: Impact::Warning, advice: advice.into(), ..Self::passed(name, message) }
+    }
+
+    pub fn blocker(name: &str, message: impl Into<String>, advice: impl Into<String>) -> Self {
+        Self { impact: Impact::Blocker, ..Self::warning(name, message, advice) }
+    }
+
+    /// Creates a blocker from an error. The message includes the error's cause.
+    pub fn from_failure(name: &str, failure: &Failure) -> Self {
+        Self {
+            grants: failure.grants.clone(),
+            error: Some(Box::new(failure.error.clone())),
+            server_error: failure.server_error,
+            ..Self::blocker(name, failure.message_with_cause(), failure.error.workaround.as_ref())
+        }
+    }
+
+    /// Adds the SQL that the advice refers to.
+    #[must_use]
+    pub fn with_statements(self, statements: impl IntoIterator<Item = String>) -> Self {
+        Self { statements: statements.into_iter().collect(), ..self }
+    }
+
+    /// Adds the GRANT statements for the task's account on the source or the target.
+    #[must_use]
+    pub fn with_grants(self, server: Scope, statements: impl IntoIterator<Item = String>) -> Self {
+        let problem = self.with_statements(statements);
+        let grant =
+            |sql: &String| MissingGrant { on_target: server == Scope::Downstream, statement: sql.clone() };
+        Self { grants: problem.statements.iter().map(grant).collect(), ..problem }
+    }
+
+    /// Sets the error code under which the problem is reported.
+    #[must_use]
+    pub fn with_code(self, code: Code) -> Self {
+        Self { error: Some(Box::new(self.to_failure(code).error)), ..self }
+    }
+
+    pub fn is_blocker(&self) -> bool {
+        self.impact == Impact::Blocker
+    }
+
+    /// Turns a blocker into a warning.
+    pub fn tolerate(&mut self) {
+        if self.is_blocker() {
+            self.impact = Impact::Warning;
+        }
+    }
+
+    /// Converts the problem into an error, or into a finding of a running task.
+    pub fn to_failure(&self, code: Code) -> Failure {
+        let failure = Failure::new(code, &self.message).workaround(self.followed_by_statements(&self.advice));
+        Failure { grants: self.grants.clone(), ..failure }
+    }
+
+    fn followed_by_statements(&self, advice: &str) -> String {
+        if self.statements.is_empty() || advice.is_empty() {
+            return advice.to_owned();
+        }
+        format!("{}: \"{};\"", advice.trim_end_matches(['.', ':']), self.statements.join("; "))
+    }
+}
+
+impl From<Problem> for CheckItem {
+    fn from(problem: Problem) -> Self {
+        let (state, message) = match (problem.impact, &problem.error) {
+            (Impact::None, _) => (CheckState::Success, &problem.message),
+            (Impact::Warning, _) => (CheckState::Warning, &problem.message),
+            // The masters append the cause of a failure themselves.
+            (Impact::Blocker, Some(error)) => (CheckState::Failure, &error.message),
+            (Impact::Blocker, None) => (CheckState::Failure, &problem.message),
+        };
+        Self {
+            state: state.into(),
+            message: message.clone(),
+            instruction: problem.followed_by_statements(&problem.advice),
+            flag_instruction: problem.followed_by_statements(&problem.flag_advice),
+            error: problem.error.as_deref().map(Into::into),
+            server_error: problem.server_error.unwrap_or(0).into(),
+            name: problem.name,
+            rule: problem.rule,
+            grants: problem.grants,
+        }
+    }
+}
+
+impl From<Problem> for CutoverCheck {
+    fn from(Problem { name, impact, message, advice, statements, grants, .. }: Problem) -> Self {
+        let state = match impact {
+            Impact::None => CutoverCheckState::CutoverCheckPassed,
+            Impact::Warning => CutoverCheckState::CutoverCheckWarning,
+            Impact::Blocker => CutoverCheckState::CutoverCheckBlocker,
+        };
+        let grants_on_target =
+            if statements.is_empty() { None } else { grants.first().map(|grant| grant.on_target) };
+        Self { name, state: state.into(), message, advice, statements, grants_on_target }
+    }
+}
