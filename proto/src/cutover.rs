@@ -1,12 +1,67 @@
 //! The meaning of a cutover's stages and options, which masters, workers and clients must agree on.
 use std::time::Duration;
 
-use crate::pb::{Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverPosition, CutoverStage};
+use crate::{
+    error::shell_word,
+    pb::{
+        Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverPosition, CutoverStage, StopWrites,
+    },
+};
 
 /// The default of `--timeout`.
 pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The highest value of `--timeout`.
 pub const MAX_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The latest format of a cutover's plan. Format 2 has write barriers and forced switches.
+pub const PLAN_FORMAT: u32 = 2;
+
+/// A blocker that the operator can accept with `--allow`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Risk {
+    /// The old side is not known to be a primary.
+    OldSideRole,
+    /// The new side is not known to be a primary.
+    NewSideRole,
+    /// Accounts that also use other databases are locked.
+    SharedAccounts,
+    /// No write barrier stops the writers that account locks miss.
+    OpenWriters,
+    /// Events may be enabled on other nodes of the old side's cluster.
+    ClusterEvents,
+    /// The new side lacks views, stored programs or accounts.
+    Objects,
+    /// A forced switch abandons a target that still responds.
+    LiveTarget,
+    /// `--finish` discards the report of writes on the idle side.
+    ForeignWrites,
+}
+
+impl Risk {
+    /// The values of `--allow`, in the order of the variants.
+    pub const NAMES: [&str; 8] = [
+        "old-side-role",
+        "new-side-role",
+        "shared-accounts",
+        "open-writers",
+        "cluster-events",
+        "objects",
+        "live-target",
+        "foreign-writes",
+    ];
+
+    /// Returns the value of `--allow` for this risk.
+    pub const fn name(self) -> &'static str {
+        Self::NAMES[self as usize]
+    }
+}
+
+impl StopWrites {
+    /// Returns whether the switch itself keeps clients from writing.
+    pub const fn is_enforced(self) -> bool {
+        matches!(self, Self::Accounts | Self::Databases)
+    }
+}
 
 impl CutoverStage {
     /// Returns the name that users see.
@@ -50,6 +105,30 @@ impl CutoverStage {
 }
 
 impl CutoverOptions {
+    /// Returns whether the operator has accepted `risk`.
+    pub fn allows(&self, risk: Risk) -> bool {
+        self.allow.iter().any(|name| name == risk.name())
+    }
+
+    /// Returns the flags of `dmctl cutover` that differ from their defaults, except `--timeout`. Each follows a space.
+    pub fn flags(&self) -> String {
+        let mut flags = String::from(match (self.back, self.reverse) {
+            (true, _) if self.force => " --back --force",
+            (true, _) => " --back",
+            (false, true) => " --reverse",
+            (false, false) => "",
+        });
+        flags.extend(self.admins.iter().map(|admin| format!(" --admin {}", shell_word(admin))));
+        flags.extend(self.allow.iter().map(|name| format!(" --allow {}", shell_word(name))));
+        flags
+            + match self.stop_writes() {
+                StopWrites::Accounts => "",
+                StopWrites::Databases => " --stop-writes databases",
+                StopWrites::Hook => " --stop-writes hook",
+                StopWrites::Manual => " --stop-writes manual",
+            }
+    }
+
     /// Returns `--timeout`, or its default.
     pub fn timeout(&self) -> Duration {
         if self.timeout_ms == 0 { DEFAULT_TIMEOUT } else { Duration::from_millis(self.timeout_ms) }

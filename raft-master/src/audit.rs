@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use dm_proto::{
     cutover::DEFAULT_TIMEOUT,
     error::shell_word,
-    pb::{CutoverOptions, DiffMode, StopWrites},
+    pb::{CutoverOptions, DiffMode},
     raft::{AuditedAction, StartTask, UnlockShards, command::Body},
     worker::{OperatorKind, RowVerdictKind, ShardVerdict, Stage},
 };
@@ -178,18 +178,7 @@ fn option(flag: &str, value: &str) -> String {
 
 /// Formats a switch as the arguments of dmctl, with every option that differs from its default.
 pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
-    let direction = match (options.back, options.reverse) {
-        (true, _) => " --back",
-        (false, true) => " --reverse",
-        (false, false) => "",
-    };
-    let mut command = format!("cutover {}{direction}", shell_word(task));
-    command.extend(options.admins.iter().map(|admin| format!(" --admin {}", shell_word(admin))));
-    command += match options.stop_writes() {
-        StopWrites::Accounts => "",
-        StopWrites::Hook => " --stop-writes hook",
-        StopWrites::Manual => " --stop-writes manual",
-    };
+    let command = format!("cutover {}{}", shell_word(task), options.flags());
     match options.timeout() {
         timeout if timeout == DEFAULT_TIMEOUT => command,
         timeout if timeout.subsec_millis() == 0 => format!("{command} --timeout {}s", timeout.as_secs()),

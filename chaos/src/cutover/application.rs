@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Error, Result, bail};
 use dm_tests::Database;
-use mysql_async::{Conn, Opts, prelude::Queryable as _};
+use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable as _};
 use parking_lot::Mutex;
 use tokio::{
     sync::{RwLock, RwLockWriteGuard},
@@ -22,6 +22,7 @@ use super::Side;
 use crate::deployment::Deployment;
 
 pub const SCHEMA: &str = "shop";
+pub const BALLAST_ROWS: u32 = 100;
 const WRITE_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a transaction stays open or prepared, so that switches meet such transactions.
 const THINK_TIME: Duration = Duration::from_millis(25);
@@ -45,6 +46,28 @@ pub async fn install(server: &Database) -> Result<()> {
             &format!("CREATE USER app IDENTIFIED BY '{password}', caller IDENTIFIED BY '{password}'"),
             "GRANT SELECT, INSERT ON shop.* TO app",
             "GRANT EXECUTE ON PROCEDURE shop.place TO caller",
+        ])
+        .await
+}
+
+/// Adapts the application to servers that fail over and are shared. `read_only` must stop its programs, `app` also uses the
+/// bystander's database, and the load must take a while.
+pub async fn adapt_to_replicas(server: &Database) -> Result<()> {
+    let fill = format!(
+        "INSERT INTO ballast (text) SELECT REPEAT('x', 60000) FROM information_schema.COLLATIONS LIMIT {BALLAST_ROWS}"
+    );
+    server
+        .run(&[
+            "USE shop",
+            "CREATE USER owner",
+            "GRANT ALL ON shop.* TO owner",
+            "DROP PROCEDURE place",
+            "CREATE DEFINER = owner PROCEDURE place(t BIGINT) INSERT INTO orders (token) VALUES (t)",
+            "GRANT EXECUTE ON PROCEDURE shop.place TO caller",
+            "ALTER DEFINER = owner EVENT tick ENABLE",
+            "GRANT SELECT ON crm.* TO app",
+            "CREATE TABLE ballast (id INT AUTO_INCREMENT PRIMARY KEY, text TEXT)",
+            &fill,
         ])
         .await
 }
@@ -105,15 +128,17 @@ pub struct Application {
 }
 
 impl Application {
-    pub fn start(deployment: &Deployment, uses_xa: bool) -> Self {
+    pub fn start(deployment: &Deployment, ports: [u16; 2], uses_xa: bool) -> Self {
         let mut kinds = vec![WriteKind::Transaction, WriteKind::Procedure];
         kinds.extend(uses_xa.then_some(WriteKind::Xa));
         let (shared, mut writers) = (Arc::<Shared>::default(), JoinSet::new());
-        for side in Side::BOTH {
+        for (side, port) in Side::BOTH.into_iter().zip(ports) {
             let server = side.server(deployment);
             for &kind in &kinds {
                 let user = if kind == WriteKind::Procedure { "caller" } else { "app" };
-                let (login, root) = (server.opts_for(user, server.password()), server.opts());
+                let login =
+                    OptsBuilder::from_opts(server.opts_for(user, server.password())).tcp_port(port).into();
+                let root = server.opts();
                 let shared = Arc::clone(&shared);
                 writers.spawn(Writer { shared, kind, side, login, root, started: Instant::now() }.run());
             }

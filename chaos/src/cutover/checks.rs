@@ -24,6 +24,7 @@ pub enum Violation {
     ForeignWriteReported,
     SidesDiffer,
     FalseSuccess,
+    BystanderError,
 }
 
 /// The violations that a check has found, each with its evidence.
@@ -84,6 +85,12 @@ impl Run {
         findings.add(Violation::TwoWritableSides, self.writes_on_idle_side(side));
         self.check_rows(side, &committed, &mut findings).await?;
         self.check_objects(side, &mut findings).await?;
+        for (side, replicas) in &self.replicas {
+            findings.add_error(
+                Violation::BystanderError,
+                replicas.check_bystander(side.server(&self.deployment)).await,
+            );
+        }
         let reported = self.operator.status().await?.foreign_writes;
         findings.add(Violation::ForeignWriteReported, reported.iter().filter(|write| !is_canary(write)));
         findings.into_result()
@@ -116,7 +123,8 @@ impl Run {
     }
 
     async fn check_objects(&self, in_charge: Side, findings: &mut Findings) -> Result<()> {
-        let sql = "SELECT (SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop'), \
+        let sql = "SELECT (SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop' \
+                   AND TRIGGER_NAME NOT LIKE 'raft_dm_%'), \
                    (SELECT COUNT(*) FROM information_schema.EVENTS WHERE EVENT_SCHEMA = 'shop' AND STATUS = 'ENABLED')";
         let restored_triggers = u32::from(self.settled.stage() == CutoverStage::CutoverFinished);
         for (side, expected) in [(in_charge, (1, 1)), (in_charge.other(), (restored_triggers, 0))] {
@@ -138,7 +146,9 @@ impl Run {
         };
         let (before, idle) = (last_report().await?, Side::in_charge(&self.settled).other());
         let canary = ["BEGIN", "INSERT INTO shop.canary VALUES (1)", "DELETE FROM shop.canary", "COMMIT"];
-        idle.server(&self.deployment).run(&canary).await?;
+        // A write barrier lets only DDL pass.
+        let canary = if self.replicas.is_empty() { &canary[..] } else { &["TRUNCATE shop.canary"] };
+        idle.server(&self.deployment).run(canary).await?;
         wait_until(self.recovery_timeout, "the report of a foreign write", || async {
             Ok(last_report().await? > before)
         })

@@ -1,19 +1,22 @@
 //! Leads a switch to the moment of a fault, injects the fault, and heals it.
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use dm_proto::pb::Cutover;
 use dm_tests::{wait_until, within};
 use tokio::time::sleep;
 
 use super::{
     Run, STEP_TIMEOUT, Side,
+    application::BALLAST_ROWS,
     operator::RunningCommand,
-    schedule::{Action, Fault, Healing, Moment, Victim},
+    schedule::{Action, Failover, Fault, Healing, Moment, Victim},
 };
 
 /// The last point before the point of no return, from which an undo has the most to do.
 const UNDO_FROM: &str = "sealed";
+
+const FULL_MBIT: u32 = 100_000;
 
 impl Run {
     /// Sets the holds that `moment` needs. This must precede the command.
@@ -61,14 +64,45 @@ impl Run {
             }
         };
         let Some(coordinator) = coordinator else { return self.holds.release_all().map(|()| false) };
-        let old_side = Side::in_charge(&self.settled);
-        match fault.victim {
-            Victim::Leader => self.disrupt_member(leader, fault).await?,
-            Victim::Worker => self.disrupt_member(coordinator, fault).await?,
-            Victim::OldSide => self.disrupt_database(old_side, fault, timeout).await?,
-            Victim::NewSide => self.disrupt_database(old_side.other(), fault, timeout).await?,
+        match (self.side_of(fault.victim), fault.action) {
+            (Some(side), Action::FailOver(kind)) => {
+                self.fail_over(side, kind).await?;
+                self.holds.release_all()?;
+            }
+            (Some(side), _) => self.disrupt_database(side, fault, timeout).await?,
+            (None, _) if fault.victim == Victim::Leader => self.disrupt_member(leader, fault).await?,
+            (None, _) => self.disrupt_member(coordinator, fault).await?,
         }
         Ok(true)
+    }
+
+    pub(super) fn side_of(&self, victim: Victim) -> Option<Side> {
+        let old_side = Side::in_charge(&self.settled);
+        match victim {
+            Victim::OldSide => Some(old_side),
+            Victim::NewSide => Some(old_side.other()),
+            Victim::Leader | Victim::Worker => None,
+        }
+    }
+
+    pub(super) async fn fail_over(&mut self, side: Side, kind: Failover) -> Result<()> {
+        let replicas = self.replicas.get_mut(&side).context("a failover needs --replicas")?;
+        self.totals.failovers += 1;
+        Box::pin(replicas.fail_over(side.server_mut(&mut self.deployment), kind)).await
+    }
+
+    /// Fails both sides over while the task's load is slowed down.
+    pub(super) async fn fail_over_during_load(&mut self) -> Result<()> {
+        self.deployment.target.wait_for_row("SHOW TABLES FROM shop LIKE 'ballast'").await?;
+        for side in Side::BOTH {
+            self.fail_over(side, Failover::Detach).await?;
+        }
+        let loaded: Option<u32> = self.deployment.query_target("SELECT COUNT(*) FROM shop.ballast").await?;
+        ensure!(loaded < Some(BALLAST_ROWS), "the load has ended before the failovers");
+        self.replicas[&Side::Target].address.limit_bandwidth(FULL_MBIT);
+        self.deployment.wait_syncing(STEP_TIMEOUT).await?;
+        self.compare_sides().await?;
+        self.deployment.source.run(&["DROP TABLE shop.ballast"]).await
     }
 
     /// Waits until the new switch has this many events or has ended. Returns false if it never starts.
@@ -86,7 +120,7 @@ impl Run {
 
     async fn disrupt_member(&mut self, name: String, fault: Fault) -> Result<()> {
         match fault.action {
-            Action::Kill => self.deployment.cluster.kill9(&name)?,
+            Action::Kill | Action::FailOver(_) => self.deployment.cluster.kill9(&name)?,
             Action::Freeze => self.deployment.cluster.freeze(&name)?,
         }
         self.holds.release_all()?;
@@ -97,7 +131,7 @@ impl Run {
             self.wait_for_writes(None).await?;
         }
         match fault.action {
-            Action::Kill => self.deployment.cluster.restart(&name),
+            Action::Kill | Action::FailOver(_) => self.deployment.cluster.restart(&name),
             Action::Freeze if fault.healing == Healing::AfterLaterSwitch && self.stale_worker.is_none() => {
                 self.stale_worker = Some((name, self.operator.status().await?.id));
                 Ok(())
@@ -125,7 +159,7 @@ impl Run {
             self.wait_for_writes(Some(side)).await?;
         }
         match fault.action {
-            Action::Kill => side.server_mut(&mut self.deployment).restart().await,
+            Action::Kill | Action::FailOver(_) => side.server_mut(&mut self.deployment).restart().await,
             Action::Freeze => side.server(&self.deployment).thaw(),
         }
     }

@@ -4,9 +4,13 @@ mod checks;
 mod holds;
 mod inject;
 mod operator;
+mod replicas;
 pub mod schedule;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::{
@@ -21,7 +25,8 @@ pub(crate) use self::operator::{Operator, STEP_TIMEOUT, Side};
 use self::{
     application::Application,
     holds::{Holds, WORKERS},
-    schedule::Fault,
+    replicas::ReplicaSet,
+    schedule::{Failover, Fault},
 };
 use crate::deployment::{Deployment, Servers};
 
@@ -48,6 +53,10 @@ pub struct Options {
     /// Run without the XA writers. A server that has not used XA is closed by other statements.
     #[arg(long)]
     pub no_xa: bool,
+    /// Give each side a replica, a moving address and a second application, and fail the databases over during the load,
+    /// the stream and the switches. This implies --no-xa.
+    #[arg(long)]
+    pub replicas: bool,
     #[command(flatten)]
     pub servers: Servers,
 }
@@ -58,17 +67,22 @@ pub async fn run(options: &Options) -> Result<()> {
     println!("seed {seed}, between {} and {}", options.servers.source, options.servers.target);
     let (mut random, mut faults) = (StdRng::seed_from_u64(seed), Vec::new());
     while faults.len() < options.switches {
-        let pass = schedule::plan_pass(&mut random, faults.is_empty());
+        let pass = schedule::plan_pass(&mut random, faults.is_empty(), options.replicas);
         faults.extend(pass.into_iter().filter(|fault| fault.to_string().contains(&options.only)));
         ensure!(!faults.is_empty(), "no fault matches --only {:?}", options.only);
     }
     faults.truncate(options.switches);
-    let mut run = Box::pin(Run::start(options.servers, !options.no_xa)).await?;
-    let outcome = Box::pin(run.switch_and_finish(&faults, schedule::plan_finish(&mut random))).await;
-    let Totals { faults, switched, undone, refused, late_thaws } = run.totals;
+    let mut run = if options.replicas {
+        Box::pin(Run::start_with_replicas(options.servers, "")).await?
+    } else {
+        Box::pin(Run::start(options.servers, !options.no_xa)).await?
+    };
+    let outcome =
+        Box::pin(run.switch_and_finish(&faults, schedule::plan_finish(&mut random, options.replicas))).await;
+    let Totals { faults, switched, undone, refused, late_thaws, failovers } = run.totals;
     println!(
         "{faults} switches with a fault; all attempts: {switched} completed, {undone} undone, {refused} refused; \
-         {late_thaws} workers thawed after a later switch; {} acknowledged writes",
+         {late_thaws} workers thawed after a later switch; {failovers} failovers; {} acknowledged writes",
         run.application.writes().len()
     );
     let cluster = &run.deployment.cluster;
@@ -86,6 +100,7 @@ pub struct Totals {
     /// Commands that started no switch, because the task had not yet recovered from the previous fault.
     pub refused: usize,
     pub late_thaws: usize,
+    pub failovers: usize,
 }
 
 /// A cluster that migrates a running application.
@@ -97,6 +112,8 @@ pub struct Run {
     pub totals: Totals,
     operator: Operator,
     holds: Holds,
+    /// Empty between standalone servers.
+    replicas: BTreeMap<Side, ReplicaSet>,
     /// The cutover after the last command.
     settled: Cutover,
     /// The side that the application has last moved to, and when that side acknowledged its first write.
@@ -108,25 +125,59 @@ pub struct Run {
 impl Run {
     /// Starts the servers, the cluster, the task and the application.
     pub async fn start(servers: Servers, uses_xa: bool) -> Result<Self> {
-        let holds = Holds::new()?;
-        let env = vec![("RAFT_DM_HOLD_DIR".to_owned(), holds.dir().display().to_string())];
-        let cluster = ClusterOptions { masters: 3, workers: WORKERS.len(), env, ..ClusterOptions::default() };
-        let options = DatabaseOptions::default().line("event-scheduler=ON");
-        let deployment =
-            Deployment::start_cluster((servers.source, servers.target), cluster, options).await?;
+        let (holds, deployment) = Self::deploy(servers, "").await?;
         application::install(&deployment.source).await?;
-        let operator = Operator::start_task(&deployment, application::SCHEMA).await;
-        Ok(Self {
-            operator: deployment.cluster.attach_logs(operator)?,
+        let operator =
+            deployment.cluster.attach_logs(Operator::start_task(&deployment, application::SCHEMA).await)?;
+        let application =
+            Application::start(&deployment, Side::BOTH.map(|side| side.server(&deployment).port()), uses_xa);
+        Ok(Self::new(holds, deployment, operator, application))
+    }
+
+    /// Starts a run with `--replicas`. `broken` is the workers' `RAFT_DM_BROKEN`.
+    pub async fn start_with_replicas(servers: Servers, broken: &str) -> Result<Self> {
+        let (holds, mut deployment) = Self::deploy(servers, broken).await?;
+        let mut replicas = BTreeMap::new();
+        for side in Side::BOTH {
+            let mut set = Box::pin(ReplicaSet::start(side.server_mut(&mut deployment))).await?;
+            set.prepare_failover(side.server(&deployment)).await?;
+            replicas.insert(side, set);
+        }
+        application::install(&deployment.source).await?;
+        application::adapt_to_replicas(&deployment.source).await?;
+        replicas[&Side::Target].address.limit_bandwidth(2);
+        let ports = Side::BOTH.map(|side| replicas[&side].address.port());
+        let application = Application::start(&deployment, ports, false);
+        let operator = Operator::start_load(&deployment, application::SCHEMA, ports).await?;
+        let mut run = Self { replicas, ..Self::new(holds, deployment, operator, application) };
+        let loaded = Box::pin(run.fail_over_during_load()).await;
+        run.deployment.cluster.attach_logs(loaded).map(|()| run)
+    }
+
+    async fn deploy(servers: Servers, broken: &str) -> Result<(Holds, Deployment)> {
+        let holds = Holds::new()?;
+        let env = vec![
+            ("RAFT_DM_HOLD_DIR".to_owned(), holds.dir().display().to_string()),
+            ("RAFT_DM_BROKEN".to_owned(), broken.to_owned()),
+        ];
+        let cluster = ClusterOptions { masters: 3, workers: WORKERS.len(), env, ..ClusterOptions::default() };
+        let options = DatabaseOptions::default().line("event-scheduler=ON").line("log-slave-updates");
+        Ok((holds, Deployment::start_cluster(servers.pair(), cluster, options).await?))
+    }
+
+    fn new(holds: Holds, deployment: Deployment, operator: Operator, application: Application) -> Self {
+        Self {
+            operator,
+            application,
+            replicas: BTreeMap::new(),
             writable: (Side::Source, Instant::now()),
-            application: Application::start(&deployment, uses_xa),
             deployment,
             recovery_timeout: RECOVERY_TIMEOUT,
             totals: Totals::default(),
             holds,
             settled: Cutover::default(),
             stale_worker: None,
-        })
+        }
     }
 
     /// Runs one switch for each of `faults`, one without a fault, and then `--finish` with `last_fault`.
@@ -147,6 +198,11 @@ impl Run {
 
     /// Attempts a switch until it has met `fault`, or without a fault until it completes. Checks every attempt.
     pub async fn switch(&mut self, fault: Option<Fault>) -> Result<()> {
+        if let Some(side) = fault.and_then(|fault| self.side_of(fault.victim))
+            && let Some(replicas) = self.replicas.get_mut(&side)
+        {
+            replicas.prepare_failover(side.server(&self.deployment)).await?;
+        }
         let (deadline, mut timeout) = (Instant::now() + self.recovery_timeout, SWITCH_TIMEOUT);
         loop {
             let started = Instant::now();
@@ -202,6 +258,9 @@ impl Run {
     }
 
     async fn check_idle_side(&mut self) -> Result<()> {
+        for side in Vec::from_iter(self.replicas.keys().copied()) {
+            self.fail_over(side, Failover::Swap).await?;
+        }
         self.compare_sides().await?;
         if self.totals.switched > 0 {
             self.wait_idle_side_watched().await?;
@@ -211,7 +270,7 @@ impl Run {
 
     async fn finish(&mut self, fault: Fault) -> Result<()> {
         self.arm(fault.moment)?;
-        let command = self.operator.start_command(&["--finish"])?;
+        let command = self.operator.start_command(&["--finish", "--allow=foreign-writes"])?;
         let is_injected = Box::pin(self.inject(fault, &command, SWITCH_TIMEOUT)).await?;
         let output = command.output().await?;
         self.settled = self.operator.wait_settled(self.recovery_timeout).await?;

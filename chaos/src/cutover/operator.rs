@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dm_net::Security;
 use dm_proto::pb::{Cutover, GetCutoverRequest, GetCutoverResponse, master_client::MasterClient};
 use dm_tests::{
-    Database, DmctlOutput, SOURCE_USER, TARGET_USER, TaskFile, bin_dir, wait_until_value, within,
+    Database, DmctlOutput, SOURCE_USER, SourceFile, TARGET_USER, TaskFile, bin_dir, wait_until_value, within,
 };
 use futures::future::select_ok;
 use tokio::{process::Command, task::JoinHandle};
@@ -88,13 +88,28 @@ pub struct Operator {
 impl Operator {
     /// Starts a task that migrates `schema` with all its objects, and waits until the task replicates.
     pub async fn start_task(deployment: &Deployment, schema: &str) -> Result<Self> {
+        let operator =
+            Self::start_load(deployment, schema, Side::BOTH.map(|side| side.server(deployment).port()))
+                .await?;
+        deployment.wait_syncing(STEP_TIMEOUT).await.map(|()| operator)
+    }
+
+    /// Starts that task with the source and the target at these ports.
+    pub async fn start_load(
+        deployment: &Deployment,
+        schema: &str,
+        [port, target_port]: [u16; 2],
+    ) -> Result<Self> {
         for (server, user) in [(&deployment.source, SOURCE_USER), (&deployment.target, TARGET_USER)] {
             server.run(&[&format!("GRANT ALL ON *.* TO {user} WITH GRANT OPTION")]).await?;
         }
         let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[schema]);
         task.extra.push("objects: [views, routines, triggers, events, accounts]".to_owned());
-        deployment.run_task(&task).await?;
-        deployment.wait_syncing(STEP_TIMEOUT).await?;
+        deployment
+            .cluster
+            .create_source(&SourceFile { port, ..SourceFile::new(SOURCE, &deployment.source) })
+            .await?;
+        deployment.cluster.start_task(&TaskFile { target_port, ..task }).await?;
         let addresses = deployment.cluster.master_addrs();
         Ok(Self { masters: masters::clients(&Security::default(), &addresses, REQUEST_TIMEOUT)?, addresses })
     }

@@ -56,6 +56,18 @@ pub enum Victim {
 pub enum Action {
     Kill,
     Freeze,
+    /// Promotes a database's replica, and moves the address to it.
+    FailOver(Failover),
+}
+
+/// What becomes of a primary after a failover.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Failover {
+    Crash,
+    /// It becomes read-only, and keeps its connections.
+    Detach,
+    /// It also becomes a replica of the new primary.
+    Swap,
 }
 
 /// When the victim is restarted or thawed.
@@ -77,9 +89,18 @@ pub struct Fault {
 }
 
 /// Returns every combination of moment, victim and action once, in random order. The first pass has no short faults.
-pub fn plan_pass(random: &mut StdRng, is_first: bool) -> Vec<Fault> {
+pub fn plan_pass(random: &mut StdRng, is_first: bool, with_replicas: bool) -> Vec<Fault> {
+    let failovers = [Failover::Crash, Failover::Detach, Failover::Swap].map(Action::FailOver);
+    let actions = |victim| match victim {
+        _ if !with_replicas => vec![Action::Kill, Action::Freeze],
+        Victim::Leader => Vec::new(),
+        Victim::Worker => vec![Action::Kill],
+        Victim::OldSide | Victim::NewSide => failovers.to_vec(),
+    };
     let mut faults = Vec::new();
-    for (victim, action) in VICTIMS.into_iter().flat_map(|v| [(v, Action::Kill), (v, Action::Freeze)]) {
+    for (victim, action) in
+        VICTIMS.into_iter().flat_map(|v| actions(v).into_iter().map(move |action| (v, action)))
+    {
         let mut moments = SWITCH_POINTS.map(Moment::At).to_vec();
         moments.extend(UNDO_POINTS.map(|point| Moment::InUndo { point, after_restart: random.random() }));
         moments.extend([(); 3].map(|()| Moment::Random {
@@ -87,9 +108,14 @@ pub fn plan_pass(random: &mut StdRng, is_first: bool) -> Vec<Fault> {
             delay: Duration::from_millis(random.random_range(0..50)),
         }));
         for moment in moments {
+            // A running statement of the switch would ignore `read_only`, so such a failover would itself lose a commit.
+            let action = match (action, moment) {
+                (Action::FailOver(_), Moment::Random { .. }) => Action::FailOver(Failover::Crash),
+                _ => action,
+            };
             let healing = if (victim, action) == (Victim::Worker, Action::Freeze) && random.random() {
                 Healing::AfterLaterSwitch
-            } else if is_first || random.random_ratio(1, 3) {
+            } else if is_first || with_replicas || random.random_ratio(1, 3) {
                 Healing::AfterRecovery
             } else {
                 Healing::After(Duration::from_millis(random.random_range(0..1500)))
@@ -102,10 +128,10 @@ pub fn plan_pass(random: &mut StdRng, is_first: bool) -> Vec<Fault> {
 }
 
 /// Returns the fault during `--finish`, which a run can do only once.
-pub fn plan_finish(random: &mut StdRng) -> Fault {
+pub fn plan_finish(random: &mut StdRng, with_replicas: bool) -> Fault {
     Fault {
         moment: Moment::At(FINISH_POINT),
-        victim: *VICTIMS.choose(random).unwrap_or(&Victim::Worker),
+        victim: *VICTIMS.choose(random).filter(|_| !with_replicas).unwrap_or(&Victim::Worker),
         action: if random.random() { Action::Kill } else { Action::Freeze },
         healing: Healing::AfterRecovery,
     }
@@ -113,7 +139,13 @@ pub fn plan_finish(random: &mut StdRng) -> Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.action == Action::Kill { "kill " } else { "freeze " })?;
+        f.write_str(match self.action {
+            Action::Kill => "kill ",
+            Action::Freeze => "freeze ",
+            Action::FailOver(Failover::Crash) => "crash ",
+            Action::FailOver(Failover::Detach) => "detach ",
+            Action::FailOver(Failover::Swap) => "swap ",
+        })?;
         f.write_str(match self.victim {
             Victim::Leader => "leader",
             Victim::Worker => "worker",

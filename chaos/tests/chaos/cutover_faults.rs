@@ -7,7 +7,11 @@ use dm_chaos::{
     cutover::{
         Findings, Run,
         Violation::{self, *},
-        schedule::{Action::*, FINISH_POINT, Fault, Healing, Moment, SWITCH_POINTS, UNDO_POINTS, Victim::*},
+        schedule::{
+            Action::*,
+            FINISH_POINT, Failover, Fault, Healing, Moment, SWITCH_POINTS, UNDO_POINTS,
+            Victim::{self, *},
+        },
     },
 };
 use dm_tests::{Program, Scratch, bin_dir};
@@ -37,6 +41,34 @@ async fn switches_survive_faults_of_each_component() -> Result<()> {
 fn violations(outcome: Result<()>) -> Result<BTreeSet<Violation>> {
     let findings: Findings = outcome.err().context("the check has found nothing")?.downcast()?;
     Ok(findings.0.into_iter().map(|(violation, _)| violation).collect())
+}
+
+fn failover(kind: Failover, victim: Victim, point: &'static str) -> Fault {
+    Fault { action: FailOver(kind), victim, moment: Moment::At(point), healing: Healing::AfterRecovery }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn switches_survive_failovers_of_both_sides() -> Result<()> {
+    let faults = [
+        failover(Failover::Detach, OldSide, "before_close"),
+        failover(Failover::Swap, NewSide, "before_open"),
+        failover(Failover::Crash, OldSide, "drained"),
+    ];
+    let mut run = Box::pin(Run::start_with_replicas(Servers::default(), "")).await?;
+    let last = Fault {
+        action: Kill,
+        victim: Worker,
+        moment: Moment::At(FINISH_POINT),
+        healing: Healing::AfterRecovery,
+    };
+    let outcome = Box::pin(run.switch_and_finish(&faults, last)).await;
+    run.deployment.cluster.attach_logs(outcome)?;
+    ensure!((run.totals.faults, run.totals.failovers) == (3, 7), "{:?}", run.totals);
+
+    // The control for the bystander's check.
+    run.deployment.source.run(&["ALTER USER crm ACCOUNT LOCK"]).await?;
+    assert_eq!(violations(run.check().await)?, [BystanderError].into());
+    Ok(())
 }
 
 /// Each step leaves the servers as a defective switch would. The damage accumulates.
@@ -110,6 +142,16 @@ fn the_schedule_has_every_hold_point() -> Result<()> {
 
 mod extended {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn switch_without_confirmation_opens_the_demoted_server() -> Result<()> {
+        let mut run = Box::pin(Run::start_with_replicas(Servers::default(), "switch_unconfirmed")).await?;
+        run.recovery_timeout = Duration::from_secs(20);
+        let found =
+            violations(Box::pin(run.switch(Some(failover(Failover::Detach, NewSide, "drained")))).await)?;
+        ensure!(found.contains(&NoWritableSide), "{found:?}");
+        Ok(())
+    }
 
     #[tokio::test]
     async fn benchmark_measures_pauses_and_recoveries() -> Result<()> {

@@ -1,9 +1,9 @@
 //! Arguments of `cutover`.
 
 use clap::{Args, ValueEnum};
-use dm_proto::config::parse_duration;
 use dm_proto::cutover::MAX_TIMEOUT;
 use dm_proto::pb::{CutoverOptions, StopWrites};
+use dm_proto::{config::parse_duration, cutover::Risk};
 use std::time::Duration;
 
 /// `cutover`.
@@ -30,6 +30,9 @@ pub struct CutoverArgs {
     /// Undo the switch if the wait for a low lag, or the pause of writes, takes longer. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, conflicts_with = "action")]
     pub timeout: Option<Duration>,
+    /// Accept the blocker with this name, which the checklist shows; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES, conflicts_with_all = ["status", "undo"])]
+    pub allow: Vec<String>,
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
@@ -40,24 +43,26 @@ pub struct CutoverArgs {
     #[arg(long, group = "action")]
     pub undo: bool,
     /// Switch from the target back to the source; requires an earlier switch with `--reverse`
-    #[arg(long, conflicts_with = "action")]
+    #[arg(long, conflicts_with = "action", group = "forcible")]
     pub back: bool,
     /// End the cutover: remove its tasks and meta tables, and restore the triggers of the idle side, which
     /// stays closed
-    #[arg(long, group = "action")]
+    #[arg(long, groups = ["action", "forcible"])]
     pub finish: bool,
-    /// With `--finish`: end the cutover without connecting to any database
-    #[arg(long, requires = "finish")]
-    #[arg(conflicts_with_all = ["status", "undo", "back", "dry_run", "reverse", "admin", "stop_writes", "timeout"])]
+    /// With `--back`: reopen the source although the target is lost. With `--finish`: end the cutover without
+    /// connecting to any database
+    #[arg(long, requires = "forcible", conflicts_with_all = ["status", "undo", "reverse"])]
     pub force: bool,
 }
 
 /// The values of `--stop-writes`.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub enum StopWritesMethod {
-    /// lock the accounts that can write, and close their connections
+    /// lock the accounts that can write, and close their connections; on a shared server, also close the tables
     #[default]
     Accounts,
+    /// close the migrated tables to every writer, and lock no account
+    Databases,
     /// run the worker's `cutover-hook`
     Hook,
     /// you have already stopped the application
@@ -69,11 +74,14 @@ impl CutoverArgs {
     pub fn options(&self) -> CutoverOptions {
         let stop_writes = match self.stop_writes {
             StopWritesMethod::Accounts => StopWrites::Accounts,
+            StopWritesMethod::Databases => StopWrites::Databases,
             StopWritesMethod::Hook => StopWrites::Hook,
             StopWritesMethod::Manual => StopWrites::Manual,
         };
         CutoverOptions {
             back: self.back,
+            force: self.force,
+            allow: self.allow.clone(),
             reverse: self.reverse,
             admins: self.admin.clone(),
             stop_writes: stop_writes.into(),

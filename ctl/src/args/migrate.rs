@@ -2,7 +2,7 @@
 
 use super::cutover::{CutoverArgs, StopWritesMethod, parse_timeout};
 use clap::Args;
-use dm_proto::config::Secret;
+use dm_proto::{config::Secret, cutover::Risk};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -116,6 +116,9 @@ pub struct SwitchArgs {
     /// Undo the switch if the wait for a low lag, or the pause of writes, takes longer. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout, requires = "cutover")]
     pub timeout: Option<Duration>,
+    /// Accept the blocker with this name, which the checklist shows; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES, requires = "cutover")]
+    pub allow: Vec<String>,
     /// Do not ask before the switch
     #[arg(long)]
     pub yes: bool,
@@ -125,6 +128,13 @@ pub struct SwitchArgs {
 }
 
 impl SwitchArgs {
+    /// Returns whether a switch follows that a read-only source would block.
+    pub fn needs_writable_source(&self) -> bool {
+        self.cutover
+            && !matches!(self.stop_writes, StopWritesMethod::Manual)
+            && !self.allow.iter().any(|name| name == Risk::OldSideRole.name())
+    }
+
     /// Returns the arguments of the equivalent `dmctl cutover`.
     pub fn for_task(&self, task: &str) -> CutoverArgs {
         CutoverArgs {
@@ -134,6 +144,7 @@ impl SwitchArgs {
             stop_writes: self.stop_writes,
             timeout: self.timeout,
             yes: self.yes,
+            allow: self.allow.clone(),
             ..CutoverArgs::default()
         }
     }

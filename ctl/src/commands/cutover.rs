@@ -100,7 +100,7 @@ impl CutoverCommand<'_> {
             self.client.undo().await?;
             cutover = self.wait_for(cutover.id, CutoverStage::CutoverUndone).await?;
         } else if args.finish {
-            cutover = self.finish(&cutover, args.force, args.yes).await?;
+            cutover = self.finish(&cutover, args).await?;
         } else {
             cutover = self.switch(&cutover, &args.options(), args.yes).await?;
         }
@@ -187,7 +187,14 @@ impl CutoverCommand<'_> {
         started
     }
 
-    async fn finish(&mut self, current: &Cutover, force: bool, confirmed: bool) -> Result<Cutover, Failure> {
+    async fn finish(&mut self, current: &Cutover, args: &CutoverArgs) -> Result<Cutover, Failure> {
+        let CutoverArgs { force, yes: confirmed, .. } = *args;
+        // The masters no longer report these writes afterwards.
+        self.printer.print(&view::render_foreign_writes(
+            &current.foreign_writes,
+            self.client.report.now_ms,
+            &self.printer.screen,
+        ));
         let changes_nothing = match current.stage() {
             CutoverStage::CutoverNone | CutoverStage::CutoverFinished => true,
             CutoverStage::CutoverFinishing => !force,
@@ -197,7 +204,7 @@ impl CutoverCommand<'_> {
             self.printer.print_block(&view::render_finish_plan(current, force, &self.printer.screen));
             self.confirm("Finish the cutover?").await?;
         }
-        self.client.finish(force).await?;
+        self.client.finish(force, &args.allow).await?;
         self.wait_for(current.id, CutoverStage::CutoverFinished).await
     }
 

@@ -109,8 +109,10 @@ impl CutoverClient {
     }
 
     /// Requests the end of the cutover. With `force`, the databases are left as they are.
-    pub async fn finish(&mut self, force: bool) -> Result<(), Failure> {
-        let request = OperateCutoverRequest { force, ..self.request(CutoverOp::Finish) };
+    pub async fn finish(&mut self, force: bool, allow: &[String]) -> Result<(), Failure> {
+        let options =
+            (!allow.is_empty()).then(|| CutoverOptions { allow: allow.to_vec(), ..Default::default() });
+        let request = OperateCutoverRequest { force, options, ..self.request(CutoverOp::Finish) };
         self.operate_with_retries(request, SHORT_REQUEST_TIMEOUT).await.map(drop)
     }
 

@@ -14,7 +14,7 @@ pub use report::{
 
 use dm_proto::cutover::DEFAULT_TIMEOUT;
 use dm_proto::error::shell_word;
-use dm_proto::pb::{CutoverOptions, StopWrites};
+use dm_proto::pb::CutoverOptions;
 
 /// Returns the command line for the cutover of `task`, followed by `flags`.
 pub fn cutover_command(task: &str, flags: &str) -> String {
@@ -23,18 +23,9 @@ pub fn cutover_command(task: &str, flags: &str) -> String {
 
 /// Returns the command line of a switch with `options`.
 pub fn switch_command(task: &str, options: &CutoverOptions) -> String {
-    let mut flags = Vec::new();
-    if options.back || options.reverse {
-        flags.push(if options.back { "--back" } else { "--reverse" }.to_owned());
-    }
-    flags.extend(options.admins.iter().map(|admin| format!("--admin {}", shell_word(admin))));
-    match options.stop_writes() {
-        StopWrites::Accounts => {}
-        StopWrites::Hook => flags.push("--stop-writes hook".to_owned()),
-        StopWrites::Manual => flags.push("--stop-writes manual".to_owned()),
-    }
+    let mut flags = options.flags();
     if options.timeout() != DEFAULT_TIMEOUT {
-        flags.push(format!("--timeout {:?}", options.timeout()));
+        flags += &format!(" --timeout {:?}", options.timeout());
     }
-    cutover_command(task, &flags.join(" "))
+    cutover_command(task, flags.trim_start())
 }

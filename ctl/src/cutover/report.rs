@@ -42,7 +42,8 @@ pub fn is_running_switch(cutover: &Cutover, task: &str, requested: &CutoverOptio
     !cutover.stage().is_settled()
         && cutover.stage() != CutoverStage::CutoverFinishing
         && cutover.task == task
-        && (running.back, running.stop_writes) == (requested.back, requested.stop_writes)
+        && (running.back, running.stop_writes, running.force)
+            == (requested.back, requested.stop_writes, requested.force)
         && (running.reverse || !requested.reverse)
         && requested.admins.iter().all(|admin| running.admins.contains(admin))
 }

@@ -14,9 +14,8 @@ use serde_json::json;
 const MAX_PRINTED_TABLES: usize = 100;
 
 impl Migration {
-    /// Checks the task and prints the problems. Fails if one of them would stop the copy or spoil its result. `visible`
-    /// are the databases that the source's account can see.
-    pub async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
+    /// Runs the pre-check.
+    pub async fn inspect(&mut self, is_new: bool) -> Result<InspectTaskResponse, Failure> {
         let request = InspectTaskRequest {
             task: to_request(&self.plan.task_file())?,
             source_files: vec![to_request(&self.plan.source_file())?],
@@ -26,7 +25,13 @@ impl Migration {
         let options = self.options();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.inspect_task(r).await).await?;
-        require_success(response.msg.is_empty(), &response.msg, &[])?;
+        require_success(response.msg.is_empty(), &response.msg, &[]).map(|()| response)
+    }
+
+    /// Checks the task and prints the problems. Fails if one of them would stop the copy or spoil its result. `visible`
+    /// are the databases that the source's account can see.
+    pub async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
+        let response = self.inspect(is_new).await?;
         let problems = find_problems(&self.plan, &response, visible, is_new);
         self.report_problems(&problems);
         let blockers = problems.iter().filter(|line| line.state() == CheckState::Failure).count();
@@ -172,6 +177,10 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
             "Check the target URL, and empty these tables. Or add --overwrite, which replaces their rows that have the \
              key of a source row.",
         ),
+        // The source may be the closed side of a finished cutover, and this switch would be blocked only after the copy.
+        "source_role" if is_new && plan.args.overwrite && plan.args.switch.needs_writable_source() => {
+            (true, line.instruction.as_str())
+        }
         "rules" if is_table_rule => (is_new, "Correct the name in --tables or --exclude."),
         "other_objects" if needs_grants && is_object_problem => {
             (true, "If these privileges cannot be granted, select fewer --objects.")

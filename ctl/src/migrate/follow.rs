@@ -43,8 +43,13 @@ impl Migration {
                 (shown_switch, shown_obstacle) = (cutover.id, None);
                 self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
             }
-            let obstacle = if cutover.target_in_charge() { None } else { readiness.obstacle(&status) };
-            self.has_succeeded = obstacle.is_none();
+            let obstacle = if cutover.target_in_charge() {
+                None
+            } else {
+                readiness.obstacle(&status).or_else(|| self.replica_obstacle())
+            };
+            self.has_succeeded = !status.has_error(Code::ForeignWrite)
+                && (obstacle.is_none() || obstacle == self.replica_obstacle());
             if !cutover.target_in_charge() && shown_obstacle.as_ref() != Some(&obstacle) {
                 self.print_new_findings(&status, obstacle.is_some());
                 self.report_readiness(shown_obstacle.insert(obstacle).as_deref());
@@ -102,7 +107,11 @@ impl Readiness {
         let Some(tables) = subtask.verification.as_ref().filter(|_| status.is_working()) else {
             return Some(format!("the state of task {task} is \"{}\"", subtask.state().label()));
         };
-        if tables.different > 0 {
+        if let Some(finding) =
+            status.findings.iter().find(|finding| finding.code == Code::ServerNotPrimary.number())
+        {
+            Some(finding.cause.clone())
+        } else if tables.different > 0 {
             Some(format!("tables differ. Run `dmctl diff {task} --repair`"))
         } else if tables.outdated + tables.never_verified > 0 || !self.has_compared_tables {
             Some(format!("some tables are not verified. Run `dmctl diff {task}`"))

@@ -12,6 +12,7 @@ mod plan;
 mod probe;
 mod selection;
 mod server;
+mod source_move;
 mod start;
 mod status;
 mod switch;
@@ -138,9 +139,14 @@ async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Opt
         ClusterChoice::Private(path) => DataDir::new(&path)?,
         ClusterChoice::Unspecified => DataDir::default_for(&plan.identity())?,
     };
-    PrivateCluster::start(directory, &plan.identity(), plan.args.switch.cutover_hook.as_deref())
-        .await
-        .map(Some)
+    PrivateCluster::start(
+        directory,
+        &plan.identity(),
+        &plan.destination(),
+        plan.args.switch.cutover_hook.as_deref(),
+    )
+    .await
+    .map(Some)
 }
 
 /// Runs the migration, and then stops the private cluster at a safe moment.

@@ -16,8 +16,15 @@ impl Migration {
         }
         let stored = self.stored_file(CfgType::TaskType, self.plan.task.clone()).await?;
         let cutover = self.fetch_cutover().await?;
+        let previous_source = match &stored {
+            Some(stored) => self.adopt_source(stored).await?,
+            None => None,
+        };
         // An interrupted switch comes first: the application may be locked out, and a server may be unreachable.
         if !cutover.stage().is_settled() || cutover.target_in_charge() {
+            if let Some(previous) = &previous_source {
+                return Err(self.other_source_error(previous, "the task is switched or being switched"));
+            }
             match stored.as_deref().filter(|_| !self.plan.args.dry_run) {
                 Some(stored) => self.check_same_migration(stored)?,
                 None => return Err(self.switched_error(&cutover)),
@@ -28,7 +35,7 @@ impl Migration {
                 return self.continue_after_switch(&cutover).await;
             }
         }
-        self.check_and_start(stored.as_deref()).await?;
+        self.check_and_start(stored.as_deref(), previous_source.as_deref()).await?;
         if self.plan.args.dry_run {
             self.console.entry(
                 Tone::Good,
@@ -44,11 +51,18 @@ impl Migration {
         self.copy_and_verify().await
     }
 
-    async fn check_and_start(&mut self, stored: Option<&str>) -> Result<(), Failure> {
+    async fn check_and_start(
+        &mut self,
+        stored: Option<&str>,
+        previous_source: Option<&str>,
+    ) -> Result<(), Failure> {
         let source = self.phase("Checking", Self::probe_servers).await?;
         self.offer_copy(&source).await?;
         if let Some(stored) = stored {
             self.check_same_migration(stored)?;
+        }
+        if let Some(previous) = previous_source {
+            self.check_source_move(previous).await?;
         }
         let start = async |m: &mut Self| match stored {
             _ if m.plan.args.dry_run => m.check(&source.databases, stored.is_none()).await,

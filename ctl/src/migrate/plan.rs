@@ -26,6 +26,8 @@ pub struct Plan {
     pub target: Server,
     /// The settings of the source, once a worker has connected to it.
     pub source_facts: ServerFacts,
+    /// The source of an earlier run, which keeps its ID and its checkpoint when it moves to another server.
+    pub stored_source_id: Option<String>,
     selection: Value,
 }
 
@@ -47,7 +49,15 @@ impl Plan {
         if args.selection.objects.len() > 1 && args.selection.objects.iter().any(|kind| kind == "none") {
             return Err(invalid("--objects: `none` cannot be combined with other values"));
         }
-        let plan = Self { args, task, source, target, source_facts: ServerFacts::default(), selection };
+        let plan = Self {
+            args,
+            task,
+            source,
+            target,
+            source_facts: ServerFacts::default(),
+            stored_source_id: None,
+            selection,
+        };
         SourceConfig::parse(&to_request(&plan.source_file())?)?;
         TaskConfig::parse(&to_request(&plan.task_file())?)?;
         Ok(plan)
@@ -56,7 +66,9 @@ impl Plan {
     /// Returns the source's ID. It depends on the address, so that the same command for another source server cannot take
     /// over this migration's checkpoint.
     pub fn source_id(&self) -> String {
-        format!("{}-{}", self.task, short_hash(&self.source.address()))
+        self.stored_source_id
+            .clone()
+            .unwrap_or_else(|| format!("{}-{}", self.task, short_hash(&self.source.address())))
     }
 
     /// Returns a text that distinguishes this migration from others, and is valid as a file name.
@@ -66,6 +78,11 @@ impl Plan {
             self.task,
             short_hash(&format!("{} {}", self.source.address(), self.target.address()))
         )
+    }
+
+    /// Returns the part of the identity that stays the same when the source moves to another server.
+    pub fn destination(&self) -> String {
+        format!("{}-{}", self.task, short_hash(&self.target.address()))
     }
 
     /// Returns true if the command exits after the verification or the switch.
@@ -92,7 +109,8 @@ impl Plan {
         let mut file = json!({"source-id": self.source_id(), "from": self.source.connection_block()});
         if self.args.copy_only {
             file["require-binlog"] = json!(false);
-        } else if self.source_facts.gtid {
+        } else if self.source_facts.gtid || self.source_facts.mariadb {
+            // MariaDB always logs GTIDs. Without them, the task could not follow a failover.
             file["enable-gtid"] = json!(true);
         }
         file

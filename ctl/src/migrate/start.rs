@@ -50,9 +50,6 @@ impl Migration {
 
     /// Creates the source and starts the task. The task resumes if the target has its checkpoint.
     pub async fn start(&mut self) -> Result<(), Failure> {
-        if let Some(directory) = &self.data_dir {
-            DataDir::new(directory)?.claim(self.plan.identity())?;
-        }
         self.store_source().await?;
         let (task, remove_meta) = (to_request(&self.plan.task_file())?, self.plan.args.overwrite);
         self.send_start(StartTaskRequest { task, remove_meta, ..Default::default() }).await
@@ -104,6 +101,9 @@ impl Migration {
     }
 
     async fn store_source(&mut self) -> Result<(), Failure> {
+        if let Some(directory) = &self.data_dir {
+            DataDir::new(directory)?.claim(self.plan.identity(), self.plan.destination())?;
+        }
         let wanted = self.plan.source_file();
         let (op, file) = match self.stored_file(CfgType::SourceType, self.plan.source_id()).await? {
             // The masters return files with their defaults. Storing that form makes an unchanged update a no-op.
@@ -111,7 +111,7 @@ impl Migration {
             Some(stored) => (SourceOp::UpdateSource, stored),
         };
         let mut paths = Vec::from(ACCOUNT_KEYS.map(|key| vec!["from", key]));
-        paths.push(vec!["require-binlog"]);
+        paths.extend([vec!["from", "host"], vec!["from", "port"], vec!["require-binlog"]]);
         let config = vec![copy_settings(&file, &wanted, &paths)?];
         let (request, options) =
             (OperateSourceRequest { op: op.into(), config, ..Default::default() }, self.options());
@@ -141,6 +141,6 @@ fn copy_settings(file: &str, wanted: &Value, paths: &[Vec<&str>]) -> Result<Stri
     Ok(with_tls_files(&with_values(file, paths.iter().map(change))?)?)
 }
 
-fn parse_tree(file: &str) -> Result<Value, Failure> {
+pub(super) fn parse_tree(file: &str) -> Result<Value, Failure> {
     serde_json::to_value(parse_yaml_tree(file)?).map_err(Failure::message)
 }

@@ -41,6 +41,10 @@ impl TaskStatus {
     pub fn describe_replication(&self) -> String {
         let subtask = &self.subtask;
         match subtask.lag_seconds.filter(|_| subtask.state() == SubtaskState::Replicating) {
+            Some(_) if self.has_error(Code::ForeignWrite) => "the idle side has writes of its own".to_owned(),
+            Some(0) if self.has_error(Code::ServerNotPrimary) => {
+                "the lag behind the primary is unknown".to_owned()
+            }
             Some(lag) => {
                 format!("{} behind, {} rows/s", format_duration(lag), format_count(subtask.rows_per_second))
             }
@@ -57,7 +61,9 @@ impl Migration {
         self.stalled_since = (!status.is_working()).then(|| self.stalled_since.unwrap_or_else(Instant::now));
         let has_timed_out =
             self.stalled_since.is_some_and(|since| since.elapsed() >= self.context.rpc_timeout);
-        let gives_up = self.is_unattended() && (state == SubtaskState::Failed || has_timed_out);
+        let gives_up = self.is_unattended()
+            && !status.has_error(Code::ForeignWrite)
+            && (state == SubtaskState::Failed || has_timed_out);
         self.print_new_findings(&status, gives_up);
         if !gives_up {
             return Ok(status);
@@ -103,8 +109,16 @@ impl Migration {
         let cutover = overview.cutovers.pop().unwrap_or_default();
         if let Some(reverse) = cutover.reverse_tasks.first().filter(|_| cutover.target_in_charge()) {
             // The switch names the reverse task before it creates it.
-            overview =
-                Some(self.fetch_overview(reverse).await?).filter(|found| found.result).unwrap_or(overview);
+            let mut reverse = self.fetch_overview(reverse).await?;
+            if reverse.result {
+                // The findings about the idle side belong to the cutover's own task.
+                overview.findings.retain(|finding| {
+                    matches!(finding.kind(), Some(FindingKind::ForeignWrite | FindingKind::CutoverStalled))
+                        && !reverse.findings.contains(finding)
+                });
+                reverse.findings.append(&mut overview.findings);
+                overview = reverse;
+            }
         }
         let subtask = overview.subtasks.pop().unwrap_or_default();
         Ok(TaskStatus { subtask, findings: overview.findings, cutover, now_ms: overview.now_ms })

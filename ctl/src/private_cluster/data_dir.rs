@@ -30,6 +30,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Settings {
     /// Identifies the migration that the directory belongs to.
     pub migration: String,
+    /// Identifies the task and its target. A run with the same value may move the migration to another source server.
+    pub destination: String,
     /// The master's client and peer ports, and the worker's port.
     pub ports: [u16; 3],
     pub cutover_hook: Option<PathBuf>,
@@ -111,8 +113,8 @@ impl DataDir {
     }
 
     /// Reserves the directory for `migration`. Until then, a corrected command can reuse it.
-    pub fn claim(&self, migration: String) -> Result<(), Error> {
-        self.store_settings(&Settings { migration, ..self.existing_settings()? })
+    pub fn claim(&self, migration: String, destination: String) -> Result<(), Error> {
+        self.store_settings(&Settings { migration, destination, ..self.existing_settings()? })
     }
 
     pub(super) fn store_settings(&self, settings: &Settings) -> Result<(), Error> {

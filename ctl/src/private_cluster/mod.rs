@@ -36,7 +36,12 @@ pub struct PrivateCluster {
 impl PrivateCluster {
     /// Starts the cluster of `migration`, and waits until its worker is online. Without a `hook`, the worker keeps that of
     /// the previous run, which an unfinished switch may need.
-    pub async fn start(directory: DataDir, migration: &str, hook: Option<&Path>) -> Result<Self, Error> {
+    pub async fn start(
+        directory: DataDir,
+        migration: &str,
+        destination: &str,
+        hook: Option<&Path>,
+    ) -> Result<Self, Error> {
         directory.create()?;
         let path = shell_word(&directory.path().to_string_lossy()).into_owned();
         let lock = directory.lock(CLUSTER_LOCK, LOCK_TIMEOUT).await?.ok_or_else(|| {
@@ -46,7 +51,10 @@ impl PrivateCluster {
             Code::PrivateCluster.error(format!("a migration is already running in {path}")).with_workaround(advice)
         })?;
         let mut settings = directory.settings()?.unwrap_or_default();
-        if !settings.migration.is_empty() && settings.migration != migration {
+        if !settings.migration.is_empty()
+            && settings.migration != migration
+            && settings.destination != destination
+        {
             let message = format!("{path} belongs to a migration with another source, target or name");
             return Err(Code::PrivateCluster.error(message).with_workaround("Specify another --data-dir."));
         }
@@ -66,8 +74,8 @@ impl PrivateCluster {
 
     /// Starts the cluster of whichever migration `directory` belongs to.
     pub async fn start_existing(directory: DataDir) -> Result<Self, Error> {
-        let migration = directory.existing_settings()?.migration;
-        Self::start(directory, &migration, None).await
+        let Settings { migration, destination, .. } = directory.existing_settings()?;
+        Self::start(directory, &migration, &destination, None).await
     }
 
     pub fn directory(&self) -> &DataDir {

@@ -73,7 +73,14 @@ async fn text_has_the_plan_the_timeline_and_the_next_commands() {
     let flags = "--yes --output table --reverse --admin a --admin b,c@h --stop-writes hook --timeout 1.5s";
     let out = cutover(&master, flags).await.out;
     let (admins, stop_writes) = (vec!["a".into(), "b,c@h".into()], StopWrites::Hook.into());
-    let options = CutoverOptions { back: false, reverse: true, admins, stop_writes, timeout_ms: 1500 };
+    let options = CutoverOptions {
+        back: false,
+        reverse: true,
+        admins,
+        stop_writes,
+        timeout_ms: 1500,
+        ..Default::default()
+    };
     assert_eq!(master.cutover.lock().current.options, Some(options));
     assert_in_order(&out, &["WARNING", "Run a diff.", "app@%", OPEN_SQL, "unproven", "entered preparing"]);
     assert_in_order(&out, &["entered switched", "unproven", "0.420 s", "old.1:7", "new.1:7"]);

@@ -596,4 +596,10 @@ codes! {
     LoadPositionInexact 51147 "load-unit" Internal Medium NeedsPerson,
         "The loaded rows are from several binlog positions, so a new incremental task would apply some changes twice.",
         "To replicate from this load, run `dmctl stop-task`, set `task-mode: all` in the same task file, and start the task again.";
+    ServerMoved 51150 "database" Internal Medium Retryable,
+        "The address of a source or a target leads to another server than before, as it does after a failover.",
+        "No action is needed. The task reconnects, and checks that it can continue on that server.";
+    ServerNotPrimary 51151 "database" Internal High NeedsPerson,
+        "A source or a target is not the primary to which applications write.",
+        "Make the configured address lead to the primary.";
 }

@@ -47,6 +47,8 @@ pub struct Observation {
     pub runs_diffs: Option<bool>,
     /// Whether the process supports cutovers and `objects`. `None` before its hello.
     pub runs_cutovers: Option<bool>,
+    /// The latest format of a cutover's plan that the worker can read, once its session has opened.
+    pub cutover_format: Option<u32>,
     /// When the last message arrived.
     pub last_heard: Option<Instant>,
     /// The state of the connection.
@@ -74,6 +76,7 @@ impl Observation {
             checkpoint_format: 0,
             runs_diffs: None,
             runs_cutovers: None,
+            cutover_format: None,
             last_heard: None,
             link: LinkState::Down,
             report: None,

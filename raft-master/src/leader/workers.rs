@@ -98,6 +98,7 @@ impl ObservedWorkers {
         self.observe(worker, incarnation, |observation| {
             observation.runs_diffs = Some(hello.runs_diffs);
             observation.runs_cutovers = Some(hello.runs_cutovers);
+            observation.cutover_format = Some(hello.cutover_format);
         });
     }
 

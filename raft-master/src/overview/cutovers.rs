@@ -88,7 +88,7 @@ pub fn foreign_write_finding(state: &State, cutover: &Cutover) -> Option<Finding
     running.retain(|task| state.tasks.contains_key(task) && !cutover.has_ended(task));
     let repairs: Vec<String> = running.iter().map(|task| with_task("`dmctl diff --repair`", task)).collect();
     let resolution = match repairs.is_empty() {
-        true => with_task("The finding stays until `dmctl cutover --finish`.", task),
+        true => with_task("The finding stays until `dmctl cutover --finish --allow foreign-writes`.", task),
         false => format!("Then run {}, which reverts the change on the idle side.", repairs.join(" and ")),
     };
     Some(Finding {

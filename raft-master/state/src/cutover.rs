@@ -11,6 +11,8 @@ use crate::state::State;
 
 /// The first cluster version with cutovers.
 pub const CUTOVERS_SINCE: u64 = 10;
+/// The first cluster version with the options `allow` and `force`, and with `--stop-writes databases`.
+pub const SWITCH_OVERRIDES_SINCE: u64 = 11;
 /// A timeline of this length accepts only changes of the stage.
 const MAX_EVENTS: usize = 100;
 const MAX_TASK_NAME_CHARS: usize = 53;
@@ -50,7 +52,10 @@ impl Cutover {
             task_configs
                 .extend(task.subtasks.iter().map(|(id, subtask)| (id.clone(), subtask.config.clone())));
         }
-        let mut options = CutoverOptions { reverse: options.reverse || options.back, ..options.clone() };
+        let mut options = CutoverOptions {
+            reverse: (options.reverse || options.back) && !options.force,
+            ..options.clone()
+        };
         options.admins.extend(status.options.into_iter().flat_map(|previous| previous.admins));
         options.admins.sort();
         options.admins.dedup();

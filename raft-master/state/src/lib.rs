@@ -27,7 +27,7 @@ mod versions;
 
 pub use apply::{AUDIT_SINCE, MAX_VERDICTS, accepts_step, apply, cutover_conflict, switch_obstacle};
 pub use audit::AuditLog;
-pub use cutover::{CUTOVERS_SINCE, Channel, Cutover};
+pub use cutover::{CUTOVERS_SINCE, Channel, Cutover, SWITCH_OVERRIDES_SINCE};
 pub use cutover_commands::{CLAIM_TIMEOUT_MS, cutover_commands};
 pub use diff::{DIFFS_SINCE, Diff};
 pub use documents::{Documents, MAX_DOCUMENTS};

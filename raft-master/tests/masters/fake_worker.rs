@@ -303,6 +303,7 @@ impl WorkerSession for Service {
             let hello = Hello {
                 runs_diffs: !earlier,
                 runs_cutovers: !earlier,
+                cutover_format: if earlier { 0 } else { dm_proto::cutover::PLAN_FORMAT },
                 worker: this.name.clone(),
                 seen: Some(seen),
                 keeps_configs: false,

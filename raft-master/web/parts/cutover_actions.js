@@ -53,7 +53,8 @@ export function confirmSwitch(task, { options, servers, plan_digest }) {
         ),
       ),
       options.stop_writes === "STOP_WRITES_MANUAL" && h("strong", t("Stop the application before you switch.")),
-      unprovenNotice(options) || h("p", t("Locked accounts lose their connections, and cannot read either.")),
+      unprovenNotice(options),
+      options.stop_writes === "STOP_WRITES_ACCOUNTS" && h("p", t("Locked accounts lose their connections, and cannot read either.")),
       options.reverse
         ? h("p", t("Afterwards, the {to} is replicated to the {from}.", values))
         : h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
@@ -82,6 +83,8 @@ export function confirmFinish(cutover) {
   const names = sides(!isTargetInCharge(cutover));
   const canCleanUp = inStage(cutover, "REVERSING", "SWITCHED", "UNDONE");
   let force = !canCleanUp;
+  const allow = cutover.foreign_writes.length > 0 ? ["foreign-writes"] : [];
+  const flags = () => (force ? ["--force"] : allow.flatMap((name) => ["--allow", name]));
   const options = [
     canCleanUp && [
       false,
@@ -99,13 +102,14 @@ export function confirmFinish(cutover) {
     danger: true,
     body: () => [
       h("p", t("The {to} stays in charge. Replication ends, so you can no longer switch to the {from}.", names)),
+      allow.length > 0 && h("p.outdated", t("The {from} has writes that the {to} lacks. Finishing discards their report.", names)),
       radioGroup("force", options, force, (value) => {
         force = value;
       }),
     ],
-    commands: () => [dmctlCommand("cutover", task, "--finish", force ? ["--force"] : [])],
+    commands: () => [dmctlCommand("cutover", task, "--finish", flags())],
     confirm: t("Finish"),
-    run: () => call("OperateCutover", { op: "CUTOVER_OP_FINISH", task, force }),
+    run: () => call("OperateCutover", { op: "CUTOVER_OP_FINISH", task, force, options: { allow } }),
     done: t("Requested. The timeline shows the result."),
   });
 }

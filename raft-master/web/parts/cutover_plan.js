@@ -27,6 +27,7 @@ function checkItem({ name, state, message, advice, statements }) {
 function optionFields(options, change) {
   const methods = [
     ["STOP_WRITES_ACCOUNTS", t("Lock accounts"), t("Locked accounts lose their connections, and cannot read either.")],
+    ["STOP_WRITES_DATABASES", t("Close the databases"), t("Clients keep their connections, and their writes fail with error 1290.")],
     ["STOP_WRITES_HOOK", t("Run the hook"), t("The worker's cutover-hook stops the application.")],
     ["STOP_WRITES_MANUAL", t("Manually"), t("Stop the application before you switch.")],
   ];
@@ -95,7 +96,7 @@ function checklistCard(task, { plan, error, isRunning, checkedAtMs }) {
 export function switchPlanner(task, previous) {
   const defaults = { reverse: false, admins: [], stop_writes: "STOP_WRITES_ACCOUNTS" };
   const timeout_ms = previous?.options.timeout_ms || DEFAULT_TIMEOUT_MS;
-  let options = { ...defaults, ...previous?.options, back: isTargetInCharge(previous), timeout_ms };
+  let options = { ...defaults, ...previous?.options, back: isTargetInCharge(previous), timeout_ms, allow: [], force: false };
   /** The check of the current options. A change replaces it, so that a late response cannot enable the switch. */
   let check = {};
 

@@ -32,7 +32,7 @@ export const sides = (back) => (back ? { from: t("target"), to: t("source") } : 
 export const serverName = (server) => `${server.source ? t("Source {source}", server) : t("Target")} (${server.address})`;
 export const sqlBlock = (statements) => statements.length > 0 && h("div.sql", copyableCommand(`${statements.join(";\n")};`));
 export const unprovenNotice = (options) =>
-  options.stop_writes !== "STOP_WRITES_ACCOUNTS" &&
+  ["STOP_WRITES_HOOK", "STOP_WRITES_MANUAL"].includes(options.stop_writes) &&
   h(
     "p.outdated",
     t("The closing is unproven: no account is locked, so a client could still write to the {from}.", sides(options.back)),

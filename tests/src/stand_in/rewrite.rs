@@ -71,6 +71,13 @@ impl Rewriter {
         if sql.is(0, "CREATE FULLTEXT INDEX") && state.applies(Switch::NoFulltextIndex) {
             return Err((8200, "FULLTEXT and SPATIAL index is not supported".to_owned()));
         }
+        if sql.is(0, "ALTER USER")
+            && sql.positions("REQUIRE").is_empty()
+            && let [at] = sql.positions("ACCOUNT")[..]
+            && state.applies(Switch::ForgottenTls)
+        {
+            sql.replace(at, at, "REQUIRE NONE ACCOUNT");
+        }
         let lists_options = sql.is(0, "START TRANSACTION") && !sql.positions(",").is_empty();
         if lists_options && state.applies(Switch::SingleTransactionOption) {
             return Err((1064, "syntax error near the comma".to_owned()));

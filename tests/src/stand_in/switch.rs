@@ -98,6 +98,8 @@ switches! {
     /// An UPDATE or DELETE warns that loading statistics timed out, unless the session does not wait for them
     /// (planner/core/rule_collect_plan_stats.go).
     StatisticsTimeouts,
+    /// ALTER USER without REQUIRE erases the account's TLS options (executor/simple.go).
+    ForgottenTls,
 }
 
 impl Switch {

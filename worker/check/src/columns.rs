@@ -2,7 +2,6 @@
 use std::time::Duration;
 
 use dm_binlog::Flavor;
-use dm_dial::Query as _;
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -19,11 +18,12 @@ use dm_worker_core::{
 use dm_worker_db::{
     catalog::{self, definition_from_result, show_create_table_sql},
     failure::{Failure, from_mysql, server_role},
+    server::ServerInfo,
 };
 use mysql_async::Conn;
 use tokio::time::Instant;
 
-use super::{CheckItems, DefinitionCache};
+use super::{CheckItems, DefinitionCache, Servers};
 
 const ITEM: &str = "target_columns";
 /// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
@@ -32,12 +32,6 @@ const MAX_COMPARED_TABLES: usize = 1000;
 /// entire pre-check.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_MESSAGE_ENTRIES: usize = 20;
-
-/// The flavour and the major and minor version of a server.
-struct ServerVersion {
-    flavor: Flavor,
-    version: Vec<u32>,
-}
 
 /// Compares the columns of each (source, target) pair of tables. For a target table that does not exist,
 /// reports what the target could not create.
@@ -50,7 +44,7 @@ pub async fn check_columns(
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: (&mut Conn, &mut DefinitionCache),
-    target: (&mut Conn, &Profile),
+    target: (&mut Conn, Servers<'_>),
     items: &mut CheckItems,
 ) {
     if let Err(failure) = compare_tables(subtask, resumes, rules, pairs, source, target, items).await {
@@ -69,14 +63,12 @@ async fn compare_tables(
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     (source, cache): (&mut Conn, &mut DefinitionCache),
-    (target, profile): (&mut Conn, &Profile),
+    (target, servers): (&mut Conn, Servers<'_>),
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let target_version = match profile.version.as_str() {
-        "" => ServerVersion::read(target, Scope::Downstream).await?,
-        version => ServerVersion::parse(version),
-    };
-    let source_flavor = ServerVersion::read(source, Scope::Upstream).await?.flavor;
+    let profile = servers.profile;
+    let source_flavor = servers.source.flavor;
+    let mut keyless_on_target = Vec::new();
     let mut unchecked = Vec::new();
     let (mut errors, mut warnings, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
@@ -113,17 +105,20 @@ async fn compare_tables(
         if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
             non_transactional.push(format!("{name} ({engine})"));
         }
-        if (source_flavor, target_version.flavor) == (Flavor::MySql, Flavor::MariaDb)
+        if (source_flavor, servers.target.flavor) == (Flavor::MySql, Flavor::MariaDb)
             && has_text_foreign_key(&model)
         {
             text_foreign_keys.push(name.to_string());
         }
         grouped_counters
             .extend(model.grouped_auto_increment_column().map(|column| format!("{column} of {name}")));
-        match definition_from_result(on_target)
+        let existing = definition_from_result(on_target)
             .map(|create| parse_definition(&create, to, Scope::Downstream))
-            .transpose()?
-        {
+            .transpose()?;
+        if existing.as_ref().unwrap_or(&model).identity_key().is_none() {
+            keyless_on_target.push(to.to_string());
+        }
+        match existing {
             Some(other) => {
                 let other = other.renamed(to.clone());
                 errors.extend(incompatible_columns(&model, &other).iter().map(ToString::to_string));
@@ -141,13 +136,12 @@ async fn compare_tables(
                     if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
                 let (rejected, ignored) = super::profile::unsupported_features(profile, &model, &create);
                 missing.extend(
-                    target_version
-                        .unsupported_features(&model, source_flavor, profile)
+                    unsupported_features(servers.target, &model, source_flavor, profile)
                         .into_iter()
                         .chain(rejected),
                 );
                 warnings.extend(ignored);
-                warnings.extend(target_version.invisible_column_warnings(&model));
+                warnings.extend(invisible_column_warnings(servers.target, &model));
             }
         }
     }
@@ -159,6 +153,7 @@ async fn compare_tables(
              stops if the table is incompatible.",
         );
     }
+    super::clusters::check_group_keys(servers.target, &keyless_on_target, items);
     if !keyless.is_empty() {
         let tables = format_entries(&keyless);
         items.warn(
@@ -262,70 +257,46 @@ fn format_entries(all: &[String]) -> String {
     text
 }
 
-impl ServerVersion {
-    async fn read(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
-        let version: Option<String> = conn.query_first("SELECT VERSION()").await.map_err(|e| {
-            from_mysql(&e, scope, format!("cannot read the version of the {}", server_role(scope)))
-        })?;
-        Ok(Self::parse(&version.unwrap_or_default()))
-    }
-
-    fn parse(version: &str) -> Self {
-        let maria = version.to_lowercase().contains("mariadb");
-        Self {
-            flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
-            version: version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect(),
+/// Describes the column types and indexes of a source table that the target cannot create. `from`
+/// is the flavour of the source.
+fn unsupported_features(
+    target: &ServerInfo,
+    model: &TableModel,
+    from: Flavor,
+    profile: &Profile,
+) -> Vec<String> {
+    let server = target.product_name();
+    let unknown = |kind: TypeKind| match (target.flavor, kind) {
+        (_, TypeKind::Vector) => !profile.vectors,
+        (Flavor::MySql, kind) => {
+            matches!(kind, TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 | TypeKind::Xml)
         }
-    }
+        _ => false,
+    };
+    let columns = model.columns.iter().filter(|c| unknown(c.ty.kind)).map(|c| {
+        let kind = format!("{:?}", c.ty.kind).to_uppercase();
+        format!("the target ({server}) does not support type {kind}: column {} of {}", c.name, model.name)
+    });
+    // A key part without a column is an expression on MySQL, and a WITHOUT OVERLAPS period on MariaDB.
+    let other = |k: &&dm_schema::Key| target.flavor != from && k.parts.iter().any(|p| p.column.is_none());
+    let what = if from == Flavor::MySql { "on expressions" } else { "WITHOUT OVERLAPS" };
+    let keys = model.keys.iter().filter(other).map(|k| {
+        format!("the target ({server}) does not support indexes {what}: index {} of {}", k.name, model.name)
+    });
+    columns.chain(keys).collect()
+}
 
-    /// Describes the column types and indexes of a source table that this target server cannot create. `from`
-    /// is the flavour of the source.
-    fn unsupported_features(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
-        let server = match self.flavor {
-            Flavor::MySql => "MySQL",
-            Flavor::MariaDb => "MariaDB",
-        };
-        let version = self.version.iter().map(ToString::to_string).collect::<Vec<_>>().join(".");
-        let unknown = |kind: TypeKind| match (self.flavor, kind) {
-            (_, TypeKind::Vector) => !profile.vectors,
-            (Flavor::MySql, kind) => {
-                matches!(kind, TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 | TypeKind::Xml)
-            }
-            _ => false,
-        };
-        let columns = model.columns.iter().filter(|c| unknown(c.ty.kind)).map(|c| {
-            let kind = format!("{:?}", c.ty.kind).to_uppercase();
-            format!(
-                "the target ({server} {version}) does not support type {kind}: column {} of {}",
-                c.name, model.name
-            )
-        });
-        // A key part without a column is an expression on MySQL, and a WITHOUT OVERLAPS period on MariaDB.
-        let other = |k: &&dm_schema::Key| self.flavor != from && k.parts.iter().any(|p| p.column.is_none());
-        let what = if from == Flavor::MySql { "on expressions" } else { "WITHOUT OVERLAPS" };
-        let keys = model.keys.iter().filter(other).map(|k| {
-            format!(
-                "the target ({server} {version}) does not support indexes {what}: index {} of {}",
-                k.name, model.name
-            )
-        });
-        columns.chain(keys).collect()
-    }
-
-    /// Describes the invisible columns of a source table that may become visible on this target server.
-    fn invisible_column_warnings(&self, model: &TableModel) -> Vec<String> {
-        // MySQL prints INVISIBLE inside a version comment, which MariaDB skips.
-        let visible =
-            |c: &&dm_schema::Column| self.flavor == Flavor::MariaDb && c.invisible && !c.is_generated();
-        model
-            .columns
-            .iter()
-            .filter(visible)
-            .map(|c| {
-                format!("invisible column {} of {} may be visible on a MariaDB target", c.name, model.name)
-            })
-            .collect()
-    }
+/// Describes the invisible columns of a source table that may become visible on the target.
+fn invisible_column_warnings(target: &ServerInfo, model: &TableModel) -> Vec<String> {
+    // MySQL prints INVISIBLE inside a version comment, which MariaDB skips.
+    let visible =
+        |c: &&dm_schema::Column| target.flavor == Flavor::MariaDb && c.invisible && !c.is_generated();
+    model
+        .columns
+        .iter()
+        .filter(visible)
+        .map(|c| format!("invisible column {} of {} may be visible on a MariaDB target", c.name, model.name))
+        .collect()
 }
 
 /// Reads and parses the definition of a table. Returns `None` if the table does not exist.

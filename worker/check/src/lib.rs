@@ -3,6 +3,7 @@ mod added_tables;
 mod base_privileges;
 mod binlog_db;
 mod checkpoint;
+mod clusters;
 mod collations;
 mod columns;
 mod connections;
@@ -22,7 +23,9 @@ mod profile;
 mod sequences;
 mod session;
 mod source;
+mod source_history;
 mod start_point;
+mod switched_target;
 mod table_map;
 mod tables;
 mod target;
@@ -33,17 +36,26 @@ use dm_proto::{
     error::{Code, Scope},
     worker::{CheckRequest, CheckResponse},
 };
+use dm_target::Profile;
 use dm_worker_core::{
     added::ADDED_TABLES,
     checkpoint::check_stored_format,
     context::{ProfileCache, lane_count},
 };
-use dm_worker_db::{failure::Failure, problem::Problem};
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use futures::future::BoxFuture;
 
 use definition_cache::DefinitionCache;
 pub(crate) use items::CheckItems;
 use items::PRE_CHECK_TIMEOUT;
+
+/// What is known about the two servers of a subtask.
+#[derive(Clone, Copy)]
+struct Servers<'a> {
+    source: &'a ServerInfo,
+    target: &'a ServerInfo,
+    profile: &'a Profile,
+}
 
 /// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
 /// Stores the target's profile in `checked_target`.
@@ -194,7 +206,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         loops::check_replication_loops(request, &subtask, &mut conn, (&source_info, &target_info), items)
             .await;
         let mut cache = DefinitionCache::default();
-        tables::check_tables(&subtask, &profile, resumes, (&mut conn, &mut cache), &mut target, items).await;
+        let facts = Servers { source: &source_info, target: &target_info, profile: &profile };
+        tables::check_tables(&subtask, facts, resumes, (&mut conn, &mut cache), &mut target, items).await;
         hazards::check_hazards(
             &subtask,
             resumes,
@@ -225,6 +238,10 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);
         } else if resumes {
+            match source_history::check_source_history(&source, &subtask, &source_info, &mut target).await {
+                Ok(result) => items.add(result),
+                Err(failure) => items.warn_about(source_history::ITEM, &failure),
+            }
             added_tables::check_added_tables(
                 &source,
                 &subtask,

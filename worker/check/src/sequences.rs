@@ -1,15 +1,13 @@
 //! Pre-check of MariaDB sequences, which can be migrated only to MariaDB.
 use dm_proto::error::{Code, Scope};
-use dm_target::Profile;
 use dm_worker_core::rules::Rules;
 use dm_worker_db::{
     catalog,
     failure::{Failure, from_mysql},
-    server::ServerInfo,
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use super::{CheckItems, Servers};
 
 const ITEM: &str = "sequences";
 
@@ -18,10 +16,10 @@ const ITEM: &str = "sequences";
 pub async fn check_sequences(
     rules: &Rules,
     source: &mut Conn,
-    (target, profile): (&mut Conn, &Profile),
+    (target, servers): (&mut Conn, Servers<'_>),
     items: &mut CheckItems,
 ) {
-    if profile.mariadb {
+    if servers.target.is_mariadb() || !servers.source.is_mariadb() {
         return items.pass(ITEM);
     }
     match find_unsupported_sequences(rules, source, target).await {
@@ -51,7 +49,7 @@ pub async fn check_sequences(
 }
 
 /// Returns the migrated sequences, and the migrated tables that use sequences and do not exist on the target
-/// yet. Both lists are empty unless only the source is MariaDB.
+/// yet.
 async fn find_unsupported_sequences(
     rules: &Rules,
     source: &mut Conn,
@@ -61,9 +59,7 @@ async fn find_unsupported_sequences(
         |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, "cannot list the source's sequences");
     let target_failure =
         |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, "cannot read the target's tables");
-    if !ServerInfo::of_source(source).await?.is_mariadb() {
-        return Ok((Vec::new(), Vec::new()));
-    }
+
     let mut sequences = Vec::new();
     for name in catalog::list_sequences(source).await.map_err(source_failure)? {
         if rules.target_of(&name)?.is_some() {

@@ -5,6 +5,7 @@ use dm_proto::{
     error::{Code, Scope},
     pb::ServerFacts,
 };
+use dm_worker_core::guards::roles;
 use dm_worker_db::{
     failure::Failure,
     server::ServerInfo,
@@ -49,6 +50,9 @@ pub async fn check_source(
     if syncs {
         check_binlog_settings(&identity, subtask, items);
         check_gtid_mode(source, &identity, items);
+        if let Some(finding) = subtask.and(roles::stale_source_finding(&identity)) {
+            items.warn_about(roles::SOURCE_ITEM, &finding);
+        }
     }
     // Without this check, a rejected login would only show after the load.
     if syncs && let Err(failure) = check_replication_login(source, &identity).await {
@@ -65,6 +69,7 @@ fn server_facts(identity: &ServerInfo) -> ServerFacts {
     ServerFacts {
         version: identity.version.clone(),
         product: identity.product_name(),
+        follower_role: if identity.role().is_follower() { identity.describe_role() } else { String::new() },
         mariadb: identity.flavor == Flavor::MariaDb,
         row_binlog: identity.is_on("log_bin")
             && identity.variable("binlog_storage_engine").is_empty()

@@ -4,7 +4,6 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_target::Profile;
 use dm_worker_core::{
     checkpoint::lookalikes::read_lookalikes,
     rules::{OnlineDdlRole, Rules},
@@ -15,7 +14,10 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{CheckItems, DefinitionCache, binlog_db, collations, columns, expressions, sequences, table_map};
+use super::{
+    CheckItems, DefinitionCache, Servers, binlog_db, clusters, collations, columns, expressions, sequences,
+    table_map,
+};
 
 /// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
 /// Warns if the task selects no table.
@@ -23,12 +25,13 @@ use super::{CheckItems, DefinitionCache, binlog_db, collations, columns, express
 /// `resumes` is true if the task continues from a checkpoint.
 pub async fn check_tables(
     subtask: &SubtaskConfig,
-    profile: &Profile,
+    servers: Servers<'_>,
     resumes: bool,
     (source, cache): (&mut Conn, &mut DefinitionCache),
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
+    let profile = servers.profile;
     let rules = match Rules::new(subtask) {
         Ok(rules) => rules,
         Err(failure) => return items.fail("table_schema", &failure),
@@ -99,14 +102,15 @@ pub async fn check_tables(
         .scope(Scope::Downstream)
         .workaround("Convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
-    sequences::check_sequences(&rules, source, (target, profile), items).await;
+    sequences::check_sequences(&rules, source, (target, servers), items).await;
     if !resumes {
+        clusters::check_galera_sequences(&rules, source, servers.target, items).await;
         let source_tables: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
         collations::check_collations(&source_tables, source, profile, items).await;
         super::profile::check_name_case(profile, &pairs, items);
     }
     expressions::check_expression_filters(subtask, resumes, &rules, &pairs, source, items).await;
-    columns::check_columns(subtask, resumes, &rules, &pairs, (source, cache), (target, profile), items).await;
+    columns::check_columns(subtask, resumes, &rules, &pairs, (source, cache), (target, servers), items).await;
 }
 
 /// Warns about tables that are skipped because they are named like the temporary tables of gh-ost or

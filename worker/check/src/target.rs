@@ -4,10 +4,10 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_worker_core::target_server;
+use dm_worker_core::{guards::roles, target_server};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
-    server::ServerInfo,
+    server::{Role, ServerInfo},
 };
 use mysql_async::Conn;
 
@@ -63,6 +63,9 @@ fn check_target_settings(target: &ServerInfo, has_innodb: bool, items: &mut Chec
             "Run 'SET GLOBAL binlog_format=ROW;' on the target.",
         )
     });
+    if target.role() == Role::Secondary || (target.role().is_follower() && target.is_read_only()) {
+        items.warn_about(roles::TARGET_ITEM, &roles::target_role_finding(target));
+    }
     if target.is_read_only() {
         items.warn(
             "target_read_only",

@@ -8,7 +8,7 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 use dm_worker_core::{
-    guards::{MigratedTables, format_name_list},
+    guards::{MigratedTables, format_name_list, is_ignored},
     rules::Rules,
 };
 use dm_worker_db::{
@@ -17,7 +17,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::CheckItems;
+use super::{CheckItems, switched_target};
 
 pub const ITEM: &str = "target_rows";
 
@@ -33,11 +33,20 @@ pub async fn check_target_rows(
     }
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    let names = match tables_with_rows(&rules, source, target).await {
-        Ok(names) if names.is_empty() => return items.pass(ITEM),
-        Ok(names) => names,
+    let (migrated, filled) = match tables_with_rows(&rules, source, target).await {
+        Ok((_, filled)) if filled.is_empty() => return items.pass(ITEM),
+        Ok(found) => found,
         Err(failure) => return items.warn_about(ITEM, &failure),
     };
+    if let Err(failure) =
+        switched_target::ensure_not_switched(subtask, &migrated, &filled, (source, target)).await
+    {
+        items.fail(switched_target::ITEM, &failure);
+        if !is_ignored(subtask, switched_target::ITEM) {
+            return;
+        }
+    }
+    let names = Vec::from_iter(filled.iter().map(TableName::quoted));
     let advice = match (subtask.loader.on_duplicate, removes_meta) {
         (OnDuplicate::Ignore, _) => {
             "With `on-duplicate-logical: ignore`, the load keeps these rows and skips the source rows that have their \
@@ -60,7 +69,7 @@ async fn tables_with_rows(
     rules: &Rules,
     source: &mut Conn,
     target: &mut Conn,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(MigratedTables, BTreeSet<TableName>), Failure> {
     let migrated = MigratedTables::read(source, rules).await?;
     let tables: BTreeSet<&TableName> = migrated.tables.iter().map(|table| &table.target).collect();
     let mut tables = Vec::from_iter(tables);
@@ -71,5 +80,6 @@ async fn tables_with_rows(
     target.query_drop("SET SESSION lock_wait_timeout = 1").await.map_err(failed)?;
     let found = catalog::table_occupancies(target, &tables).await.map_err(failed)?;
     let filled = tables.iter().zip(found).filter(|(_, found)| *found == Occupancy::HasRows);
-    Ok(filled.map(|(table, _)| table.quoted()).collect())
+    let filled = filled.map(|(table, _)| (*table).clone()).collect();
+    Ok((migrated, filled))
 }

@@ -20,6 +20,7 @@ static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
 static WINDOWS_IGNORED: AtomicBool = AtomicBool::new(false);
+static SWITCH_UNCONFIRMED: AtomicBool = AtomicBool::new(false);
 static PARTIAL_REPLAYED: AtomicBool = AtomicBool::new(false);
 
 /// Enables the test switches that the environment names. An unknown switch is an error, because a misspelt
@@ -62,6 +63,11 @@ pub fn ignores_diff_windows() -> bool {
     WINDOWS_IGNORED.load(Ordering::Relaxed)
 }
 
+/// Returns whether a test switch makes a cutover trust its checklist, without confirming roles and checkpoints.
+pub fn skips_switch_confirmation() -> bool {
+    SWITCH_UNCONFIRMED.load(Ordering::Relaxed)
+}
+
 /// Injects the enabled faults into a row writer: different conflict tokens for equal keys, and replay of
 /// partial row images.
 pub(crate) fn inject_writer_faults(writer: &mut RowWriter) {
@@ -85,6 +91,10 @@ fn parse_switches(names: &str) -> anyhow::Result<Broken> {
             }
             "windows_ignored" => {
                 WINDOWS_IGNORED.store(true, Ordering::Relaxed);
+                continue;
+            }
+            "switch_unconfirmed" => {
+                SWITCH_UNCONFIRMED.store(true, Ordering::Relaxed);
                 continue;
             }
             "partial_replayed" => {

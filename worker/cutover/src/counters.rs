@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
 use dm_schema::{TableName, quote_string};
-use dm_worker_db::{connection::NO_SUCH_TABLE, failure::Failure};
+use dm_worker_db::failure::Failure;
 use futures::future::try_join_all;
 
 use super::{
-    gate::{Gate, Link},
+    gate::{Gate, Link, MISSING_TABLE, use_sql},
     topology::Channel,
 };
 
@@ -73,14 +73,20 @@ impl Counters {
         }
         let behind = self.behind();
         let alter = |(table, next): &(TableName, u64)| {
-            format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted())
+            [
+                use_sql(&table.schema),
+                format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted()),
+            ]
         };
-        let mut statements: Vec<String> = behind.iter().map(alter).collect();
+        let mut statements: Vec<[String; 2]> = behind.iter().map(alter).collect();
         if new.info.flavor == Flavor::MariaDb {
             for (sequence, &(last, cycle)) in &self.sequences {
                 if read_sequence(&new.pool[0], sequence).await? != Some((last, cycle)) {
                     // SETVAL never moves a sequence backwards.
-                    statements.push(format!("DO SETVAL({}, {last}, 1, {cycle})", sequence.quoted()));
+                    statements.push([
+                        use_sql(&sequence.schema),
+                        format!("DO SETVAL({}, {last}, 1, {cycle})", sequence.quoted()),
+                    ]);
                 }
             }
         }
@@ -116,15 +122,10 @@ impl Counters {
     }
 }
 
-async fn execute_each(link: &Link, statements: &[String]) -> Result<(), Failure> {
-    for statement in statements {
+async fn execute_each(link: &Link, statements: &[[String; 2]]) -> Result<(), Failure> {
+    for pair @ [_, statement] in statements {
         // A filter may have skipped the table's creation.
-        link.execute_tolerating(
-            &format!("run \"{statement}\""),
-            std::slice::from_ref(statement),
-            &[NO_SUCH_TABLE],
-        )
-        .await?;
+        link.execute_tolerating(&format!("run \"{statement}\""), pair, &MISSING_TABLE).await?;
     }
     Ok(())
 }

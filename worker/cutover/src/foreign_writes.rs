@@ -1,10 +1,11 @@
 //! Finds the changes of migrated tables in a closed server's binlog that replication did not make.
 use std::{collections::BTreeSet, sync::Arc};
 
-use dm_binlog::{BinlogPosition, RowsKind};
+use dm_binlog::{BinlogPosition, GtidSet, RowsKind};
 use dm_proto::error::Code;
 use dm_replication::{BinlogClient, StartAt};
 use dm_schema::{TableName, ddl::DdlKind};
+use dm_target::ExecutedSet;
 use dm_worker_core::{
     context::Process,
     rules::Rules,
@@ -45,9 +46,16 @@ pub struct WriteDetector {
     pub checked: Position,
     /// Replication has recorded the intent to run a DDL statement, and not yet its completion.
     pub expects_ddl: bool,
+    /// The stream has just started, or has passed DDL on a table.
+    pub may_have_new_tables: bool,
+    /// The transactions that are not reported.
+    pub ignored: Option<ExecutedSet>,
+    /// The GTIDs that have been checked, if they are known.
+    gtids: Option<GtidSet>,
 }
 
 impl WriteDetector {
+    /// Starts at `start`. On another server than its own, only the GTID set of `start` has a meaning.
     pub async fn open(
         process: &Process,
         topology: &Arc<Topology>,
@@ -62,7 +70,13 @@ impl WriteDetector {
             )
             .workaround("End the cutover with `dmctl cutover --finish`.")
         })?;
-        let at = StartAt::at_or_before(start.in_binlog());
+        let gtids = GtidSet::parse(info.flavor, &start.gtid).ok().filter(|set| !set.is_empty());
+        let (at, start) = if start.server == info.unique_id() {
+            (StartAt::at_or_before(start.in_binlog()), start)
+        } else {
+            let set = gtids.clone().unwrap_or_else(|| GtidSet::new(info.flavor));
+            (StartAt::Gtid(set), Position { server: info.unique_id(), ..Position::default() })
+        };
         let observer = TransactionObserver::new(process, info, Rules::new(&channel.subtask)?, &at);
         let client = Box::pin(connect_binlog(&channel.source, info, at)).await?;
         Ok(Self {
@@ -72,7 +86,29 @@ impl WriteDetector {
             observer,
             checked: start,
             expects_ddl: false,
+            may_have_new_tables: true,
+            ignored: None,
+            gtids,
         })
+    }
+
+    /// Returns the checked position with its GTID set.
+    pub fn position(&self) -> Position {
+        Position {
+            gtid: self.gtids.as_ref().map(GtidSet::to_string).unwrap_or_default(),
+            ..self.checked.clone()
+        }
+    }
+
+    /// Records a transaction as checked, and returns whether it is neither ignored nor known from another server.
+    fn record(&mut self, transaction: &Transaction) -> Result<bool, Failure> {
+        if let Some((checked, gtid)) = self.gtids.as_mut().zip(transaction.gtid.as_ref()) {
+            if checked.contains(gtid) {
+                return Ok(false);
+            }
+            checked.add(gtid);
+        }
+        self.ignored.as_ref().map_or(Ok(true), |set| Ok(!set.contains(&transaction.txn_id(set)?)))
     }
 
     /// Returns the first foreign write before `end`.
@@ -93,7 +129,11 @@ impl WriteDetector {
         let mut found = None;
         let reached = match self.observer.push_event(&next_event(&mut self.client).await?)? {
             Observed::Transaction(transaction) if transaction.end > self.checked.in_binlog() => {
-                let tables = self.foreign_tables(&transaction)?;
+                let tables = if self.record(&transaction)? {
+                    self.foreign_tables(&transaction)?
+                } else {
+                    BTreeSet::new()
+                };
                 let position = self.checked.moved_to(&transaction.start);
                 found =
                     (!tables.is_empty()).then(|| ForeignWrite { position, tables: Vec::from_iter(tables) });
@@ -132,6 +172,8 @@ impl WriteDetector {
                 (None, _) => _ = tables.insert(table),
             }
         }
+        self.may_have_new_tables |=
+            transaction.ddl.iter().flat_map(|ddl| &ddl.statements).any(|part| part.kind.is_ddl());
         self.expects_ddl |= is_replicated && !transaction.marker.ddl.is_empty();
         if let Some(ddl) = &transaction.ddl
             && !self.expects_ddl
@@ -156,14 +198,13 @@ impl WriteDetector {
 
     /// Returns the part after the task's name if `table` is a meta table of one of the cutover's tasks.
     fn meta_suffix(&self, table: &TableName) -> Option<String> {
-        let cutover = &self.topology.cutover;
         // The server may store names in lower case.
         let name = table
             .schema
             .eq_ignore_ascii_case(self.topology.meta_schema())
             .then(|| table.table.to_lowercase())?;
-        let tasks = cutover.reverse_tasks.iter().chain([&cutover.task]);
-        tasks
+        self.topology
+            .tasks()
             .filter_map(|task| name.strip_prefix(&task.to_lowercase()))
             .min_by_key(|suffix| suffix.len())
             .map(str::to_owned)

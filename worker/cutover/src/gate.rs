@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use dm_dial::{Query as _, query_until_error};
 use dm_proto::error::Code;
+use dm_schema::quote_identifier;
 use dm_worker_db::{
     connection::{self, convert_rows},
     failure::{Failure, format_mysql_error},
-    server::ServerInfo,
+    server::{Cluster, ServerInfo},
     source::read_source_end,
 };
 use futures::future::{BoxFuture, try_join_all};
-use mysql_async::{Conn, Error, prelude::FromRow};
+use mysql_async::{Conn, Error, ServerError, prelude::FromRow};
 use tokio::sync::Mutex;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -28,9 +29,21 @@ pub const SESSION_SETTINGS: &str = "SET SESSION lock_wait_timeout = 5, wait_time
 /// MySQL's `ER_NO_SUCH_THREAD`.
 pub const NO_SUCH_THREAD: u16 = 1094;
 
+/// The errors for a table that does not exist.
+pub const MISSING_TABLE: [u16; 2] = [connection::NO_SUCH_TABLE, connection::UNKNOWN_DATABASE];
+/// The errors for a missing privilege: on a database, a table, a column, the server or a routine.
+pub const ACCESS_DENIED: [u16; 5] = [1044, 1142, 1143, 1227, 1370];
+
+/// Returns the statement that must precede DDL, because `replicate-do-db` on a replica goes by the default database.
+pub fn use_sql(schema: &str) -> String {
+    format!("USE {}", quote_identifier(schema))
+}
+
 /// A connection whose errors name its server. A cancelled or timed-out query closes it.
 pub struct Link {
     pub server: Server,
+    /// The id of the connection in the process list.
+    pub id: u32,
 
     conn: Mutex<Option<Conn>>,
 }
@@ -41,9 +54,13 @@ impl Link {
         let name =
             if server.key.is_empty() { "the target".to_owned() } else { format!("source {}", server.key) };
         let conn = connection::connect(&server.endpoint, server.scope(), &name).await?;
-        let link = Self { server: server.clone(), conn: Mutex::new(Some(conn)) };
+        let link = Self { server: server.clone(), id: conn.id(), conn: Mutex::new(Some(conn)) };
         link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await?;
         let info = link.call("read the settings", ServerInfo::read).await?;
+        if info.cluster() == Some(Cluster::Galera) {
+            // Reads and SHOW statements then include all that was committed on other nodes.
+            link.execute("set up the session", &["SET SESSION wsrep_sync_wait = 9".to_owned()]).await?;
+        }
         Ok((link, info))
     }
 
@@ -78,18 +95,46 @@ impl Link {
     ) -> Result<bool, Failure> {
         let (mut done, mut is_clean) = (0, true);
         while done < statements.len() {
-            let rest = statements[done..].to_vec();
-            let replies = self
-                .call(action, |conn| Box::pin(async move { query_until_error(conn, &rest).await }))
-                .await?;
-            done += replies.len();
-            match replies.into_iter().find_map(Result::err) {
+            let (count, error) = self.execute_until_error(action, statements[done..].to_vec()).await?;
+            done += count + 1;
+            match error {
                 Some(error) if tolerated.contains(&error.code) => is_clean = false,
-                Some(error) => return Err(self.failure(action, format_mysql_error(&Error::Server(error)))),
-                None => {}
+                Some(error) => return Err(self.rejection(action, error)),
+                None => break,
             }
         }
         Ok(is_clean)
+    }
+
+    /// Runs statements in one request. Returns how many have succeeded, and the error of the next one.
+    pub async fn execute_until_error(
+        &self,
+        action: &str,
+        statements: Vec<String>,
+    ) -> Result<(usize, Option<ServerError>), Failure> {
+        let replies = self
+            .call(action, |conn| Box::pin(async move { query_until_error(conn, &statements).await }))
+            .await?;
+        Ok((replies.iter().filter(|reply| reply.is_ok()).count(), replies.into_iter().find_map(Result::err)))
+    }
+
+    /// Like [`Self::rows`], but the `tolerated` error numbers give no rows.
+    pub async fn rows_unless<T: FromRow + Send + 'static>(
+        &self,
+        action: &str,
+        sql: impl Into<String>,
+        tolerated: &'static [u16],
+    ) -> Result<Vec<T>, Failure> {
+        let sql = sql.into();
+        self.call(action, |conn| {
+            Box::pin(async move {
+                match conn.query(sql).await {
+                    Err(Error::Server(error)) if tolerated.contains(&error.code) => Ok(Vec::new()),
+                    rows => convert_rows(rows?),
+                }
+            })
+        })
+        .await
     }
 
     pub async fn rows<T: FromRow + Send + 'static>(
@@ -97,13 +142,16 @@ impl Link {
         action: &str,
         sql: impl Into<String>,
     ) -> Result<Vec<T>, Failure> {
-        let sql = sql.into();
-        self.call(action, |conn| Box::pin(async move { convert_rows(conn.query(sql).await?) })).await
+        self.rows_unless(action, sql, &[]).await
     }
 
     /// Closes the connection, which releases its locks.
     pub async fn close(&self) {
         self.conn.lock().await.take();
+    }
+
+    pub fn rejection(&self, action: &str, error: ServerError) -> Failure {
+        self.failure(action, format_mysql_error(&Error::Server(error)))
     }
 
     pub fn failure(&self, action: &str, cause: impl std::fmt::Display) -> Failure {
@@ -148,12 +196,26 @@ impl Gate {
         };
         let ((main, info), pool) =
             tokio::try_join!(Box::pin(open(0)), try_join_all((1..=CONNECTIONS).map(open)))?;
+        let identity = info.server();
+        if pool.iter().any(|(_, other)| !other.is(&identity)) {
+            let advice = "Let the address lead to one server only. Then start the switch again.";
+            return Err(main
+                .failure("open the connections", "the address leads to several servers")
+                .workaround(advice));
+        }
         Ok(Self { info, main, pool: pool.into_iter().map(|(link, _)| link).collect() })
     }
 
     /// Returns whether no connection is known to be lost.
     pub fn is_intact(&mut self) -> bool {
         self.pool.iter_mut().chain([&mut self.main]).all(|link| link.conn.get_mut().is_some())
+    }
+
+    /// Closes all connections.
+    pub async fn close(&self) {
+        for link in self.pool.iter().chain([&self.main]) {
+            link.close().await;
+        }
     }
 
     pub fn key(&self) -> &str {

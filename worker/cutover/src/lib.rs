@@ -2,6 +2,8 @@
 //!
 //! [`protocol`] decides the order of the steps and commits them through the [`journal`]. `steps` executes them on the
 //! databases, according to the `plan` that the `checklist` has produced.
+mod applied;
+mod barrier;
 mod checklist;
 mod counters;
 mod foreign_writes;
@@ -11,7 +13,9 @@ pub mod journal;
 mod plan;
 pub mod protocol;
 mod reverse_task;
+mod schedule;
 mod sessions;
+mod statement_counts;
 mod steps;
 mod supervisor;
 mod topology;

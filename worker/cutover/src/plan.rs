@@ -6,12 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::BinlogPosition;
 use dm_proto::{error::Code, pb};
-use dm_worker_db::{failure::Failure, source::SourceEnd};
+use dm_worker_db::{
+    failure::Failure,
+    server::{Role, ServerInfo},
+    source::SourceEnd,
+};
 use dm_worker_objects::{EventState, accounts::Account};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
+    barrier::Barrier,
     reverse_task::ReverseRules,
     topology::{Side, Topology},
 };
@@ -35,6 +40,12 @@ pub struct Plan {
     pub idle_switch_id: u64,
     /// That switch's plans for the idle servers. Their positions advance as their binlogs are checked.
     pub idle: BTreeMap<String, ServerPlan>,
+    /// That switch's plans for the servers that it opened, once another switch has replaced `servers`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub opened: BTreeMap<String, ServerPlan>,
+    /// The Unix time in milliseconds of each recurring event's next execution, as of when the latest switch disabled it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub events_due_at_ms: BTreeMap<String, u64>,
 }
 
 /// The changes on one server.
@@ -54,6 +65,32 @@ pub struct ServerPlan {
     /// The database and name of each trigger that sealing creates.
     pub triggers: Vec<(String, String)>,
     pub position: Option<Position>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub barrier: Option<Barrier>,
+    /// The REQUIRE clauses that ALTER USER must repeat, because TiDB would erase them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tls: Vec<(Account, String)>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checked: Option<CheckedServer>,
+    /// A forced switch has left the server open.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_abandoned: bool,
+}
+
+/// The server that the checklist has seen at an address, and the role that it has accepted.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CheckedServer {
+    instance: String,
+    was_follower: bool,
+    was_read_only: bool,
+}
+
+/// A plan that a worker must not carry out if it knows only format 1. Such a worker expects a number in `switch_id`.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "switch_id", content = "plan")]
+enum LaterFormat {
+    #[serde(rename = "format 2")]
+    Second(Plan),
 }
 
 /// The strictest of the read-only variables that a server has.
@@ -109,13 +146,38 @@ impl From<SourceEnd> for Position {
 impl Plan {
     /// Parses a record's plan, which is empty before the task's first switch is prepared.
     pub fn parse(json: &str) -> Result<Self, Failure> {
+        if let Ok(LaterFormat::Second(plan)) = serde_json::from_str(json) {
+            return Ok(plan);
+        }
         serde_json::from_str(if json.is_empty() { "{}" } else { json }).map_err(|error| {
             Failure::new(Code::LaterFormat, "cannot read the stored plan of the cutover").cause(error)
         })
     }
 
     pub fn to_json(&self) -> String {
+        if self
+            .servers
+            .values()
+            .chain(self.idle.values())
+            .any(|server| server.barrier.is_some() || server.is_abandoned)
+        {
+            return serde_json::json!(LaterFormat::Second(self.clone())).to_string();
+        }
         serde_json::json!(self).to_string()
+    }
+
+    /// Returns the start of the next switch's plan, with what remains of the earlier switches.
+    pub fn successor(&self, switch_id: u64) -> Self {
+        let mut opened =
+            if self.switch_id == self.idle_switch_id { &self.servers } else { &self.opened }.clone();
+        opened.retain(|key, _| !self.idle.contains_key(key));
+        Self {
+            switch_id,
+            idle_switch_id: self.idle_switch_id,
+            idle: self.idle.clone(),
+            opened,
+            ..Self::default()
+        }
     }
 
     /// Returns the changes on the server `key`.
@@ -132,11 +194,7 @@ impl Plan {
                 address: server.address(),
                 old_side: server.side == Side::Old,
                 accounts: plan.unlock.iter().map(Account::to_string).collect(),
-                open_sql: plan
-                    .open_sql()
-                    .into_iter()
-                    .chain(plan.events.iter().flat_map(|e| e.alter_sql(true)))
-                    .collect(),
+                open_sql: plan.manual_open_sql(),
                 position: plan.position.as_ref().map(Position::to_wire),
             }
         };
@@ -152,13 +210,48 @@ impl Plan {
 }
 
 impl ServerPlan {
+    /// Returns a plan without changes.
+    pub fn for_server(info: &ServerInfo) -> Self {
+        let checked = CheckedServer {
+            instance: info.server().instance(),
+            was_follower: info.role().is_follower(),
+            was_read_only: info.is_read_only(),
+        };
+        Self { checked: Some(checked), ..Self::default() }
+    }
+
+    /// Returns whether the address has moved to this server since the checklist.
+    pub fn is_for_other_than(&self, info: &ServerInfo) -> bool {
+        !info.is_tidb()
+            && self.checked.as_ref().is_some_and(|checked| checked.instance != info.server().instance())
+    }
+
+    /// Adapts the plan to the server that its address leads to now. Unlike the other changes, variables are not replicated.
+    pub fn on(self, info: &ServerInfo) -> Self {
+        if self.is_for_other_than(info) {
+            Self { read_only: None, lax_settings: BTreeMap::new(), ..self }
+        } else {
+            self
+        }
+    }
+
+    /// Returns whether somebody else has made the server a replica or read-only since the checklist.
+    pub fn is_demoted(&self, info: &ServerInfo) -> bool {
+        let Some(checked) = &self.checked else { return false };
+        let has_moved = self.is_for_other_than(info);
+        // A promoted replica may keep its replication settings.
+        let follows = info.role().is_follower() && !(has_moved && info.role() == Role::StoppedReplica);
+        let may_be_read_only = !has_moved && (checked.was_read_only || self.read_only.is_some());
+        (follows && !checked.was_follower) || (info.is_read_only() && !may_be_read_only)
+    }
+
     pub fn lock_sql(&self) -> Vec<String> {
-        alter_accounts_sql(&self.lock, "LOCK")
+        self.alter_accounts_sql(&self.lock, "LOCK")
     }
 
     /// Returns the statements that undo [`Self::lock_sql`].
     pub fn unlock_sql(&self) -> Vec<String> {
-        alter_accounts_sql(&self.lock, "UNLOCK")
+        self.alter_accounts_sql(&self.lock, "UNLOCK")
     }
 
     pub fn read_only_sql(&self) -> Vec<String> {
@@ -180,7 +273,8 @@ impl ServerPlan {
     /// would reject ALTER USER.
     pub fn open_sql(&self) -> Vec<String> {
         let writable = self.read_only.map(|_| "SET GLOBAL read_only = OFF".to_owned());
-        writable.into_iter().chain(alter_accounts_sql(&self.unlock, "UNLOCK")).collect()
+        let barrier = self.barrier.iter().flat_map(Barrier::open_sql);
+        writable.into_iter().chain(barrier).chain(self.alter_accounts_sql(&self.unlock, "UNLOCK")).collect()
     }
 
     /// Surrounds `statements` with the settings under which they, and all earlier commits, survive a crash.
@@ -190,22 +284,70 @@ impl ServerPlan {
         strict.chain(statements).chain(lax).collect()
     }
 
-    /// Describes the change of the events for the audit log.
-    pub fn event_changes(&self, verb: &str) -> Vec<String> {
+    /// Returns the statements with which an operator opens the server.
+    pub fn manual_open_sql(&self) -> Vec<String> {
+        self.open_sql()
+            .into_iter()
+            .chain(self.events.iter().flat_map(|event| event.alter_sql(true)))
+            .collect()
+    }
+
+    /// Describes the closing for the audit log.
+    pub fn closing_changes(&self) -> Vec<String> {
+        let barrier = self.barrier.iter().map(Barrier::close_sql).collect();
+        [self.event_changes("DISABLE"), self.durably(self.lock_sql()), barrier, self.read_only_sql()].concat()
+    }
+
+    /// Describes the opening for the audit log.
+    pub fn opening_changes(&self) -> Vec<String> {
+        [self.durably(self.open_sql()), self.event_changes("ENABLE")].concat()
+    }
+
+    /// Returns the statements that LOCK or UNLOCK `accounts`.
+    pub fn alter_accounts_sql(&self, accounts: &BTreeSet<Account>, verb: &str) -> Vec<String> {
+        let mut by_clause: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for account in accounts {
+            let clause =
+                self.tls.iter().find(|(other, _)| other == account).map(|(_, tls)| format!(" REQUIRE {tls}"));
+            by_clause.entry(clause.unwrap_or_default()).or_default().push(account.quoted());
+        }
+        by_clause
+            .iter()
+            .map(|(clause, names)| {
+                format!("ALTER USER IF EXISTS {}{clause} ACCOUNT {verb}", names.join(", "))
+            })
+            .collect()
+    }
+
+    fn event_changes(&self, verb: &str) -> Vec<String> {
         self.events.iter().map(|event| format!("ALTER EVENT {} {verb}", event.name.quoted())).collect()
     }
-}
-
-fn alter_accounts_sql(accounts: &BTreeSet<Account>, verb: &str) -> Vec<String> {
-    let names: Vec<String> = accounts.iter().map(Account::quoted).collect();
-    Vec::from_iter(
-        (!names.is_empty()).then(|| format!("ALTER USER IF EXISTS {} ACCOUNT {verb}", names.join(", "))),
-    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn plan_with_a_barrier_is_unreadable_for_format_1() {
+        let json = r#"{"switch_id":"format 2","plan":{"switch_id":7,"idle":{"s":{"barrier":{"table":["m","t_barrier"],"id":9,"schemas":["a"]}}}}}"#;
+        let plan = Plan::parse(json).unwrap();
+        assert!(plan.idle["s"].open_sql()[1].starts_with("UPDATE `m`.`t_barrier` SET"));
+        assert_eq!(Plan::parse(&plan.to_json()).unwrap(), plan);
+        assert!(serde_json::from_str::<Plan>(&plan.to_json()).is_err());
+    }
+
+    #[test]
+    fn read_only_is_cleared_only_where_the_switch_has_set_it() {
+        let server = |settings| ServerInfo::example(settings, &[]);
+        let plan = ServerPlan::for_server(&server("server_id=1"));
+        assert!(plan.is_demoted(&server("server_id=1 read_only=ON")));
+        let plan = ServerPlan { read_only: Some(ReadOnly::Plain), ..plan };
+        assert!(!plan.is_demoted(&server("server_id=1 read_only=ON")));
+        assert!(plan.is_demoted(&server("server_id=1 read_only=ON slaves_running=1")));
+        assert!(plan.is_demoted(&server("server_id=2 read_only=ON")));
+        assert!(plan.on(&server("server_id=2")).open_sql().is_empty());
+    }
 
     #[test]
     fn stored_plan_keeps_its_meaning() {

@@ -7,6 +7,8 @@
 //! 2. The new side opens only after `Opening` is committed, and Raft accepts that only from the coordinator that closed
 //!    the old side.
 //! 3. The old side reopens only after `Undoing` is committed, or by that coordinator if it has not requested `Opening`.
+//!
+//! `--back --force` gives up the second rule for a server that does not respond, and closes that server if it returns.
 use std::time::Duration;
 
 use dm_proto::{
@@ -50,7 +52,7 @@ pub trait Databases: Send {
 
     /// Runs the checklist, copies objects, reads the counters, and returns the plan.
     async fn prepare(&mut self) -> StepResult;
-    /// Locks out the new side's writers.
+    /// Locks out the new side's writers, and prepares the closing of the old side without stopping its writes.
     async fn close_new_side(&mut self) -> Result<(), Failure>;
     /// Returns the binlog ends of the side in charge in `drain_to`. Needs no gate.
     async fn binlog_ends(&mut self) -> StepResult;
@@ -77,6 +79,18 @@ pub trait Databases: Send {
     async fn restore_new_side(&mut self) -> StepResult;
     /// Reads the idle side's binlog for a while. Returns a step if there are foreign writes or progress to store.
     async fn watch_idle_side(&mut self) -> Result<Option<CutoverStep>, Failure>;
+    /// Returns whether `watch_idle_side` has found tables that can still be written.
+    fn idle_side_is_open(&self) -> bool {
+        false
+    }
+    /// Closes those tables.
+    async fn close_idle_side(&mut self) -> StepResult {
+        Ok(CutoverStep::default())
+    }
+    /// Reads the rest of the idle side's binlog, and returns what it has found.
+    async fn check_idle_side(&mut self) -> CutoverStep {
+        CutoverStep::default()
+    }
     /// Restores the idle side's triggers, and removes the meta tables.
     async fn clean_up(&mut self) -> StepResult;
 }
@@ -158,7 +172,8 @@ impl<D: Databases> Coordinator<D> {
             Ok(step) => {
                 // From here on, only Raft can say which side may open, however long that takes.
                 self.may_reopen_alone = false;
-                self.journal.commit(CutoverSealing, CutoverOpening, step).await
+                let from = if self.journal.options().force { CutoverPreparing } else { CutoverSealing };
+                self.journal.commit(from, CutoverOpening, step).await
             }
             Err(failure) => Err(failure),
         };
@@ -171,6 +186,9 @@ impl<D: Databases> Coordinator<D> {
     async fn switch(&mut self) -> StepResult {
         let limit = self.journal.options().timeout();
         let expired = |what: &str, limit| retryable(format!("{what} within {limit:?}"));
+        if self.journal.options().force {
+            return self.databases.prepare().await;
+        }
         let prepared = timeout(PREPARE_TIMEOUT, self.prepare()).await;
         prepared.map_err(|_| expired("the preparation did not complete", PREPARE_TIMEOUT))??;
         let lags = |_| expired("writes were not stopped, because replication did not catch up", limit);
@@ -268,10 +286,11 @@ impl<D: Databases> Coordinator<D> {
         }
         let mut restored = CutoverStep::default();
         if self.databases.may_have_closed(Side::New) {
-            self.take_gates(&[Side::New], stage).await?;
+            // The old side may have a write barrier to remove.
+            self.take_gates(&[Side::Old, Side::New], stage).await?;
             restored = self.databases.restore_new_side().await?;
         }
-        let event = "The switch is undone, and replication continues.".to_owned();
+        let event = format!("The switch is undone, and replication continues.{}", restored.event);
         self.journal.commit(stage, CutoverUndone, CutoverStep { event, ..restored }).await
     }
 
@@ -290,6 +309,11 @@ impl<D: Databases> Coordinator<D> {
     }
 
     async fn watch(&mut self, stage: CutoverStage) -> Result<(), Failure> {
+        if self.databases.idle_side_is_open() {
+            self.take_gates(&[if stage == CutoverUndone { Side::New } else { Side::Old }], stage).await?;
+            let closed = self.databases.close_idle_side().await?;
+            return self.journal.commit(stage, stage, closed).await;
+        }
         self.databases.release_gates();
         let found = tokio::select! {
             biased;
@@ -316,6 +340,8 @@ impl<D: Databases> Coordinator<D> {
                 Err(_) => "Replication to the idle side was ended before it had caught up.".to_owned(),
             };
         }
+        let found = timeout(FINISH_DRAIN_TIMEOUT, self.databases.check_idle_side()).await.unwrap_or_default();
+        ended = CutoverStep { event: format!("{}{}", ended.event, found.event).trim().to_owned(), ..found };
         // In this stage, a step without a drain request removes the tasks.
         self.journal.commit(stage, stage, ended).await?;
         self.take_gates(&[Side::Old, Side::New], stage).await?;

@@ -24,18 +24,21 @@ type Name = (String, String);
 pub struct ReverseRules {
     /// The target's databases whose new tables are replicated too, each with its name on the source.
     pub databases: BTreeMap<String, String>,
-    /// The tables of those databases that do not come from this source.
+    /// The tables of those databases that do not come from this source, or that stay on it.
     pub ignored: Vec<Name>,
     /// The other tables, and the renamed ones, each with its name on the source.
     pub tables: Vec<(Name, Name)>,
     /// The lookalikes that a new task would take for the tables of an online schema change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lookalikes: Vec<String>,
+    /// The target is MariaDB, whose GTIDs a task uses only on request. They let the task follow a failover.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub enable_gtid: bool,
 }
 
 impl ReverseRules {
     /// Inverts `tables`, which maps target names to source names. `databases` maps the target's databases that receive
-    /// all new tables of one source database, and `existing` lists the target's tables.
+    /// all new tables of one source database, and `existing` lists the names that either side uses.
     pub fn invert(
         tables: &BTreeMap<TableName, TableName>,
         mut databases: BTreeMap<String, String>,
@@ -56,7 +59,7 @@ impl ReverseRules {
         };
         let tables =
             tables.iter().filter(needs_rule).map(|(target, source)| (name(target), name(source))).collect();
-        Self { databases, ignored, tables, lookalikes: Vec::new() }
+        Self { databases, ignored, tables, ..Self::default() }
     }
 
     /// Returns the target's databases in which only the existing tables are replicated.
@@ -145,11 +148,19 @@ pub fn reverse_files(
         "block-allow-list": {"migrated": rules.block_allow_list()},
         "routes": routes,
     });
+    // DROP DATABASE would also destroy the tables that only the source has.
+    let shared =
+        BTreeSet::from_iter(rules.ignored.iter().map(|(schema, _)| schema).chain(rules.partial_databases()));
+    let filter = |schema| json!({"schema-pattern": schema, "events": ["drop database"], "action": "Ignore"});
+    let filters =
+        Map::from_iter((1..).map(|number| format!("keep-{number}")).zip(shared.into_iter().map(filter)));
+    task["mysql-instances"][0]["filter-rules"] = filters.keys().cloned().collect();
+    task["filters"] = filters.into();
     // Other session variables may exist only on the target.
     if let Some(checks) = subtask.session.get("foreign_key_checks") {
         task["target-database"]["session"] = json!({"foreign_key_checks": checks});
     }
-    let source = json!({"source-id": source_id, "from": connection_block(&subtask.target)});
+    let source = json!({"source-id": source_id, "enable-gtid": rules.enable_gtid, "from": connection_block(&subtask.target)});
     let to_yaml = |file: Value| with_values(&file.to_string(), []);
     Ok(SubtaskFiles { source_config: to_yaml(source)?, task_config: to_yaml(task)? })
 }

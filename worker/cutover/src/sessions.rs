@@ -2,17 +2,22 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_schema::TableName;
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::ServerInfo};
+use dm_worker_objects::EventState;
 use mysql_async::Row;
 use tokio::time::{Instant, sleep};
 
-use super::gate::{Link, NO_SUCH_THREAD, SESSION_SETTINGS};
+use super::gate::{ACCESS_DENIED, Link, NO_SUCH_THREAD, SESSION_SETTINGS};
 
 /// How long a stored program, a login or a prepared XA transaction may take to complete.
-const GRACE: Duration = Duration::from_millis(200);
+pub const GRACE: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A lock wait timeout and a deadlock.
-const LOCK_CONFLICTS: [u16; 2] = [1205, 1213];
+pub const LOCK_CONFLICTS: [u16; 2] = [1205, 1213];
+/// MySQL's `ER_KILL_DENIED_ERROR`.
+const KILL_DENIED: u16 = 1095;
+/// How long a running event may take to complete before the pause begins.
+const EVENT_GRACE: Duration = Duration::from_secs(2);
 
 /// A row of the process list.
 pub struct Session {
@@ -40,11 +45,13 @@ pub struct WriterSessions {
     pub users: BTreeSet<String>,
     /// If an anonymous account can write: all user names of the server. Any other name belongs to that account.
     pub named_users: Option<BTreeSet<String>>,
-    /// The definer and the database of each stored program. While a program runs, the process
+    /// The definer and the database of each migrated stored program. While a program runs, the process
     /// list shows these instead of the caller.
     pub programs: BTreeSet<(String, String)>,
     /// The procedure that a managed service provides instead of the privilege to kill.
     pub kill_procedure: Option<String>,
+    /// A barrier stops the sessions whose user is hidden, and which may belong to another application.
+    pub spares_unknown_sessions: bool,
 }
 
 impl WriterSessions {
@@ -59,11 +66,14 @@ impl WriterSessions {
         let mut remaining = list_sessions(link).await?;
         loop {
             remaining.retain(|session| {
-                killed.contains(&session.id) || self.is_writer(session) || self.hides_its_user(session)
+                killed.contains(&session.id)
+                    || self.is_writer(session)
+                    || (!self.spares_unknown_sessions && self.hides_its_user(session))
             });
             if remaining.is_empty() {
                 return Ok(());
             }
+
             let is_due = |session: &&Session| self.is_writer(session) || started.elapsed() > GRACE;
             let kills: Vec<String> = remaining
                 .iter()
@@ -78,6 +88,24 @@ impl WriterSessions {
             remaining = list_sessions(link).await?;
             remaining.retain(|session| watched.contains(&session.id) || self.is_writer(session));
         }
+    }
+
+    /// Kills the sessions that hold a row lock for which the connection `waiter` waits. Without the privileges for that, they
+    /// can take until the switch times out.
+    pub async fn kill_blockers(&self, link: &Link, server: &ServerInfo, waiter: u32) -> Result<(), Failure> {
+        let action = "end the transactions that have written";
+        let (waits, id) = if server.is_mysql_since([8]) {
+            ("performance_schema.data_lock_waits", "engine_transaction_id")
+        } else {
+            ("information_schema.INNODB_LOCK_WAITS", "trx_id")
+        };
+        let sql = format!(
+            "SELECT DISTINCT b.trx_mysql_thread_id FROM {waits} JOIN information_schema.INNODB_TRX b ON b.trx_id = blocking_{id} \
+             JOIN information_schema.INNODB_TRX r ON r.trx_id = requesting_{id} WHERE r.trx_mysql_thread_id = {waiter}"
+        );
+        let blockers: Vec<u64> = link.rows_unless(action, sql, &ACCESS_DENIED).await?;
+        let kills = Vec::from_iter(blockers.into_iter().map(|id| self.kill_sql(id)));
+        link.execute_tolerating(action, &kills, &[NO_SUCH_THREAD, KILL_DENIED]).await.map(drop)
     }
 
     fn is_writer(&self, session: &Session) -> bool {
@@ -96,6 +124,18 @@ impl WriterSessions {
             .as_ref()
             .map_or_else(|| format!("KILL {id}"), |procedure| format!("CALL {procedure}({id})"))
     }
+}
+
+/// Gives the running executions of `events` a moment to complete. The new side would not repeat an interrupted one.
+pub async fn wait_for_events(link: &Link, events: &[EventState]) -> Result<(), Failure> {
+    let runs_event = |session: &Session| {
+        session.command == "Connect" && events.iter().any(|event| event.definer.user == session.user)
+    };
+    let started = Instant::now();
+    while started.elapsed() < EVENT_GRACE && list_sessions(link).await?.iter().any(runs_event) {
+        sleep(POLL_INTERVAL.max(started.elapsed() / 10)).await;
+    }
+    Ok(())
 }
 
 /// Runs statements that queue all later writes while they wait for earlier ones. Returns false if they gave up after a

@@ -3,12 +3,14 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dm_proto::{
     config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
+    cutover::Risk,
     error::{Code, Scope},
     pb,
     worker::{AssignedCutover, SubtaskFiles},
 };
-use dm_worker_core::rules::Rules;
+use dm_worker_core::{guards::format_name_list, rules::Rules, status::HostNames};
 use dm_worker_db::failure::Failure;
+use dm_worker_objects::Tolerance;
 
 /// The key of the task's target. The key of a source is its id.
 pub const TARGET: &str = "";
@@ -62,6 +64,17 @@ pub struct Channel {
     pub rules: Rules,
 }
 
+impl Channel {
+    /// Replaces "the source" and "the target" in a message of a reverse task, in which they are swapped.
+    pub fn name_hosts(&self, text: &str) -> String {
+        if self.from == TARGET {
+            HostNames::new(&self.source.from, &self.subtask.target).apply(text)
+        } else {
+            text.to_owned()
+        }
+    }
+}
+
 /// The parsed files of a cutover.
 #[derive(Default)]
 pub struct Topology {
@@ -78,8 +91,8 @@ impl Topology {
     pub fn parse(assigned: &AssignedCutover) -> Result<Self, Failure> {
         let cutover = assigned.record.as_ref().and_then(|record| record.cutover.clone()).unwrap_or_default();
         let options = cutover.options.clone().unwrap_or_default();
-        let (forward, reverse) =
-            (parse_channels(&assigned.forward, false)?, parse_channels(&assigned.reverse, true)?);
+        let forward = parse_channels(&assigned.forward, false)?;
+        let reverse = parse_channels(&assigned.reverse, true)?;
         let (sources_side, target_side) =
             if options.back { (Side::New, Side::Old) } else { (Side::Old, Side::New) };
         let server = |key: &str, endpoint: &Endpoint, side| Server {
@@ -102,8 +115,33 @@ impl Topology {
         self.forward.iter().chain(&self.reverse).filter(|channel| channel.from == key).collect()
     }
 
+    /// Returns the subtasks of either direction that write to the server `key`.
+    pub fn channels_to(&self, key: &str) -> Vec<&Channel> {
+        self.forward.iter().chain(&self.reverse).filter(|channel| channel.to == key).collect()
+    }
+
+    /// Returns the names of the tasks of both directions.
+    pub fn tasks(&self) -> impl Iterator<Item = &String> {
+        [&self.cutover.task].into_iter().chain(&self.cutover.reverse_tasks)
+    }
+
+    /// Returns the name of a side with its addresses, such as "target (db2:3306)".
+    pub fn name_with_hosts(&self, side: Side) -> String {
+        let addresses = Vec::from_iter(self.servers_of(side).into_iter().map(Server::address));
+        format!("{} ({})", self.name_of(side), format_name_list(&addresses))
+    }
+
     pub fn servers_of(&self, side: Side) -> Vec<&Server> {
         self.servers.iter().filter(|server| server.side == side).collect()
+    }
+
+    /// Returns which objects the new side may lack.
+    pub fn tolerance(&self) -> Tolerance {
+        match (self.options.allows(Risk::Objects), self.options.back) {
+            (true, _) => Tolerance::AllObjects,
+            (false, true) => Tolerance::Views,
+            (false, false) => Tolerance::Nothing,
+        }
     }
 
     /// Returns "source" or "target", for messages.

@@ -14,8 +14,8 @@ use futures::future::try_join_all;
 use mysql_async::Error;
 
 use super::{
-    gate::{Gate, Link},
-    topology::{Channel, Topology},
+    gate::{Gate, Link, use_sql},
+    topology::Topology,
 };
 
 /// MySQL's `ER_BAD_FIELD_ERROR`.
@@ -50,7 +50,7 @@ pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Fai
         let statement = format!("DROP TRIGGER IF EXISTS {}", name.quoted());
         link.execute_tolerating(
             &format!("drop trigger {name}"),
-            &[statement],
+            &[use_sql(&name.schema), statement],
             &[dm_worker_db::connection::UNKNOWN_DATABASE],
         )
         .await?;
@@ -62,18 +62,25 @@ pub fn qualified_name(trigger: &Trigger) -> TableName {
     TableName::new(&trigger.table.schema, &trigger.name)
 }
 
-/// Reads the triggers of the tables that `channels` replicate from the server.
-async fn read_migrated_triggers(link: &Link, channels: &[&Channel]) -> Result<Vec<Trigger>, Failure> {
-    let action = "read the triggers";
-    let migrates = |name: &TableName| channels.iter().any(|channel| channel.rules.migrates(name));
-    let tables = link.call(action, |conn| Box::pin(catalog::list_user_tables(conn))).await?;
-    for channel in channels {
+/// Lists the tables that the cutover's tasks replicate from the server.
+pub async fn list_migrated_tables(link: &Link, topology: &Topology) -> Result<Vec<TableName>, Failure> {
+    let channels = topology.channels_from(&link.server.key);
+    let mut tables = link.call("list the tables", |conn| Box::pin(catalog::list_user_tables(conn))).await?;
+    for channel in &channels {
         read_lookalikes(&channel.rules, &channel.subtask, &tables).await?;
     }
-    let schemas: BTreeSet<String> = tables.into_iter().filter(migrates).map(|table| table.schema).collect();
-    let mut triggers =
-        link.call(action, |conn| Box::pin(async move { read_triggers(conn, &schemas).await })).await?;
-    triggers.retain(|trigger| migrates(&trigger.table));
+    tables.retain(|table| {
+        table.schema != topology.meta_schema() && channels.iter().any(|channel| channel.rules.migrates(table))
+    });
+    Ok(tables)
+}
+
+async fn read_triggers_of(link: &Link, tables: BTreeSet<TableName>) -> Result<Vec<Trigger>, Failure> {
+    let schemas: BTreeSet<String> = tables.iter().map(|table| table.schema.clone()).collect();
+    let mut triggers = link
+        .call("read the triggers", |conn| Box::pin(async move { read_triggers(conn, &schemas).await }))
+        .await?;
+    triggers.retain(|trigger| tables.contains(&trigger.table));
     Ok(triggers)
 }
 
@@ -111,8 +118,8 @@ impl<'a> SavedTriggers<'a> {
         &self,
         durably: impl FnOnce(Vec<String>) -> Vec<String>,
     ) -> Result<usize, Failure> {
-        let existing =
-            read_migrated_triggers(self.link, &self.topology.channels_from(&self.link.server.key)).await?;
+        let tables = list_migrated_tables(self.link, self.topology).await?;
+        let existing = read_triggers_of(self.link, BTreeSet::from_iter(tables)).await?;
         // An earlier attempt may have dropped some triggers already.
         let mut triggers = self.read().await?;
         let saved: BTreeSet<TableName> = triggers.iter().map(qualified_name).collect();
@@ -123,7 +130,8 @@ impl<'a> SavedTriggers<'a> {
                 self.link.execute(&action, &[statement]).await?;
             }
             self.link.execute(&action, &durably(vec!["COMMIT".to_owned()])).await?;
-            drop_triggers(self.link, existing.iter().map(qualified_name).collect()).await?;
+            // After an interruption, the missing triggers are then the last ones in the firing order.
+            drop_triggers(self.link, existing.iter().rev().map(qualified_name).collect()).await?;
         }
         Ok(triggers.len())
     }
@@ -135,6 +143,7 @@ impl<'a> SavedTriggers<'a> {
             // DDL would commit the incomplete transaction of a failed attempt.
             "ROLLBACK".to_owned(),
             format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&self.table.schema)),
+            use_sql(&self.table.schema),
             format!(
                 "CREATE TABLE IF NOT EXISTS {table} (`source_id` VARCHAR(64) NOT NULL, `switch_id` BIGINT UNSIGNED NOT NULL, \
                  `ordinal` INT UNSIGNED NOT NULL, `definition` LONGTEXT NOT NULL, \
@@ -152,9 +161,15 @@ impl<'a> SavedTriggers<'a> {
     /// Creates the saved triggers again. Returns their number, and the names of those that replicated DDL has left
     /// without their table or column.
     pub async fn restore(&self) -> Result<(usize, Vec<String>), Failure> {
-        let (triggers, mut obsolete) = (self.read().await?, Vec::new());
+        let mut triggers = self.read().await?;
+        let mut obsolete = Vec::new();
         let count = triggers.len();
-        drop_triggers(self.link, triggers.iter().map(qualified_name).collect()).await?;
+        // A repeated attempt may find the application running, so no trigger may be missing even for a moment.
+        let existing =
+            read_triggers_of(self.link, triggers.iter().map(|trigger| trigger.table.clone()).collect())
+                .await?;
+        let existing = BTreeSet::from_iter(existing.iter().map(qualified_name));
+        triggers.retain(|trigger| !existing.contains(&qualified_name(trigger)));
         for trigger in triggers {
             let (name, action) =
                 (qualified_name(&trigger), format!("restore trigger {}", qualified_name(&trigger)));

@@ -39,6 +39,8 @@ pub struct Problem {
     pub server_error: Option<u16>,
     /// The rule of the task that the result concerns.
     pub rule: String,
+    /// The result is about a view that cannot be created. Unlike a missing program, that changes the effect of no write.
+    pub concerns_view: bool,
 }
 
 impl Problem {

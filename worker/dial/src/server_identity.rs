@@ -15,6 +15,11 @@ impl ServerIdentity {
     pub const VARIABLES: &str =
         "'server_uuid', 'server_uid', 'server_id', 'hostname', 'port', 'lower_case_table_names'";
 
+    /// Returns `server_uuid` and `server_id`, which stay the same when a server restarts on another host.
+    pub fn instance(&self) -> String {
+        Vec::from_iter(self.text.split('|').step_by(2).take(2)).join("|")
+    }
+
     /// Builds the identity from a server's variables. `value` returns an empty string for a missing variable.
     pub fn from_variables<'a>(value: impl Fn(&'static str) -> &'a str) -> Self {
         // A copy of a data directory keeps its UUID, and an older MariaDB has only `server_id`, which is often 1.

@@ -91,9 +91,12 @@ impl TableRecord {
 
     /// Returns the table's result, or `None` if its comparison has not ended.
     pub fn outcome(&self) -> Option<Outcome> {
+        let DiffTable { missing, extra, different, not_compared, reason, .. } = &self.report;
+        let has_equal_rows = missing + extra + different + not_compared == 0 && reason.is_empty();
         match self.report.state() {
             DiffTableState::DiffTablePending | DiffTableState::DiffTableRunning => None,
             DiffTableState::DiffTableEqual => Some(Outcome::Equal),
+            DiffTableState::DiffTableDifferent if has_equal_rows => Some(Outcome::OnlyDefinitionDiffers),
             DiffTableState::DiffTableDifferent => Some(Outcome::Different),
             DiffTableState::DiffTableNotCompared => Some(Outcome::NotCompared),
         }

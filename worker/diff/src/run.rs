@@ -150,7 +150,7 @@ async fn pending_tables(
             diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
         let reason = match record.outcome() {
             None => "the table was created during the diff".to_owned(),
-            Some(Outcome::Different | Outcome::NotCompared) => continue,
+            Some(Outcome::Different | Outcome::OnlyDefinitionDiffers | Outcome::NotCompared) => continue,
             Some(Outcome::Equal) => {
                 let Some(risk) =
                     verification::risk_since(&diff.servers.context, &group.target, record.serial).await?

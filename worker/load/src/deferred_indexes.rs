@@ -13,7 +13,7 @@ use dm_worker_core::{
     rules::Rules,
     scan::{Progress, parse_definition},
     target_server::TargetCatalog,
-    translation::{self, DEFINITION_SESSION, rename_definition},
+    translation::{self, rename_definition},
 };
 use dm_worker_db::failure::Failure;
 use futures::FutureExt as _;
@@ -25,6 +25,7 @@ use super::{
     manifest::{LoadManifest, ManifestTable},
     plan::LoadPlan,
 };
+use crate::create_tables::definition_session;
 
 /// For a smaller table, the `ALTER TABLE` costs more than it saves.
 const MIN_ROWS_TO_DEFER: u64 = 2000;
@@ -163,7 +164,9 @@ impl IndexBuilder<'_> {
             }
             let tables: Vec<&ManifestTable> =
                 ready.iter().filter_map(|t| pending.remove(&t.source)).collect();
-            self.add_indexes(&tables, &dialect, &mut definitions).await?;
+            for tables in Vec::from_iter(tables.chunk_by(|a, b| a.target().schema == b.target().schema)) {
+                self.add_indexes(tables, &dialect, &mut definitions).await?;
+            }
             ready.iter().for_each(|table| self.progress.mark_indexes_built(table.progress_index));
         }
         for entry in pending.into_values() {
@@ -172,7 +175,7 @@ impl IndexBuilder<'_> {
         Ok(())
     }
 
-    /// Adds the missing deferred indexes of `tables`, with one `ALTER TABLE` per table.
+    /// Adds the missing deferred indexes of `tables`, which share a database, with one `ALTER TABLE` per table.
     async fn add_indexes(
         &self,
         tables: &[&ManifestTable],
@@ -206,7 +209,7 @@ impl IndexBuilder<'_> {
             // After a crash, the load checks again which indexes are missing.
             class: DdlClass::Neither,
             objects: Vec::new(),
-            session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+            session: definition_session(&targets[0]),
             concurrent: true,
         };
         self.attachment.execute_load_ddl(step, more).await.map_err(|e| {

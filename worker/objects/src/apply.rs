@@ -6,8 +6,8 @@ use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},
     error::Scope,
 };
-use dm_schema::TableName;
-use dm_worker_db::{connection::BatchQuery, failure::Failure, problem::Problem, source};
+use dm_schema::{TableName, quote_identifier};
+use dm_worker_db::{connection::BatchQuery, failure::Failure, problem::Problem, server::ServerInfo, source};
 use mysql_async::{Conn, Error};
 use tracing::info;
 use xxhash_rust::xxh3::xxh3_64;
@@ -19,6 +19,7 @@ use super::{
     problem::{OBJECTS, Rejection, from_failure, untranslatable},
     read::{list_objects, show_definitions},
     records::{Record, create_table, delete_record, store_records},
+    replace::replace_object,
     routes::{dotted_names, folded},
     server::{TARGET_TIMEOUT, connect_target},
 };
@@ -130,7 +131,8 @@ impl<'a> ObjectWriter<'a> {
             TARGET_TIMEOUT.query(WRITE_ERROR, create_table(&mut self.target, self.subtask)).await?;
         }
         for write in writes {
-            let record = TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(write))).await?;
+            let record =
+                TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(write, &comparison.target))).await?;
             if record.rejection.is_some() {
                 results.insert(
                     record.key.clone(),
@@ -146,14 +148,19 @@ impl<'a> ObjectWriter<'a> {
     }
 
     /// Creates or replaces one object, and returns its record.
-    async fn write(&mut self, write: &PendingWrite) -> mysql_async::Result<Record> {
+    async fn write(&mut self, write: &PendingWrite, server: &ServerInfo) -> mysql_async::Result<Record> {
         let PendingWrite { wanted, record, .. } = write;
         let claim = [Record { target_hash: String::new(), rejection: None, ..record.clone() }];
         // After a crash the object must be known as ours. A rejection stays visible during its retry, though.
         if record.rejection.is_none() {
             store_records(&mut self.target, self.subtask, &claim).await?;
         }
-        let rejection = Rejection::of(wanted.create(&mut self.target, !record.target_hash.is_empty()).await)?;
+        let outcome = if record.target_hash.is_empty() {
+            wanted.create(&mut self.target).await
+        } else {
+            Box::pin(replace_object(&mut self.target, server, wanted)).await
+        };
+        let rejection = Rejection::of(outcome)?;
         let [claim] = claim;
         let result = if rejection.is_some() {
             Record { rejection, ..record.clone() }
@@ -224,7 +231,10 @@ pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Res
     if is_package {
         target.query_drop("SET sql_mode = 'ORACLE'").await?;
     }
-    let dropped = target.query_batch(&[key.drop_sql()]).await;
+    // A replica with `replicate-do-db` filters DDL by the default database.
+    let dropped =
+        target.query_batch(&[format!("USE {}", quote_identifier(&key.name.schema)), key.drop_sql()]).await;
+    target.query_drop("USE information_schema").await?;
     if is_package {
         target.query_drop("SET sql_mode = ''").await?;
     }

@@ -194,14 +194,12 @@ impl Definition {
 
     /// Returns the encoded statements that create the object in the default database, or `None` if the
     /// object's character set cannot express one of its names.
-    pub fn create_statements(&self, replaces: bool) -> Option<Vec<Vec<u8>>> {
+    pub fn create_statements(&self, drop: Option<String>, verb: &str) -> Option<Vec<Vec<u8>>> {
         let Self { key, algorithm, modifier, settings, .. } = self;
         let (keyword, name) = (key.kind.keyword(), quote_identifier(&key.name.table));
-        let (mut statements, mut verb) = (Vec::new(), "CREATE");
-        if replaces && key.kind == ObjectKind::View {
-            verb = "CREATE OR REPLACE";
-        } else if replaces {
-            statements.push(settings.encode(&format!("DROP {keyword} IF EXISTS {name}"))?);
+        let mut statements = Vec::new();
+        if let Some(drop) = drop {
+            statements.push(settings.encode(&drop)?);
         }
         let firing = self.firing.as_ref().map(|f| format!("{} ON {} ", f.action, quote_identifier(&f.table)));
         let (definer, firing) = (definer_sql(&self.definer), firing.unwrap_or_default());
@@ -214,9 +212,14 @@ impl Definition {
         Some(statements)
     }
 
-    /// Creates or replaces the object. Its database becomes the default database.
-    pub async fn create(&self, conn: &mut Conn, replaces: bool) -> Result<()> {
-        let statements = self.create_statements(replaces).ok_or_else(|| {
+    /// Creates the object. Its database becomes the default database.
+    pub async fn create(&self, conn: &mut Conn) -> Result<()> {
+        self.create_with(conn, None, "CREATE").await
+    }
+
+    /// Creates the object with a statement that begins with `verb`, in the same request as the statement `drop`.
+    pub async fn create_with(&self, conn: &mut Conn, drop: Option<String>, verb: &str) -> Result<()> {
+        let statements = self.create_statements(drop, verb).ok_or_else(|| {
             Error::Other(format!("the character set of {} cannot express its names", self.key).into())
         })?;
         self.settings.execute(conn, &self.key.name.schema, statements).await

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::accounts::Account;
 
-const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS = 'ENABLED', \
+const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, DEFINER, STATUS, \
     CHARACTER_SET_CLIENT, COLLATION_CONNECTION, EVENT_DEFINITION FROM information_schema.EVENTS ORDER BY 1, 2";
 
 /// The status of an event, and the properties that ALTER EVENT would take from its session.
@@ -24,6 +24,9 @@ pub struct EventState {
     pub name: TableName,
     pub definer: Account,
     pub enabled: bool,
+    /// The event was created or altered on another server, where it may be enabled.
+    #[serde(skip)]
+    pub is_replicated: bool,
     charset: String,
     collation: String,
 }
@@ -59,19 +62,21 @@ impl EventState {
 
 /// Reads the visible events in some databases, and the events elsewhere whose body names one of the databases.
 pub async fn read_event_states(conn: &mut Conn, schemas: &BTreeSet<String>) -> Result<Vec<EventState>> {
-    type Columns = (String, String, String, bool, String, String, Option<Vec<u8>>);
+    type Columns = (String, String, String, String, String, String, Option<Vec<u8>>);
     let rows: Vec<Columns> = match conn.query_rows(EVENTS_SQL.to_owned()).await {
         Err(Error::Server(e)) if e.code == EVENTS_DISABLED => Vec::new(),
         rows => rows?,
     };
     let mut events = Vec::new();
-    for (schema, name, definer, enabled, charset, collation, body) in rows {
+    for (schema, name, definer, status, charset, collation, body) in rows {
         let body = String::from_utf8_lossy(&body.unwrap_or_default()).into_owned();
         if !schemas.contains(&schema) && !schemas.iter().any(|schema| mentions_database(&body, schema)) {
             continue;
         }
         let (name, definer) = (TableName::new(schema, name), parse_definer(&definer));
-        let event = EventState { name, definer, enabled, charset, collation };
+        let enabled = status == "ENABLED";
+        let is_replicated = !enabled && status != "DISABLED";
+        let event = EventState { name, definer, enabled, is_replicated, charset, collation };
         if !body.is_ascii() && event.encoded_statement(enabled).is_none() {
             let message = format!(
                 "event {} has a non-ASCII name and body in character set {}; create it again in a utf8mb4 session",

@@ -12,6 +12,7 @@ mod privileges;
 mod problem;
 mod read;
 mod records;
+mod replace;
 mod routes;
 mod server;
 mod settings;
@@ -27,7 +28,7 @@ pub use self::{
     events::{EventState, read_event_states},
     problem::ITEM,
     statistics::refresh_statistics,
-    switch::{prepare_switch, preview_accounts, preview_objects, review_objects},
+    switch::{Tolerance, prepare_switch, preview_accounts, preview_objects, review_objects},
     triggers::{Trigger, read_triggers},
     watch::{copy_objects, count_object_changes, keep_objects_current, release_names},
 };

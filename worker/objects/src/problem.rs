@@ -47,7 +47,7 @@ impl Rejection {
     pub fn problem(&self, key: &ObjectKey) -> Problem {
         let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
         let advice = match self.code {
-            1044 | 1142 | 1143 | 1227 | 1370 => {
+            1044 | 1045 | 1142 | 1143 | 1227 | 1370 => {
                 "Grant the privilege in the error to the task's account on the target.".to_owned()
             }
             1205 => "End the transaction that uses the object on the target.".to_owned(),
@@ -64,7 +64,7 @@ impl Rejection {
 
 /// Describes an object that cannot be created on the target as it is.
 fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
-    ignorable(message, |ignore| match key.kind {
+    let problem = ignorable(message, |ignore| match key.kind {
         ObjectKind::Trigger | ObjectKind::Event => {
             format!("Change or drop it on the source. To create it yourself after the switch, {ignore}.")
         }
@@ -72,7 +72,8 @@ fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
             "Change or drop it on the source, or create an equivalent on the target yourself. To switch \
              without it, {ignore}."
         ),
-    })
+    });
+    Problem { concerns_view: key.kind == ObjectKind::View, ..problem }
 }
 
 /// Creates a blocker. `advice` receives the instruction for ignoring it, once for task files and once for flags.

@@ -1,10 +1,13 @@
 //! Reads the views and stored programs of a server.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::{Query as _, ServerErrorClass, classify_server_error, query_until_error};
 use dm_proto::config::ObjectGroup;
 use dm_schema::{TableName, quote_string};
-use dm_worker_db::connection::{BatchQuery, convert_rows};
+use dm_worker_db::{
+    catalog::OWN_OBJECT_PREFIX,
+    connection::{BatchQuery, convert_rows},
+};
 use mysql_async::{Conn, Error, Result, Row};
 
 use super::{
@@ -94,6 +97,16 @@ pub async fn list_objects(
     }
     objects.sort_by_cached_key(|object| (object.firing.as_ref().map(|f| f.order), object.key.clone()));
     objects.dedup_by(|a, b| a.key == b.key);
+    objects.retain(|object| !object.key.name.table.starts_with(OWN_OBJECT_PREFIX));
+    // The triggers of a write barrier must not count in the order.
+    let mut counts: BTreeMap<_, u64> = BTreeMap::new();
+    for ListedObject { key, firing, .. } in &mut objects {
+        if let Some(Firing { table, action, order }) = firing {
+            let count = counts.entry((&key.name.schema, &*table, &*action)).or_default();
+            *count += 1;
+            *order = *count;
+        }
+    }
     Ok(objects)
 }
 

@@ -23,10 +23,39 @@ use super::{
 };
 use crate::accounts::review_accounts;
 
+/// The objects without which a switch may proceed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Tolerance {
+    Nothing,
+    /// The views that the new side rejects. They must not close the way back.
+    Views,
+    AllObjects,
+}
+
+impl Tolerance {
+    /// Turns the tolerated blockers into warnings. A reverse task has no file, so the advice names the switch's flag too.
+    fn apply(self, subtask: &SubtaskConfig, problems: &mut [Problem]) {
+        for problem in problems {
+            if self == Self::AllObjects
+                || is_ignored(subtask, ITEM)
+                || (self == Self::Views && problem.concerns_view)
+            {
+                problem.tolerate();
+            }
+            let flag = "add `--allow objects`";
+            problem.advice = problem.advice.replace(
+                IGNORE_ADVICE,
+                &if self == Self::Nothing { format!("{IGNORE_ADVICE}, or {flag}") } else { flag.to_owned() },
+            );
+        }
+    }
+}
+
 /// Returns the checklist's lines about objects and accounts. Changes nothing.
 pub fn review_objects<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
+    tolerance: Tolerance,
 ) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
     Box::pin(async move {
         let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
@@ -44,9 +73,7 @@ pub fn review_objects<'a>(
             let definers = SourceObjects::definers(&mut conn, subtask).await?;
             lines.extend(review_accounts(source, subtask, &definers).await?);
         }
-        for line in lines.iter_mut().filter(|line| line.is_blocker() && is_ignored(subtask, ITEM)) {
-            line.tolerate();
-        }
+        tolerance.apply(subtask, &mut lines);
         Ok(lines)
     })
 }
@@ -87,9 +114,12 @@ pub async fn preview_accounts(
 
 /// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
 /// triggers that the target lacks, in the order of their creation, after it has accepted each on a scratch table.
+/// `restored` are triggers that the target had before, and that the source has never had.
 pub fn prepare_switch<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
+    restored: &'a [Trigger],
+    tolerance: Tolerance,
 ) -> BoxFuture<'a, Result<Vec<Trigger>, Failure>> {
     Box::pin(async move {
         if subtask.objects.is_empty() {
@@ -99,12 +129,23 @@ pub fn prepare_switch<'a>(
         let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
         let mut triggers: Vec<Trigger> =
             comparison.writes().into_iter().filter_map(|write| Trigger::new(write.wanted.clone())).collect();
-        if is_ignored(subtask, ITEM) || !problems.iter().any(Problem::is_blocker) {
+        for trigger in restored {
+            if !triggers
+                .iter()
+                .any(|other| (&other.table.schema, &other.name) == (&trigger.table.schema, &trigger.name))
+            {
+                triggers.push(trigger.clone());
+            }
+        }
+        tolerance.apply(subtask, &mut problems);
+        let tried_from = problems.len();
+        if !problems.iter().any(Problem::is_blocker) {
             let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
             problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
         }
-        for problem in problems.iter().filter(|problem| problem.is_blocker()) {
-            if !is_ignored(subtask, ITEM) {
+        tolerance.apply(subtask, &mut problems[tried_from..]);
+        for problem in &problems {
+            if problem.is_blocker() {
                 return Err(to_failure(problem));
             }
             warn!(problem = problem.message, "ignoring an object that is not migrated");

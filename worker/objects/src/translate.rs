@@ -95,7 +95,7 @@ impl<'a> Translator<'a> {
             let resolved = resolve_executable_comments(&wanted.body, wanted.settings.lexer_mode(), false);
             wanted.body = resolved.map_err(|error| error.to_string())?.into_owned();
         }
-        match wanted.create_statements(false) {
+        match wanted.create_statements(None, "CREATE") {
             Some(_) => Ok(wanted),
             None => Err(format!("its character set {} cannot express its names", wanted.settings.charset)),
         }

@@ -34,7 +34,7 @@ impl Trigger {
     /// Creates the trigger in two round trips, after the table's existing triggers. The session keeps its
     /// variables, but the table's database becomes its default database.
     pub async fn create(&self, conn: &mut Conn) -> Result<()> {
-        self.definition.create(conn, false).await
+        self.definition.create(conn).await
     }
 }
 
@@ -74,7 +74,7 @@ pub(super) async fn try_triggers(
             if let Some(firing) = &mut trial.firing {
                 firing.table.clone_from(&name);
             }
-            let rejection = Rejection::of(trial.create(target, false).await)?;
+            let rejection = Rejection::of(trial.create(target).await)?;
             problems.extend(rejection.map(|error| (definition.key.clone(), error.problem(&definition.key))));
         }
     }

@@ -75,6 +75,7 @@ impl RelayActor {
             return tokio::select! {
                 ended = self.relay_events(&writer, client, &metrics) => ended,
                 failure = watch_source(source, &self.status, &metrics) => Err(failure.into()),
+                moved = identity.wait_for_move(&source.from) => Err(moved.into()),
             };
         }
     }

@@ -180,6 +180,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         checkpoint_format: dm_target::FORMAT,
         runs_diffs: true,
         runs_cutovers: true,
+        cutover_format: dm_proto::cutover::PLAN_FORMAT,
     };
     send(process, out, up::Body::Hello(hello))?;
     // A leader gets no report before one of its messages is admitted.

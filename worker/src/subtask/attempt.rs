@@ -14,7 +14,8 @@ use dm_worker_core::{
     checkpoint::reload_advice::append_tables_to_reload,
     context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
     desired::DesiredSubtask,
-    status::SubtaskStatus,
+    guards::roles::ensure_target_not_demoted,
+    status::{HostNames, SubtaskStatus},
     target_server::errors::target_failure,
     unit::{Unit, UnitEnd},
     verification,
@@ -154,7 +155,10 @@ impl Attempt {
         self.status.set_unit(Some(UnitKind::Check));
         let (source, task, subtask) = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
+        let is_after_switch = self.desired.start_position.is_some();
+        self.status.set_host_names(is_after_switch.then(|| HostNames::new(&source.from, &subtask.target)));
         let identity = self.read_source_identity(&source).await?;
+        ensure_target_not_demoted(&subtask, &self.status).await?;
         let profile = self.target_profile(&subtask).await?;
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {

@@ -19,6 +19,10 @@ pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainReq
     let Some((end, request)) = request.and_then(|request| Some((request.position.clone()?, request))) else {
         return std::future::pending().await;
     };
+    if !request.stop {
+        // The guards must see a write barrier on the target before an undo drops its triggers.
+        status.guards.request_check();
+    }
     let position = BinlogPosition::new(&end.file, end.pos);
     // The two flavors' GTID sets have no non-empty text in common.
     let gtids = [Flavor::MySql, Flavor::MariaDb]

@@ -1,8 +1,12 @@
 //! Runs a unit while the guards watch for hazards.
 use std::{convert::Infallible, future::pending, time::Duration};
 
-use dm_worker_core::{context::SubtaskContext, guards::GuardWatch, unit::UnitEnd};
-use dm_worker_db::failure::Failure;
+use dm_worker_core::{
+    context::SubtaskContext,
+    guards::{GuardWatch, roles::RoleWatch},
+    unit::UnitEnd,
+};
+use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_objects::keep_objects_current;
 use tracing::warn;
 
@@ -38,19 +42,30 @@ pub async fn run_with_guards(
         }
         pending::<Infallible>().await
     };
+    let hazard = async {
+        tokio::select! {
+            hazard = watch.until_hazard() => hazard,
+            failover = RoleWatch::new(context).until_failover() => failover,
+        }
+    };
     let end = tokio::select! {
         // The objects must count as outdated before the first check of the guards.
         biased;
         never = objects => match never {},
-        hazard = Box::pin(watch.until_hazard()) => {
+        hazard = Box::pin(hazard) => {
             context.drain.cancel();
             if let Err(error) = running.await {
                 warn!(%error, "the unit failed while a guard was stopping it");
             }
             return Err(hazard);
         }
-        end = &mut running => end?,
+        end = &mut running => end,
     };
+    if end.as_ref().is_err_and(|failure| failure.retry_policy == RetryPolicy::Manual) {
+        // A connection that the unit opened after a failover has found a server that it did not expect.
+        RoleWatch::new(context).poll().await?;
+    }
+    let end = end?;
     let finishing = Box::pin(watch.finish());
     match end {
         UnitEnd::Finished => finishing.await?,

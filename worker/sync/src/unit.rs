@@ -127,7 +127,7 @@ impl Unit for SyncUnit {
                 if attachment.failure().is_some_and(|error| error.is_ddl_error() && error.is_transient()) {
                     context.retry_hints.record_rejected_ddl(context.epoch);
                 }
-                if attachment.failure().is_some_and(|error| error.is_too_large())
+                if attachment.failure().is_some_and(|error| error.may_be_too_large())
                     && context.retry_hints.shrink_batches()
                 {
                     return Err(failure.retry_policy(RetryPolicy::Retry));

@@ -10,7 +10,7 @@ use crate::{
     ddl_jobs::session_moved_error,
     error::TargetError,
     link::{Link, RequestError},
-    literal::{self, text_literal},
+    literal::{self, quote_identifier, text_literal},
     meta_rows::{definitions_text, origins_marker_sql, session_text},
     names::CONTROL_LANE,
     profile::DdlTracking,
@@ -208,9 +208,18 @@ impl Shared {
     }
 
     /// Runs the `SET` and `USE` statements that the DDL of `record` needs.
-    async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
-        if !record.session.is_empty() {
-            link.execute(record.session.join(";").as_bytes(), self.spec.limits.statement).await?;
+    pub(crate) async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
+        // A replica with `replicate-do-db` filters DDL by the default database. A missing table may have no database.
+        let creates = record.sql.get(..6).is_some_and(|verb| verb.eq_ignore_ascii_case(b"CREATE"));
+        let table = record
+            .before
+            .iter()
+            .find(|(object, definition)| object.table.is_some() && (creates || definition.is_some()));
+        let mut statements =
+            Vec::from_iter(table.map(|(object, _)| format!("USE {}", quote_identifier(&object.schema))));
+        statements.extend_from_slice(&record.session);
+        if !statements.is_empty() {
+            link.execute(statements.join(";").as_bytes(), self.spec.limits.statement).await?;
         }
         Ok(())
     }

@@ -411,6 +411,12 @@ impl TargetError {
         matches!(self, Self::Sql { code, message, .. } if is_transaction_too_large(*code, message))
     }
 
+    /// Returns whether a smaller transaction may succeed. A replication group reports an oversized transaction and a lost
+    /// majority with the same error.
+    pub fn may_be_too_large(&self) -> bool {
+        self.is_too_large() || matches!(self, Self::Sql { code: 3100, .. })
+    }
+
     /// Returns whether the error is a conflict, such as a deadlock, after which the request can be retried on
     /// the same connection.
     pub(crate) fn is_conflict(&self) -> bool {

@@ -84,7 +84,7 @@ pub use resume::{
 };
 pub use round_trip::RoundTripTime;
 pub use seal::SealSql;
-pub use session::session_statements;
+pub use session::{WRITER_VARIABLE, session_statements, writer_mark};
 pub use spec::{
     LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
 };

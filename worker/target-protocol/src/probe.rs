@@ -161,7 +161,8 @@ impl Probe {
         let show = format!(
             "SHOW VARIABLES WHERE Variable_name IN ({}, 'local_infile', 'log_bin', {}, \
              'binlog_transaction_dependency_tracking', 'binlog_transaction_dependency_history_size', \
-             'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp'{names})",
+             'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', \
+             'group_replication_transaction_size_limit', 'wsrep_on', 'wsrep_max_ws_size'{names})",
             Product::VARIABLES,
             ServerIdentity::VARIABLES
         );
@@ -179,7 +180,13 @@ impl Probe {
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
         let tidb = Product::from_variables(value) == Product::TiDb;
+        let size_limit = if value("wsrep_on") == "ON" {
+            "wsrep_max_ws_size"
+        } else {
+            "group_replication_transaction_size_limit"
+        };
         let mut profile = Profile {
+            transaction_size_limit: value(size_limit).parse().ok().filter(|limit| *limit > 0),
             version: value("version").to_owned(),
             server: ServerIdentity::from_variables(value),
             has_binlog: !tidb && matches!(value("log_bin"), "ON" | "1"),

@@ -105,6 +105,8 @@ pub struct Profile {
     /// Set if the server compares the keys of each transaction with a history of this many keys, to log the
     /// transaction's dependencies. It does not add the keys of a larger transaction to the history.
     pub writeset_history: Option<u64>,
+    /// The size in bytes beyond which the server's cluster rejects a transaction.
+    pub transaction_size_limit: Option<usize>,
     /// The row size limit in bytes, if it is below the packet limit.
     pub max_row: Option<usize>,
     /// The server converts literals from character sets other than UTF-8.
@@ -127,6 +129,14 @@ pub struct Profile {
     pub vectors: bool,
 }
 
+impl Profile {
+    /// Returns how many bytes of SQL or of data a batch may have. A cluster counts row images and key hashes, which
+    /// for short rows are several times as large.
+    pub fn max_batch_bytes(&self) -> usize {
+        self.transaction_size_limit.map_or(usize::MAX, |limit| limit / 16)
+    }
+}
+
 impl Default for Profile {
     fn default() -> Self {
         Self {
@@ -144,6 +154,7 @@ impl Default for Profile {
             load_data_locks: false,
             load_settings: Vec::new(),
             writeset_history: None,
+            transaction_size_limit: None,
             max_row: None,
             converts_text: true,
             applies_collations: true,

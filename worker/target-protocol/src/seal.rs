@@ -11,12 +11,13 @@ use crate::{
 pub struct SealSql {
     /// Writes the seal, and then invalidates the requests of every earlier takeover.
     pub begin: [String; 2],
-    /// Records that the target is ready for the application.
-    pub complete: String,
+
     /// Returns a row if the seal is complete.
     pub select: String,
     /// Removes the seal.
     pub delete: String,
+    checkpoint: String,
+    row: String,
 }
 
 impl SealSql {
@@ -35,9 +36,27 @@ impl SealSql {
                 ),
                 format!("UPDATE {lane} SET `seq` = `seq` + 1 WHERE `source_id` = {source}"),
             ],
-            complete: format!("UPDATE {checkpoint} SET `generation` = 1 {row}"),
+
             select: format!("SELECT 1 FROM {checkpoint} {row} AND `generation` = 1"),
             delete: format!("DELETE FROM {checkpoint} {row}"),
+            checkpoint,
+            row,
         }
+    }
+
+    /// Returns the statement that records that these quoted tables are ready for the application.
+    pub fn complete(&self, tables: &[String]) -> String {
+        format!(
+            "UPDATE {} SET `generation` = 1, `windows` = {} {}",
+            self.checkpoint,
+            text_literal(&tables.join("\n")),
+            self.row
+        )
+    }
+
+    /// Returns the query for the tables of each complete seal of a task, with one table in each line.
+    pub fn list_tables(meta_schema: &str, task: &str) -> String {
+        let Self { checkpoint, .. } = Self::new(meta_schema, task, "");
+        format!("SELECT `windows` FROM {checkpoint} WHERE `stream` = {SEAL_ROW} AND `generation` = 1")
     }
 }

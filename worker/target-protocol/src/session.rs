@@ -29,12 +29,21 @@ pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> 
     out
 }
 
+/// The user variable by which a cutover's write barrier recognises the sessions of a task.
+pub const WRITER_VARIABLE: &str = "@raft_dm_task";
+
+/// Returns the value of [`WRITER_VARIABLE`] for a task. Triggers on users' servers contain it, so it must not change.
+pub fn writer_mark(task: &str) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(task.as_bytes()) >> 32
+}
+
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
     let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
     // The load's settings only save time, so the user's variables override them.
     let session = session_statements(&spec.address, spec.foreign_key_checks);
-    [of_load.cloned().collect(), session, spec.profile.settings.clone()].concat()
+    let mark = format!("SET {WRITER_VARIABLE} = {}", writer_mark(&spec.task));
+    [of_load.cloned().collect(), session, vec![mark], spec.profile.settings.clone()].concat()
 }
 
 /// Variables that a DDL statement can set to the values of its session on the source.

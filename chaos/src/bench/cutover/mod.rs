@@ -38,6 +38,9 @@ pub struct Options {
     /// The number of failed attempts, and of attempts whose worker is killed.
     #[arg(long, default_value_t = 10)]
     pub failures: u32,
+    /// Add another database to both servers, so that each switch uses a write barrier.
+    #[arg(long)]
+    pub shared: bool,
     #[command(flatten)]
     pub servers: Servers,
 }
@@ -57,6 +60,11 @@ pub async fn run(options: Options) -> Result<()> {
     );
     let deployment = Deployment::start_with(options.servers.pair(), 3, 2, server_options()).await?;
     writers::install(&deployment.source, &options).await?;
+    for side in Side::BOTH.into_iter().filter(|_| options.shared) {
+        side.server(&deployment)
+            .run(&["CREATE DATABASE crm", "CREATE TABLE crm.visits (id INT PRIMARY KEY)"])
+            .await?;
+    }
     let operator = deployment.cluster.attach_logs(Operator::start_task(&deployment, SCHEMA).await)?;
     let writers = writers::start(&deployment, &options).await?;
     let mut bench = Bench {

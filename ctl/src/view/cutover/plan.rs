@@ -69,6 +69,11 @@ fn render_accounts(server: &CutoverServer, screen: &Screen) -> Vec<Line> {
 
 fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
     let (old, new, timeout) = (side_name(options.back), side_name(!options.back), options.timeout());
+    if options.force {
+        let text = "The source is reopened at once. It lacks the writes that were not replicated, and nothing is replicated \
+                    afterwards. The target is closed if it returns before --finish.";
+        return paragraph(Tone::Warning, text, screen);
+    }
     let switch = format!(
         "The switch stops writes on the {old} and opens the {new}. It is undone if the {new} is not ready \
          within {timeout:?}."
@@ -78,6 +83,9 @@ fn render_consequences(options: &CutoverOptions, screen: &Screen) -> Vec<Line> {
     let closing = match options.stop_writes() {
         StopWrites::Accounts => {
             (Tone::Plain, "Locked accounts lose their connections, and cannot read either.".to_owned())
+        }
+        StopWrites::Databases => {
+            (Tone::Plain, "Clients keep their connections, and their writes fail with error 1290.".to_owned())
         }
         StopWrites::Hook => (Tone::Warning, format!("The hook must stop the application. {unproven}")),
         StopWrites::Manual => (Tone::Warning, format!("Stop the application first. {unproven}")),

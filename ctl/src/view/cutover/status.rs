@@ -9,9 +9,7 @@ use crate::view::findings::render_finding;
 use crate::view::pages::{join_blocks, paragraph};
 use dm_proto::error::{Code, with_task};
 use dm_proto::pb::CutoverStage::*;
-use dm_proto::pb::{
-    Cutover, CutoverEvent, CutoverOptions, Finding, ForeignWrite, ProcessError, Severity, StopWrites,
-};
+use dm_proto::pb::{Cutover, CutoverEvent, CutoverOptions, Finding, ForeignWrite, ProcessError, Severity};
 
 /// Renders a change of the running cutover of `task`.
 pub fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) -> Vec<Line> {
@@ -102,8 +100,8 @@ pub fn summarise(task: &str, cutover: &Cutover) -> String {
         CutoverFinished => format!("The cutover of task {} is finished.", cutover.task),
         stage => format!("The cutover of task {} is in stage {}.", cutover.task, stage.label()),
     };
-    let locks_accounts = cutover.options.as_ref().is_none_or(|o| o.stop_writes() == StopWrites::Accounts);
-    let caveat = match cutover.stage().has_switched() && !locks_accounts {
+    let is_enforced = cutover.options.as_ref().is_none_or(|o| o.stop_writes().is_enforced());
+    let caveat = match cutover.stage().has_switched() && !is_enforced {
         true => " The closing of the old side is unproven, because no account was locked.",
         false => "",
     };
@@ -134,7 +132,8 @@ pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     ])
 }
 
-fn render_foreign_writes(writes: &[ForeignWrite], now_ms: u64, screen: &Screen) -> Vec<Line> {
+/// Renders each write on the idle side as a finding.
+pub fn render_foreign_writes(writes: &[ForeignWrite], now_ms: u64, screen: &Screen) -> Vec<Line> {
     let error = Code::ForeignWrite.error("");
     let render = |(n, write): (usize, &ForeignWrite)| {
         let summary = match write.tables.as_slice() {
@@ -165,8 +164,10 @@ fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
     let options = cutover.options.clone().unwrap_or_default();
     let same = switch_command(task, &options);
     // The masters keep the administrators of the previous switch.
-    let opposite =
-        switch_command(task, &CutoverOptions { back: !options.back, admins: Vec::new(), ..options });
+    let opposite = switch_command(
+        task,
+        &CutoverOptions { back: !options.back, admins: Vec::new(), allow: Vec::new(), ..options },
+    );
     let finish = ("end the cutover", cutover_command(task, "--finish"));
     match cutover.stage() {
         CutoverNone => vec![("see the checklist", cutover_command(task, "--dry-run"))],
@@ -175,6 +176,7 @@ fn next_commands(task: &str, cutover: &Cutover) -> Vec<(&'static str, String)> {
         }
         CutoverOpening | CutoverReversing => vec![("attach", same)],
         CutoverUndoing => vec![("attach", cutover_command(task, "--undo"))],
+        CutoverSwitched if options.force => vec![finish],
         CutoverSwitched if cutover.is_back() => vec![("switch to the target again", opposite), finish],
         CutoverSwitched if has_way_back(cutover) => vec![("switch back", opposite), finish],
         CutoverSwitched => vec![finish],

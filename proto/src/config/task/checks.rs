@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 31] = [
+pub(super) const CHECK_ITEMS: [&str; 37] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -41,6 +41,12 @@ pub(super) const CHECK_ITEMS: [&str; 31] = [
     "log_replica_updates",
     "other_objects",
     "target_definitions",
+    "source_role",
+    "target_role",
+    "source_history",
+    "switched_target",
+    "group_keys",
+    "galera_sequences",
 ];
 
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.

@@ -31,7 +31,7 @@ pub(super) struct TaskYaml {
     /// Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
     /// Pre-checks whose failures are reported as warnings only. `all` stands for every check.
-    #[schemars(extend("x-values" = CHECK_ITEMS))]
+    #[schemars(extend("x-values" = CHECK_ITEMS[..]))]
     pub ignore_checking_items: Option<Vec<String>>,
     /// Database on the target that stores the task's checkpoint. Default: `dm_meta`.
     pub meta_schema: Option<String>,

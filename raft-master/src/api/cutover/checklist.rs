@@ -5,6 +5,7 @@ use std::time::Duration;
 use dm_proto::{
     FindingKind,
     config::TaskConfig,
+    cutover::Risk,
     error::{Code, Error, shell_word, with_task},
     pb::{
         CutoverCheck, CutoverOptions, DiffStage, Finding, SourceView, SubtaskState, SubtaskView, Verification,
@@ -77,14 +78,26 @@ pub async fn check_replication(
         let write =
             state.cutovers.get(&proposed.status.task).and_then(|last| foreign_write_finding(state, last));
         errors.extend(write.map(|write| CutoverCheck::warning("errors", describe(&write), write.advice)));
-        diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask)));
+        diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask, options.back)));
     });
     let or_passed = |lines: Vec<CutoverCheck>, name, message: &str| match lines.is_empty() {
         true => vec![CutoverCheck::passed(name, message)],
         false => lines,
     };
+    if options.back && errors.iter().chain(&task).any(CutoverCheck::is_blocker) {
+        let advice =
+            with_task("If the target is lost, run `dmctl cutover --back --force`.", &proposed.status.task);
+        task.push(CutoverCheck::warning(
+            "task",
+            "a switch back needs both sides and a working reverse task",
+            advice,
+        ));
+    }
     let mut lines = or_passed(task, "task", "every subtask is replicating");
-    lines.extend(lag_line(&subtasks, options.timeout()));
+    // The lag of a stopped replica only grows. The switch still waits for the task itself.
+    if !options.allows(Risk::OldSideRole) {
+        lines.extend(lag_line(&subtasks, options.timeout()));
+    }
     lines.extend(or_passed(errors, "errors", "no subtask reports an error or a finding"));
     lines.extend(or_passed(diff, "diff", &verified_message(&subtasks)));
     Ok(lines)
@@ -210,7 +223,7 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
     })
 }
 
-fn diff_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
+fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<CutoverCheck> {
     const COMPARE: &str = "Compare the rows with `dmctl diff`.";
     let mut lines = Vec::new();
     // The leader records the end of a diff slightly after the workers have reported it.
@@ -223,10 +236,24 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask) -> Vec<CutoverCheck> {
         let advice = "Wait for the result, which `dmctl diff --status` shows.";
         lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));
     }
-    let Some(Verification { different, outdated, never_verified, .. }) = subtask.view.verification else {
+    let Some(Verification { different, outdated, never_verified, with_equal_rows, .. }) =
+        subtask.view.verification
+    else {
         lines.push(subtask.warning("diff", "has no result of a diff", COMPARE));
         return lines;
     };
+    if with_equal_rows > 0 {
+        let predicate = format!(
+            "has {} with equal rows, but with other columns or indexes",
+            count_tables(with_equal_rows)
+        );
+        let advice = "`dmctl diff --status` lists the differences. Alter the tables on the side that the switch opens, and run \
+                      `dmctl diff` again.";
+        // No row is lost, and the way back must stay open when the new side's DDL could not be replicated.
+        let line = if is_back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
+        lines.push(line(subtask, "diff", &predicate, advice));
+    }
+    let different = different.saturating_sub(with_equal_rows);
     if different > 0 {
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
         lines.push(subtask.blocker("diff", &predicate, "Make the rows equal with `dmctl diff --repair`."));

@@ -1,11 +1,11 @@
 //! Checks, starts, undoes and finishes a switch.
 use dm_proto::{
-    cutover::MAX_TIMEOUT,
-    error::{Code, Error},
+    cutover::{MAX_TIMEOUT, Risk},
+    error::{Code, Error, shell_word},
     pb::{CutoverOp, CutoverOptions, OperateCutoverRequest, OperateCutoverResponse, StopWrites},
     raft::{FinishCutover, StartSwitch, UndoSwitch, command::Body},
 };
-use dm_state::{CUTOVERS_SINCE, Cutover, switch_obstacle};
+use dm_state::{CUTOVERS_SINCE, Cutover, SWITCH_OVERRIDES_SINCE, State, switch_obstacle};
 use tracing::info;
 
 use super::{
@@ -18,6 +18,7 @@ use crate::{
     audit::{caller_display_name, switch_command},
     context::LeaderContext,
     handler_error::HandlerError,
+    overview::foreign_write_finding,
 };
 
 /// Limits all `--admin` accounts together, because the audit log stores the complete list.
@@ -34,16 +35,37 @@ pub async fn operate(
         return Err(invalid_request_error(&task, &problem).into());
     }
     options.timeout_ms = options.timeout().as_millis() as u64;
-    ctx.require_cluster_version(CUTOVERS_SINCE)?;
+    let has_overrides =
+        options.force || !options.allow.is_empty() || options.stop_writes() == StopWrites::Databases;
+    ctx.require_cluster_version(if has_overrides { SWITCH_OVERRIDES_SINCE } else { CUTOVERS_SINCE })?;
     ctx.state(|state| check_task_known(state, &task))?;
     let command = match request.op() {
         CutoverOp::Invalid => return Err(invalid_request_error(&task, "the operation is unknown").into()),
         CutoverOp::Check => return run_checklist(&ctx, &task, &options, true).await,
         CutoverOp::Start => return start(&ctx, &task, &options, &request.plan_digest).await,
         CutoverOp::Undo => Body::UndoSwitch(undo_command(&ctx, task)),
-        CutoverOp::Finish => Body::FinishCutover(FinishCutover { task, force: request.force }),
+        CutoverOp::Finish => {
+            if !request.force && !options.allows(Risk::ForeignWrites) {
+                ctx.state(|state| check_no_foreign_writes(state, &task))?;
+            }
+            Body::FinishCutover(FinishCutover { task, force: request.force })
+        }
     };
     commit(&ctx, &request.task, command).await
+}
+
+/// Fails if finishing would discard the only record of writes that the side in charge lacks.
+fn check_no_foreign_writes(state: &State, task: &str) -> Result<(), Error> {
+    let cutover = state.cutovers.get(task).filter(|cutover| cutover.stage().is_settled());
+    let Some(finding) = cutover.and_then(|cutover| foreign_write_finding(state, cutover)) else {
+        return Ok(());
+    };
+    let command =
+        format!("dmctl cutover {} --finish --allow {}", shell_word(task), Risk::ForeignWrites.name());
+    Err(Code::ForeignWrite
+        .error(format!("cannot finish the cutover, because {}", finding.summary))
+        .with_cause(finding.cause)
+        .with_workaround(format!("{} Then run `{command}`.", Code::ForeignWrite.entry().workaround)))
 }
 
 fn invalid_request_error(task: &str, problem: &str) -> Error {
@@ -54,13 +76,19 @@ fn invalid_request_error(task: &str, problem: &str) -> Error {
 fn request_problem(request: &OperateCutoverRequest, options: &CutoverOptions) -> Option<String> {
     let is_invalid = |name: &&String| name.trim().is_empty() || name.chars().any(char::is_control);
     Some(if StopWrites::try_from(options.stop_writes).is_err() {
-        "`--stop-writes` must be `accounts`, `hook` or `manual`".to_owned()
+        "`--stop-writes` must be `accounts`, `databases`, `hook` or `manual`".to_owned()
     } else if options.timeout() > MAX_TIMEOUT {
         format!("`--timeout` must be at most {} s", MAX_TIMEOUT.as_secs())
     } else if options.admins.iter().map(|name| name.len() + 1).sum::<usize>() > MAX_ADMINS_BYTES {
         format!("the `--admin` accounts must have at most {MAX_ADMINS_BYTES} bytes in total")
     } else if request.plan_digest.len() > MAX_DIGEST_BYTES {
         "`plan_digest` is not the digest of a checklist".to_owned()
+    } else if options.allow.len() > Risk::NAMES.len()
+        || options.allow.iter().any(|name| !Risk::NAMES.contains(&name.as_str()))
+    {
+        format!("`--allow` accepts each of these once: {}", Risk::NAMES.join(", "))
+    } else if options.force && !options.back {
+        "only a switch back can be forced".to_owned()
     } else if request.force && request.op() != CutoverOp::Finish {
         "`--force` applies only to `--finish`".to_owned()
     } else {
@@ -90,7 +118,9 @@ async fn run_checklist(
         response.checks.push(obstacle);
         return Ok(response);
     }
-    response.checks = check_replication(ctx, &proposed, options).await?;
+    if !options.force {
+        response.checks = check_replication(ctx, &proposed, options).await?;
+    }
     check_workers(ctx, &proposed)?;
     if with_databases {
         let checked = check_databases(ctx, &proposed).await;

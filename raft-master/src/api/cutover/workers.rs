@@ -3,6 +3,7 @@ use std::time::Instant;
 
 use dm_proto::{
     config::TaskConfig,
+    cutover::PLAN_FORMAT,
     error::{Code, Error},
     pb::CutoverCheck,
     worker::CheckCutoverResponse,
@@ -39,14 +40,30 @@ pub fn check_workers(ctx: &LeaderContext, proposed: &Cutover) -> Result<(), Erro
             .error(message)
             .with_workaround("Split the task into tasks with fewer sources."));
     }
-    check_versions(ctx, Code::CutoverRejected, &format!("the cutover of task {task}"))
+    // A successor that does not know write barriers could not reopen the old side.
+    reject_workers(ctx, Code::CutoverRejected, &format!("the cutover of task {task}"), |name| {
+        ctx.leader
+            .workers
+            .get(name)
+            .and_then(|worker| worker.cutover_format)
+            .is_some_and(|format| format < PLAN_FORMAT)
+    })
 }
 
 /// Checks all online workers, because a failover can move a source to any of them.
 pub fn check_versions(ctx: &LeaderContext, code: Code, feature: &str) -> Result<(), Error> {
+    reject_workers(ctx, code, feature, |name| {
+        ctx.leader.workers.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false))
+    })
+}
+
+fn reject_workers(
+    ctx: &LeaderContext,
+    code: Code,
+    feature: &str,
+    is_too_old: impl Fn(&String) -> bool,
+) -> Result<(), Error> {
     let workers = &ctx.leader.workers;
-    let is_too_old =
-        |name: &String| workers.get(name).is_some_and(|worker| worker.runs_cutovers == Some(false));
     let Some(name) = workers.live(Instant::now()).into_iter().find(is_too_old) else { return Ok(()) };
     let error =
         code.error(format!("dm-worker {name} runs an earlier version that does not support {feature}"));

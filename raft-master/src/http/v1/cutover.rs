@@ -1,9 +1,9 @@
 //! The `/tasks/{task-name}/cutover` endpoints.
 use axum::http::Method;
-use dm_proto::cutover::MAX_TIMEOUT;
 use dm_proto::pb::{
     CutoverOp, GetCutoverRequest, OperateCutoverRequest, OperateCutoverResponse, master_server::Master,
 };
+use dm_proto::{cutover::MAX_TIMEOUT, pb::CutoverOptions};
 
 use super::{
     api_error::ApiError,
@@ -75,7 +75,8 @@ async fn finish_cutover(
     parameters: Parameters,
     OptionalBody(body): OptionalBody<FinishCutoverRequest>,
 ) -> Result<Accepted<AcceptedCutover>, ApiError> {
-    let request = OperateCutoverRequest { force: body.force.unwrap_or(false), ..Default::default() };
+    let options = Some(CutoverOptions { allow: body.allow.unwrap_or_default(), ..Default::default() });
+    let request = OperateCutoverRequest { options, force: body.force.unwrap_or(false), ..Default::default() };
     operate(&client, &parameters, CutoverOp::Finish, request).await.map(accepted)
 }
 

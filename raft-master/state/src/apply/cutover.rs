@@ -29,6 +29,8 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
                 previous.status.task
             ));
         }
+        // A target that dies after the point of no return leaves the switch in one of these stages.
+        Some(previous) if options.force && previous.stage().has_switched() => {}
         Some(previous) if !previous.stage().is_settled() => {
             return Some(format!("the cutover of task {task} is {}", previous.stage().label()));
         }
@@ -49,6 +51,7 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
     for Channel { task: name, source_id, .. } in proposed.running_channels() {
         let subtask = state.subtask(&name, &source_id).filter(|_| !state.is_switched(&name));
         match subtask.map(|subtask| subtask.desired) {
+            _ if options.force => {}
             Some(Stage::Running) => {}
             None if options.back => {
                 return Some(format!("task {task} has no reverse task, so there is no way back"));
@@ -57,7 +60,11 @@ pub fn switch_obstacle(state: &State, task: &str, options: &CutoverOptions) -> O
         }
     }
     // One switch could unlock an account that the other has found locked.
-    let other = proposed.record.sources.iter().find_map(|id| state.unsettled_cutover_on(id))?;
+    let other = proposed
+        .record
+        .sources
+        .iter()
+        .find_map(|id| state.unsettled_cutover_on(id).filter(|other| other.status.task != task))?;
     Some(format!(
         "task {} has the same source, and its cutover is {}",
         other.status.task,
@@ -105,6 +112,9 @@ pub fn accepts_step(state: &State, task: &str, id: u64, epoch: u64, step: &Cutov
         | (CutoverOpening, CutoverReversing | CutoverSwitched)
         | (CutoverUndoing, CutoverUndone)
         | (CutoverFinishing, CutoverFinished) => true,
+        (CutoverPreparing, CutoverOpening) => {
+            cutover.status.options.as_ref().is_some_and(|options| options.force)
+        }
         (CutoverClosing, CutoverDraining) => !step.drain_to.is_empty(),
         // Without a position, the opposite direction would begin with a load.
         (CutoverReversing, CutoverSwitched) => {
@@ -158,6 +168,7 @@ pub fn advance_cutover(
     }
     match (step.from(), to) {
         (CutoverReversing, CutoverSwitched) => start_opposite_direction(state, &cutover, &step, at_ms),
+        (CutoverPreparing, CutoverOpening) => set_desired(state, &cutover.channels(true), Stage::Paused),
         (CutoverUndoing, CutoverUndone) => set_desired(state, &cutover.running_channels(), Stage::Running),
         (CutoverFinishing, _) if step.drain_to.is_empty() => remove_tasks(state, &cutover),
         _ => {}
@@ -177,7 +188,7 @@ fn record_step(Cutover { status, record, .. }: &mut Cutover, step: &CutoverStep,
     }
     status.pause_ms = status.pause_ms.or(step.pause_ms);
     status.failure = status.failure.take().or_else(|| step.failure.clone());
-    if (step.from(), step.to()) == (CutoverSealing, CutoverOpening) {
+    if step.from().can_undo() && step.to() == CutoverOpening {
         // Those writes concern the side that is now in charge.
         status.foreign_writes.clear();
     }

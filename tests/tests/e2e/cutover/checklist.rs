@@ -111,7 +111,7 @@ async fn switch_into_the_tidb_stand_in_has_no_way_back() -> Result<()> {
         m.grant_everything().await?;
         m.task.target_port = tidb.port();
         m.task.extra = vec!["objects: [views, accounts]".to_owned()];
-        m.source.run(&["DROP USER caller"]).await?;
+        m.source.run(&["DROP USER caller", "ALTER USER owner REQUIRE SSL"]).await?;
         m.start_task().await?;
         let report = m.dry_run(&["--reverse"]).await?;
         report.assert_check("reverse", "blocker", "TiDB")?;
@@ -119,6 +119,14 @@ async fn switch_into_the_tidb_stand_in_has_no_way_back() -> Result<()> {
         m.source.run(&["DROP TRIGGER shop.record"]).await?;
         m.switch(&[]).await?;
         ensure!(is_writable(&m.target).await && !is_writable(&m.source).await);
+        assert_eq!(
+            value::<String>(
+                &m.target,
+                "SELECT ssl_type FROM mysql.user WHERE User = 'owner' AND account_locked = 'N'"
+            )
+            .await?,
+            "ANY"
+        );
         m.wait_same_data().await
     })
     .await

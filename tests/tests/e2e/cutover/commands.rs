@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{
-    ClusterOptions, DatabaseOptions, FixtureOptions, Hold, Migration, Pair, wait_until, wait_until_value,
+    ClusterOptions, DatabaseOptions, FixtureOptions, Hold, Migration, Pair, Proxy, SourceFile, wait_until,
+    wait_until_value,
 };
 use easy_ext::ext;
 use serde_json::Value as Json;
@@ -127,6 +128,30 @@ pub impl Migration {
             Ok(true)
         })
         .await
+    }
+
+    /// Waits until the status of `task` contains `text`.
+    async fn wait_for_status_with(&self, task: &str, text: &str) -> Result<()> {
+        wait_until(TIMEOUT, text, async || {
+            let status = self.cluster.dmctl(&["query-status", task]).await?.json()?.to_string();
+            ensure!(status.contains(text), "{status}");
+            Ok(true)
+        })
+        .await
+    }
+
+    /// Gives the first source an address that can move. The task must not have started.
+    async fn put_source_behind_proxy(&self) -> Result<Proxy> {
+        let address = Proxy::start(self.source.port()).await?;
+        self.command(&["operate-source", "stop", SOURCES[0]]).await?;
+        self.cluster
+            .create_source(&SourceFile {
+                port: address.port(),
+                gtid: true,
+                ..SourceFile::new(SOURCES[0], &self.source)
+            })
+            .await?;
+        Ok(address)
     }
 
     async fn cutover(&self, args: &[&str]) -> Result<Report> {

@@ -2,8 +2,13 @@
 
 mod application;
 mod checklist;
+mod clusters;
 mod commands;
+mod handover;
 mod hook;
+mod replicas;
+mod shared_servers;
 mod sources;
 mod switch;
 mod undo;
+mod way_back;

@@ -3,12 +3,12 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result};
-use dm_tests::{Database, wait_until};
+use dm_tests::{Database, DatabaseOptions, Server, wait_until};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
 
-use super::user::{TIMEOUT, User, value};
+use super::user::{TIMEOUT, User, url, value};
 
 const CUTOVER: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root"];
 
@@ -40,9 +40,13 @@ async fn one_command_switches_and_never_copies_over_the_new_data() -> Result<()>
     user.target.run(&["UPDATE shop.orders SET note = 'new' WHERE id = 1"]).await?;
 
     user.migrate(&flags)?.expect(0, &["has switched"]).await?;
+    let new_data_dir = user.path("container");
+    let in_new_container = [&flags[..], &["--data-dir", &new_data_dir]].concat();
+    user.migrate(&in_new_container)?.expect(2, &[]).await?;
     user.migrate(&["--once"])?.expect(2, &["nothing was copied or verified"]).await?;
     user.beside(&run, "cutover shop --finish")?.expect(0, &["finished"]).await?;
     user.migrate(&flags)?.expect(2, &["nothing was copied", "is finished"]).await?;
+    user.migrate(&in_new_container)?.expect(2, &[]).await?;
     assert_eq!(
         value::<String>(&user.target, "SELECT GROUP_CONCAT(note ORDER BY id) FROM shop.orders").await?,
         "new,b,trigger"
@@ -98,4 +102,43 @@ async fn an_interrupted_switch_leaves_one_side_writable() -> Result<()> {
     user.migrate(&CUTOVER)?.expect(0, &["was undone", "all equal", "has switched"]).await?;
     user.assert_equal(&["shop"]).await?;
     Ok(place_order(&user.target).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_from_a_replica_is_switched_on_its_primary() -> Result<()> {
+    let options = DatabaseOptions { gtid: false, ..DatabaseOptions::default() }.line("log-slave-updates");
+    let mut user = User::between([Server::MariaDb; 2].map(|server| (server, options.clone()))).await?;
+    user.grant_everything().await?;
+    let replica = user.source.start_replica().await?;
+    let mut run = user.dmctl(&[], &["migrate", &url(&replica, "shop"), &url(&user.target, "")])?;
+    run.wait_for(&["all equal", "the primary's URL"]).await?;
+    run.interrupt(0).await?;
+
+    replica.run_on_replica("STOP REPLICA").await?;
+    user.source.run(&["INSERT INTO shop.orders VALUES ()"]).await?;
+    user.migrate(&["--cutover", "--yes", "--admin", "root"])?
+        .expect(0, &["without a new copy", "has switched"])
+        .await?;
+    user.assert_equal(&["shop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn excluded_table_is_safe_and_a_write_on_the_idle_side_is_shown() -> Result<()> {
+    let user = with_application().await?;
+    user.source.run(&["CREATE TABLE shop.history SELECT 1 id"]).await?;
+    let mut run = user.migrate(&[&CUTOVER[..], &["--reverse", "--exclude", "history"]].concat())?;
+    run.wait_for(&["task shop_reverse, 0 s behind"]).await?;
+    user.target
+        .run(&["DROP TABLE IF EXISTS shop.history", "INSERT INTO shop.orders (id) VALUES (9)"])
+        .await?;
+    user.source.wait_for_row("SELECT 1 FROM shop.orders WHERE id = 9").await?;
+    assert_eq!(value::<u32>(&user.source, "SELECT id FROM shop.history").await?, 1);
+
+    user.source.run(&["TRUNCATE shop.orders"]).await?;
+    run.wait_for(&["51125"]).await?;
+    user.beside(&run, "cutover shop --finish")?.expect(1, &["51125", "--allow foreign-writes"]).await?;
+    user.target.run(&["DROP DATABASE shop"]).await?;
+    user.beside(&run, "cutover shop --finish --allow foreign-writes")?.expect(0, &["has ended"]).await?;
+    assert_eq!(value::<u32>(&user.source, "SELECT id FROM shop.history").await?, 1);
+    run.expect(0, &["is finished"]).await.map(drop)
 }

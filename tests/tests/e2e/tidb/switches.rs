@@ -124,6 +124,14 @@ fn switch_test_case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str;
             ],
             ["1", "0"],
         ),
+        Switch::ForgottenTls => (
+            vec![
+                "CREATE USER IF NOT EXISTS tls REQUIRE SSL",
+                "ALTER USER tls ACCOUNT UNLOCK",
+                "SELECT ssl_type FROM mysql.user WHERE User = 'tls'",
+            ],
+            ["ANY", ""],
+        ),
         Switch::NoDatadir => (vec!["SELECT @@datadir IS NULL"], ["0", "1193"]),
         Switch::SingleTransactionOption => {
             (vec!["START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"], ["", "1064"])

@@ -1,9 +1,11 @@
 //! The checkpoint records that several units share, and the checks that a checkpoint still matches its
 //! source.
 pub mod applied_before;
+mod applied_state;
 pub mod compression;
 pub mod dm_checkpoint;
 mod earlier_gtids;
+mod galera;
 pub mod lookalikes;
 pub mod reload_advice;
 pub mod resume_location;
@@ -12,9 +14,11 @@ pub mod source_continuity;
 pub mod start;
 pub mod stored;
 pub(crate) mod stored_format;
+pub mod switch_start;
 pub(crate) mod unapplied_ddl;
 pub mod verify_source;
 
+pub use applied_state::read_applied_state;
 pub use dm_checkpoint::DmTables;
 pub use source_continuity::check_source_continuity;
 pub use start::build_start_point;

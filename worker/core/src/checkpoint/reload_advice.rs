@@ -28,6 +28,11 @@ pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext)
     if !failure.advises_reload {
         return failure;
     }
+    if context.switch_position().is_some() {
+        // The subtask cannot load, and its target may be the only intact copy.
+        return failure.workaround("The application is not affected, but the target no longer follows it. Do not empty any table. If the source \
+             has failed over, make its address lead to the previous server and run `resume-task`. Otherwise finish the cutover.");
+    }
     let names = match tokio::time::timeout(LIST_TABLES_TIMEOUT, list_target_tables(context)).await {
         Ok(Ok(names)) if !names.is_empty() => names,
         Ok(Ok(_)) => return failure,

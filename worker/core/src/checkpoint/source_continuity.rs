@@ -9,8 +9,8 @@ use dm_worker_db::{
 use tracing::warn;
 
 use super::{
-    applied_before::AppliedBefore, earlier_gtids::lacks_only_earlier_gtids, resume_location::ResumeLocation,
-    verify_source::verify_source_fingerprint,
+    applied_before::AppliedBefore, earlier_gtids::lacks_only_earlier_gtids, galera::check_same_numbering,
+    resume_location::ResumeLocation, verify_source::verify_source_fingerprint,
 };
 use crate::context::SubtaskContext;
 
@@ -26,6 +26,13 @@ pub async fn check_source_continuity(
 ) -> Result<Option<SourceGtids>, Failure> {
     check_replication_mode(context, executed)?;
     if !matches!(executed, ExecutedSet::Position(_)) {
+        if checkpoint.source_identity != context.identity.unique_id()
+            && !context.identity.has_portable_gtids()
+        {
+            let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
+            Box::pin(check_same_numbering(context, &checkpoint.source_identity, fingerprint, executed))
+                .await?;
+        }
         return check_has_applied_gtids(context, checkpoint, executed).await.map(Some);
     }
     let (previous, current) = (&checkpoint.source_identity, context.identity.unique_id());

@@ -20,6 +20,7 @@ use dm_worker_db::{
 };
 use tracing::{info, warn};
 
+use super::galera::other_node_failure;
 use crate::{checkpoint::reload_advice::diverged_source_instructions, context::SubtaskContext};
 
 /// The server may have to skip a whole file until it finds a transaction.
@@ -82,6 +83,9 @@ pub async fn check_binlog_retained(
     if since.at.gtids.is_empty() {
         // Positions of another server are meaningless here. The load detects that case itself.
         return Ok(());
+    }
+    if !since.server.is_empty() && since.server != server && !context.identity.has_portable_gtids() {
+        return Err(other_node_failure(context, &since.server));
     }
     let gtids = GtidSet::parse(context.identity.flavor, &since.at.gtids).map_err(|e| {
         Failure::new(

@@ -1,7 +1,10 @@
 //! The context that a subtask passes to its units.
 use std::sync::Arc;
 
-use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    pb::CutoverPosition,
+};
 use dm_target::Profile;
 use dm_worker_db::{connection::SharedConnection, server::ServerInfo};
 use tokio::sync::watch;
@@ -41,6 +44,11 @@ pub struct SubtaskContext {
 }
 
 impl SubtaskContext {
+    /// Returns the position at which a switch has started the subtask, if one has.
+    pub fn switch_position(&self) -> Option<CutoverPosition> {
+        self.desired.borrow().as_ref()?.start_position.clone()
+    }
+
     /// Returns a copy that does not share `target_connection`, and so does not keep that connection open.
     pub fn with_own_connection(&self) -> Self {
         Self { target_connection: SharedConnection::new(self.subtask.target.clone()), ..self.clone() }

@@ -70,6 +70,8 @@ pub struct TriggersAndEvents {
     /// The table and the name of each trigger.
     triggers: Vec<(TableName, String)>,
     events: Vec<Event>,
+    /// The databases that a write barrier protects, also from the events of other databases.
+    barred_schemas: HashSet<String>,
 }
 
 /// The triggers and events that concern a task.
@@ -102,8 +104,11 @@ impl TriggersAndEvents {
         let folds_names: Vec<(String, String)> = rows_or_empty(results.next())?;
         let triggers: Vec<(String, String, String)> = rows_or_empty(results.next())?;
         let events: Vec<(String, String, Option<Vec<u8>>, bool)> = rows_or_empty(results.next())?;
+        let (barriers, triggers): (Vec<_>, Vec<_>) =
+            triggers.into_iter().partition(|(.., name)| name.starts_with(catalog::OWN_OBJECT_PREFIX));
         Ok(Self {
             counts,
+            barred_schemas: barriers.into_iter().map(|(schema, ..)| schema).collect(),
             legacy_task: comments.iter().any(|comment| !comment.contains(GUARDED_TASK_COMMENT)),
             folds_names: folds_names.iter().any(|(_, value)| value != "0"),
             triggers: triggers
@@ -158,7 +163,8 @@ impl TriggersAndEvents {
             let qualifiers = tokens
                 .windows(2)
                 .filter(|pair| pair[1].is_punct('.'))
-                .filter_map(|pair| pair[0].identifier());
+                .filter_map(|pair| pair[0].identifier())
+                .filter(|schema| !self.barred_schemas.contains(schema.as_ref()));
             let mut schemas = qualifiers.chain([event.name.schema.as_str().into()]);
             if schemas.any(|schema| is_written(&TableName::schema_only(schema))) {
                 offenders.events.push(event.name.to_string());

@@ -8,6 +8,7 @@ mod hazard;
 pub mod loops;
 mod migrated;
 pub mod replica;
+pub mod roles;
 mod timeout;
 pub mod visibility;
 mod watch;

@@ -2,7 +2,8 @@
 
 use dm_worker_db::server::{Role, ServerInfo};
 
-fn logs_replicated_changes(source: &ServerInfo) -> bool {
+/// Returns whether `log_slave_updates` is ON, which cannot change while the server runs.
+pub(super) fn logs_replicated_changes(source: &ServerInfo) -> bool {
     ["log_slave_updates", "log_replica_updates"].iter().all(|name| source.variable(name) != "OFF")
 }
 

@@ -21,7 +21,7 @@ use super::{
     damage,
     hazard::{Hazard, is_ignored},
     migrated::MigratedTables,
-    replica::unlogged_changes,
+    replica::{logs_replicated_changes, unlogged_changes},
     timeout::{with_guard_timeout, with_timeout},
     visibility,
 };
@@ -84,6 +84,8 @@ pub struct GuardWatch<'a> {
     /// The unit applies the binlog.
     streams: bool,
     target: SharedConnection,
+    /// Open only if the source would not log replicated changes.
+    source: Option<mysql_async::Conn>,
 
     counts: StatementCounts,
     rescan_until: Instant,
@@ -107,6 +109,7 @@ impl<'a> GuardWatch<'a> {
 
             counts: StatementCounts::default(),
             rescan_until: Instant::now(),
+            source: None,
             scan: None,
             survey: None,
             next_survey: Instant::now(),
@@ -271,7 +274,15 @@ impl<'a> GuardWatch<'a> {
 
     /// Fails if the source is applying replicated changes without writing them to its binlog.
     async fn poll_replica(&mut self) -> Result<(), GuardError> {
-        let source = ServerInfo::of_source(&mut source::connect(&self.context.source).await?).await?;
+        if logs_replicated_changes(&self.context.identity) {
+            return Ok(());
+        }
+        let mut conn = match self.source.take() {
+            Some(conn) => conn,
+            None => source::connect(&self.context.source).await?,
+        };
+        let source = ServerInfo::of_source(&mut conn).await?;
+        self.source = Some(conn);
         self.enforce_hazard(Hazard::UnloggedReplica, unlogged_changes(&source).as_slice(), true).await
     }
 
@@ -362,8 +373,7 @@ impl<'a> GuardWatch<'a> {
         let migrated = MigratedTables::read(source, &self.rules).await?;
         let schemas = visibility::read_schemas(source).await?;
         let source_grants = ServerInfo::of_source(source).await?.grants;
-        let target_grants =
-            ServerInfo::of_target(&mut crate::target_server::connect(subtask).await?).await?.grants;
+        let target_grants = ServerInfo::at(&subtask.target, Scope::Downstream).await?.grants;
         self.blind_to_triggers =
             migrated.tables.iter().any(|table| !target_grants.sees_triggers(&table.target));
         let mut findings = visibility::hidden_triggers_and_events(&target_grants, &migrated);

@@ -20,8 +20,9 @@ use self::expressions::ExpressionRules;
 use crate::status::Lookalikes;
 
 /// The names of a task's meta tables, without the task's name.
-pub const META_TABLE_SUFFIXES: [&str; 14] = [
+pub const META_TABLE_SUFFIXES: [&str; 16] = [
     "_accounts",
+    "_barrier",
     "_checkpoint",
     "_ddl",
     "_definition",
@@ -30,6 +31,7 @@ pub const META_TABLE_SUFFIXES: [&str; 14] = [
     "_lane",
     "_load",
     "_objects",
+    "_start",
     "_syncer_checkpoint",
     "_triggers",
     "_validation",

@@ -1,9 +1,11 @@
 //! The state that a subtask's guards keep across attempts, and requests for their checks.
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
+use dm_worker_db::server::Role;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -28,12 +30,20 @@ struct State {
     check_duration: Duration,
 }
 
+/// The roles in which this worker first found the subtask's servers.
+#[derive(Default)]
+pub struct FirstRoles {
+    pub source: OnceLock<Role>,
+    pub target: OnceLock<Role>,
+}
+
 /// Shared by the watch of a subtask, its stream, and the poller of the source's binlog position.
 #[derive(Default)]
 pub struct GuardState {
     state: Mutex<State>,
     requests: Notify,
     pub objects: ObjectChanges,
+    pub first_roles: FirstRoles,
 }
 
 impl GuardState {

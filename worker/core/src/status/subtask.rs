@@ -14,7 +14,7 @@ use dm_worker_db::failure::{Failure, RetryPolicy};
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use super::{ChangeSignal, GuardState, Lookalikes, NeededBinlog, SyncStats, VerificationState};
+use super::{ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats, VerificationState};
 use crate::desired::DesiredSubtask;
 
 /// The name of the findings about staging columns.
@@ -86,6 +86,7 @@ pub struct SubtaskStatus {
     pub diff: super::DiffStatus,
     pub target_activity: TargetActivity,
     pub guards: GuardState,
+    host_names: Mutex<Option<HostNames>>,
     pub verification: VerificationState,
     pub lookalikes: Lookalikes,
 }
@@ -102,6 +103,7 @@ impl SubtaskStatus {
             changes,
             sync: SyncStats::default(),
             guards: GuardState::default(),
+            host_names: Mutex::default(),
             verification: VerificationState::default(),
             lookalikes: Lookalikes::default(),
         }
@@ -221,10 +223,20 @@ impl SubtaskStatus {
 
     /// Converts an error for a report, and inserts the subtask's names into the commands of its workaround.
     fn to_process_error(&self, error: &Error) -> ProcessError {
-        ProcessError {
+        let mut shown = ProcessError {
             workaround: with_subtask(&error.workaround, &self.task, &self.source_id),
             ..error.into()
+        };
+        if let Some(names) = &*self.host_names.lock() {
+            shown.message = names.apply(&shown.message);
+            shown.workaround = names.apply(&shown.workaround);
         }
+        shown
+    }
+
+    /// Makes later errors and findings name the servers by their addresses.
+    pub fn set_host_names(&self, names: Option<HostNames>) {
+        *self.host_names.lock() = names;
     }
 
     /// Sets `stage`, and reports that the subtask has stopped writing to the target and has no retry pending.
@@ -380,7 +392,7 @@ impl SubtaskStatus {
     pub fn report(&self) -> SubtaskReport {
         let s = self.lock();
         let summary = self.verification.summary(&self.task);
-        let unverified = summary.findings.iter().map(ProcessError::from);
+        let unverified = summary.findings.iter().map(|finding| self.to_process_error(finding));
         let mut report = SubtaskReport {
             task: self.task.clone(),
             task_revision: s.task_revision,

@@ -15,7 +15,7 @@ use dm_worker_db::source::SourceEnd;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::rate::Rate;
+use super::{ReplicaLag, rate::Rate};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
@@ -46,6 +46,7 @@ struct State {
     guarded_end: Option<Arc<SourceEnd>>,
     /// The target may have wrong rows, so the task is never `synced`.
     synced_withheld: bool,
+    replica_lag: ReplicaLag,
     /// The last time that the subtask was known to be caught up.
     caught_up_at: Option<Instant>,
     events: u64,
@@ -288,6 +289,10 @@ impl SyncStats {
         self.lock().synced_withheld = withheld;
     }
 
+    pub fn set_replica_lag(&self, lag: ReplicaLag) {
+        self.lock().replica_lag = lag;
+    }
+
     /// Returns the number of row changes that the stream has read for the target.
     pub fn rows_read(&self) -> u64 {
         self.lock().rows
@@ -335,7 +340,7 @@ impl SyncStats {
         let recent_rps = s.row_rate.per_second(now, rows);
         let reached_end = s.has_reached_end();
         let synced = s.is_idle() && (s.end.is_none() || reached_end);
-        let trusted = !s.synced_withheld && s.is_end_guarded();
+        let trusted = !s.synced_withheld && s.is_end_guarded() && !s.replica_lag.is_behind();
         let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
         let applied_gtids = s.low.as_ref().map(format_gtids).unwrap_or_default();
         let source = s.source_end();
@@ -413,12 +418,16 @@ impl State {
     /// Returns the apply lag or, if only unread transactions remain, the time since the subtask was last
     /// caught up.
     fn seconds_behind(&self) -> u64 {
-        match (self.apply_lag(), self.caught_up_at) {
+        let own = match (self.apply_lag(), self.caught_up_at) {
             (0, Some(caught_up)) if self.end.is_some() && !self.has_reached_end() => {
                 caught_up.elapsed().as_secs()
             }
             (lag, _) => lag,
-        }
+        };
+        // Events keep the time of the primary, so the two lags overlap.
+        let last_event_age =
+            if self.received_timestamp == 0 { 0 } else { seconds_since(self.received_timestamp) };
+        own.max(self.replica_lag.seconds(last_event_age))
     }
 
     /// Returns whether every received event is applied.

@@ -8,7 +8,7 @@ use std::{
 
 use dm_proto::error::Code;
 use dm_schema::TableName;
-use dm_target::{CheckpointRow, CheckpointUpdate, Definition};
+use dm_target::{CheckpointRow, CheckpointUpdate, Definition, StartPoint};
 use dm_worker_db::failure::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -75,8 +75,20 @@ impl PersistedDefinitions {
     /// Returns the definitions of a checkpoint, and the record of how they are stored. Fails if a row is
     /// missing or corrupt.
     pub fn from_checkpoint(checkpoint: &CheckpointRow) -> Result<(StoredTables, Self), Failure> {
-        let text = StoredTables::decode(&checkpoint.schemas)?;
-        let mut state = Self { needs_upgrade: checkpoint.definitions.is_none(), ..Self::default() };
+        Self::from_records(&checkpoint.schemas, checkpoint.definitions.as_deref())
+    }
+
+    /// Returns the same for the checkpoint that a new stream is about to write.
+    pub fn from_start_point(start: &StartPoint) -> Result<(StoredTables, Self), Failure> {
+        Self::from_records(&start.schemas, Some(&[]))
+    }
+
+    fn from_records(
+        base: &[u8],
+        definitions: Option<&[Definition]>,
+    ) -> Result<(StoredTables, Self), Failure> {
+        let text = StoredTables::decode(base)?;
+        let mut state = Self { needs_upgrade: definitions.is_none(), ..Self::default() };
         for table in &text.tables {
             let persisted =
                 PersistedTable { table: Some(Arc::clone(table)), in_base_record: true, has_own_row: false };
@@ -90,7 +102,7 @@ impl PersistedDefinitions {
             rows: 0,
         };
         let mut rows = 0;
-        for Definition { schema, table, text } in checkpoint.definitions.iter().flatten() {
+        for Definition { schema, table, text } in definitions.unwrap_or_default() {
             let text = text.as_deref().unwrap_or_default();
             if schema.is_empty() {
                 state.global = serde_json::from_slice(text).map_err(corrupt_definitions_error)?;

@@ -183,6 +183,10 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         error if error.is_too_large() => {
             "Raise `tidb_mem_quota_query` or `txn-total-size-limit` on the target, then run `resume-task`."
         }
+        error if error.may_be_too_large() => {
+            "Check that the target's group has a majority, and raise `group_replication_transaction_size_limit` above the size \
+             of the largest row."
+        }
         _ => return None,
     };
     Some(text.to_owned())

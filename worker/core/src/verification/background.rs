@@ -4,6 +4,7 @@
 //! connection while it is idle.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use dm_dial::ServerIdentity;
 use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_schema::TableName;
 use dm_worker_db::{
@@ -33,6 +34,9 @@ pub fn start_reporting(context: &SubtaskContext) {
     if crate::simulation::simulated_source().is_some() {
         return;
     }
+    let servers =
+        [&context.identity.server(), &context.profile.server].map(ServerIdentity::instance).join(" ");
+    context.status.verification.update(|ledger| ledger.set_servers(servers));
     let run = run(LedgerStore::new(context), Arc::clone(&context.source), Arc::clone(&context.subtask));
     let task = tokio::spawn(run.in_current_span());
     context.status.verification.replace_background_task(Some(task.abort_handle()));

@@ -1,17 +1,19 @@
 //! Decides which accounts, events and settings a switch changes, and describes that for the operator.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use dm_proto::{config::ObjectGroup, pb::StopWrites};
-use dm_schema::TableName;
+use dm_proto::{cutover::Risk, pb::StopWrites};
 use dm_worker_core::guards::format_name_list;
-use dm_worker_db::{failure::Failure, problem::Problem, server::Capability};
-use dm_worker_objects::accounts::{Account, Login, held_accounts};
+use dm_worker_db::{problem::Problem, server::Capability};
+use dm_worker_objects::accounts::{Account, Login};
 
-use super::{Checklist, Survey, survey::NEW_TABLE};
+use super::{
+    Checklist, Survey, method::Method, opening::check_counterparts, privileges::barrier_grants,
+    unless_allowed,
+};
 use crate::{
-    gate::Link,
-    plan::{Plan, ReadOnly, ServerPlan},
-    topology::{Channel, Side, Topology},
+    barrier::Barrier,
+    plan::ServerPlan,
+    topology::{Side, Topology},
 };
 
 const NAME: &str = "accounts";
@@ -30,20 +32,41 @@ pub fn is_admin(topology: &Topology, account: &Account) -> bool {
     topology.options.admins.iter().any(|admin| names_account(admin, account))
 }
 
-/// Returns the accounts that closing must keep out, including those that are locked already.
-pub fn writers<'a>(topology: &Topology, survey: &'a Survey) -> Vec<&'a Login> {
-    let same_address = topology.servers.iter().filter(|server| server.address() == survey.server.address());
-    let own: BTreeSet<&String> =
-        same_address.map(|server| &server.endpoint.user).chain([&survey.account.user]).collect();
-    let is_exempt = |login: &Login| {
-        login.is_system || own.contains(&login.account.user) || is_admin(topology, &login.account)
-    };
-    survey.logins.iter().flatten().filter(|login| login.can_write && !is_exempt(login)).collect()
-}
-
 /// Plans the closing of a server of either side, and completes the survey's description of the writers' sessions.
-pub fn plan_closing(topology: &Topology, survey: &mut Survey) -> ServerPlan {
-    let writers = writers(topology, survey);
+/// `surveys` must have the old side if this is the new side.
+pub fn plan_closing(
+    topology: &Topology,
+    surveys: &BTreeMap<String, Survey>,
+    survey: &mut Survey,
+) -> ServerPlan {
+    survey.method = match survey.server.side {
+        Side::Old => Method::for_old_side(&topology.options, &survey.info, &survey.clients),
+        Side::New => {
+            // An application that fails over by itself uses the same user name on both sides.
+            let method = Method::for_accounts(&topology.options, &survey.clients);
+            let old_side = surveys.values().filter(|old| old.server.side == Side::Old);
+            let old_users = BTreeSet::from_iter(
+                old_side.flat_map(|old| &old.clients.writers).map(|login| &login.account.user),
+            );
+            let is_reachable = method.shared.iter().any(|Login { account, .. }| {
+                old_users.contains(&account.user) && !account.is_default_administrator()
+            });
+            Method {
+                wants_barrier: is_reachable
+                    && !survey.info.is_tidb()
+                    && !topology.options.allows(Risk::OpenWriters),
+                ..method
+            }
+        }
+    };
+    let has_barrier = survey.method.wants_barrier && barrier_grants(topology, survey).is_empty();
+    if has_barrier {
+        // The barrier rejects only what such an event does to the migrated tables.
+        survey.events.retain(|event| survey.schemas.contains(&event.name.schema));
+    }
+    survey.writers.spares_unknown_sessions =
+        has_barrier || (survey.server.side == Side::New && !survey.clients.is_dedicated);
+    let writers = &survey.method.locked;
     let lock: BTreeSet<Account> =
         writers.iter().filter(|login| !login.locked).map(|login| login.account.clone()).collect();
     // Locking spares open sessions. The new side's locked accounts have never been used, or were disconnected before.
@@ -53,79 +76,26 @@ pub fn plan_closing(topology: &Topology, survey: &mut Survey) -> ServerPlan {
     survey.writers.named_users = users.contains("").then(|| names.collect());
     // A TiDB node lists only its own sessions.
     survey.writers.users = if survey.info.is_tidb() { BTreeSet::new() } else { users };
-    let closes_server = survey.server.side == Side::Old
-        && topology.options.stop_writes() == StopWrites::Accounts
-        && survey.is_dedicated()
-        && survey.info.can(Capability::SetReadOnly)
-        && !survey.info.is_on("read_only");
-    let strictest =
-        if survey.info.variable("super_read_only").is_empty() { ReadOnly::Plain } else { ReadOnly::Super };
     ServerPlan {
         unlock: lock.clone(),
         lock,
         events: survey.events.clone(),
-        read_only: closes_server.then_some(strictest),
+        read_only: survey.method.read_only,
+        barrier: has_barrier.then(|| Barrier::new(topology, &survey.server.key, &survey.schemas)),
         lax_settings: lax_settings(survey)
             .into_iter()
             .filter(|_| survey.info.can(Capability::SetDurability))
             .collect(),
-        ..ServerPlan::default()
+        ..ServerPlan::for_server(&survey.info)
     }
 }
 
 /// Returns the settings under which a crash can lose commits.
 pub fn lax_settings(survey: &Survey) -> Vec<(String, u64)> {
-    let values = DURABILITY_SETTINGS
+    DURABILITY_SETTINGS
         .iter()
-        .filter_map(|name| Some(((*name).to_owned(), survey.info.variable(name).parse().ok()?)));
-    values.filter(|(_, value)| *value != 1 && !survey.info.is_tidb()).collect()
-}
-
-/// Adds to `changes` what opens a server of the new side: the counterparts of what the switch closes on the old side,
-/// and what the task or an earlier switch has closed on this server.
-pub async fn plan_opening(
-    link: &Link,
-    topology: &Topology,
-    plan: &Plan,
-    survey: &Survey,
-    changes: &mut ServerPlan,
-) -> Result<(), Failure> {
-    let earlier = plan.idle.get(&survey.server.key).cloned().unwrap_or_default();
-    let mut events = BTreeSet::new();
-    changes.unlock.extend(earlier.lock);
-    for channel in topology.channels() {
-        if channel.to != survey.server.key {
-            continue;
-        }
-        let (old, subtask) = (plan.server(&channel.from), channel.subtask.clone());
-        let counterparts =
-            survey.logins.iter().flatten().filter(|login| login.locked && old.lock.contains(&login.account));
-        changes.unlock.extend(counterparts.map(|login| login.account.clone()));
-        for event in &old.events {
-            let databases = channel.rules.target_databases(&TableName::schema_only(&event.name.schema))?;
-            events.extend(
-                databases
-                    .into_iter()
-                    .map(|database| TableName::new(survey.stored_name(database).schema, &event.name.table)),
-            );
-        }
-        // A migrated event follows its counterpart, which the operator may have disabled since the earlier switch.
-        let is_migrated = |name: &TableName| {
-            subtask.objects.contains(&ObjectGroup::Events) && survey.schemas.contains(&name.schema)
-        };
-        events
-            .extend(earlier.events.iter().map(|event| event.name.clone()).filter(|name| !is_migrated(name)));
-        changes.unlock.extend(
-            link.call("list the copied accounts", |conn| {
-                Box::pin(async move { held_accounts(conn, &subtask).await })
-            })
-            .await?,
-        );
-    }
-    changes.events = survey.read_events(link).await?;
-    changes.events.retain(|event| !event.enabled && events.contains(&event.name));
-    changes.read_only = (survey.info.is_on("read_only") && !survey.info.is_tidb()).then_some(ReadOnly::Plain);
-    Ok(())
+        .filter_map(|name| Some(((*name).to_owned(), survey.info.non_durable_value(name)?)))
+        .collect()
 }
 
 pub fn list(accounts: impl IntoIterator<Item = impl ToString>) -> String {
@@ -141,7 +111,7 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
             format!("these events will be disabled on {}: {events}", survey.server),
         ));
     }
-    if topology.options.stop_writes() != StopWrites::Accounts {
+    if !topology.options.stop_writes().is_enforced() {
         let message = "no account will be locked, so the switch cannot prove that writes have stopped, and both sides stay writable";
         return checks.push(Problem::warning(
             NAME,
@@ -149,14 +119,23 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
             "Make sure that every client is stopped, including scheduled jobs.",
         ));
     }
+    for survey in surveys.values() {
+        checks.extend(describe_barrier(topology, survey, &plan.server(&survey.server.key)));
+    }
+    let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     if surveys.values().any(|survey| survey.logins.is_none()) {
+        if !locks_accounts {
+            return;
+        }
         return checks.push(Problem::warning(
             NAME,
             "the accounts to lock are unknown",
             "Grant the missing privileges first.",
         ));
     }
-    for survey in topology.servers.iter().filter_map(|server| surveys.get(&server.key)) {
+    for survey in
+        topology.servers.iter().filter_map(|server| surveys.get(&server.key)).filter(|_| locks_accounts)
+    {
         checks.extend(describe_server(topology, survey, &plan.server(&survey.server.key)));
     }
     let exists = |admin: &str| {
@@ -173,34 +152,88 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
         ));
     }
     for channel in topology.channels() {
-        checks.extend(surveys.get(&channel.to).and_then(|new| check_counterparts(channel, plan, new)));
+        if let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) {
+            checks.extend(check_counterparts(channel, plan, old, new));
+        }
     }
 }
 
-/// Warns about the old side's writers that could not log in to the new side after the switch.
-fn check_counterparts(channel: &Channel, plan: &Plan, new: &Survey) -> Option<Problem> {
-    let (mut absent, unlock) = (plan.server(&channel.from).lock, plan.server(&channel.to).unlock);
-    absent.retain(|account| {
-        let same_user: Vec<&Login> =
-            new.logins.iter().flatten().filter(|login| login.account.user == account.user).collect();
-        let will_be_copied = same_user.is_empty() && channel.subtask.objects.contains(&ObjectGroup::Accounts);
-        !will_be_copied && same_user.iter().all(|login| login.locked && !unlock.contains(&login.account))
-    });
-    let message =
-        format!("these writing accounts are missing or stay locked on {}: {}", new.server, list(&absent));
-    let advice = "Create or unlock the accounts that the application needs there, or add `accounts` to the task's `objects`.";
-    (!absent.is_empty()).then(|| Problem::warning(NAME, message, advice))
+/// Returns the line about the write barrier, or about the writers that remain without one.
+fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Option<Problem> {
+    let Survey { server, method, account, .. } = survey;
+    let databases = list(&survey.schemas);
+    let shared = list(method.shared.iter().map(|login| match list(&login.other_uses) {
+        uses if uses.is_empty() => login.account.to_string(),
+        uses => format!("{} (also uses {uses})", login.account),
+    }));
+    let spared = (!method.shared.is_empty())
+        .then(|| format!("the accounts that other databases or replicas need: {shared}"));
+    let writers = Vec::from_iter(method.gaps.iter().cloned().chain(spared)).join("; ");
+    if plan.barrier.is_some() {
+        let time = if server.side == Side::Old { "from the switch on" } else { "until the switch" };
+        let mut message =
+            format!("a write barrier will close the migrated tables of {databases} on {server} {time}");
+        if !method.shared.is_empty() {
+            message += &format!(", and these accounts stay unlocked: {shared}");
+        }
+        return Some(Problem::passed(NAME, message));
+    }
+    let is_requested = server.side == Side::Old && topology.options.stop_writes() == StopWrites::Databases;
+    let message = format!("on {server}, these can still write to {databases}: {writers}");
+    if !method.wants_barrier {
+        let is_waived =
+            server.side == Side::Old && method.leaves_writers() && topology.options.allows(Risk::OpenWriters);
+        return is_waived.then(|| Problem::warning(NAME, message, "Make sure that they do not."));
+    }
+    let mut advice =
+        format!("Run this SQL on {server}, so that a write barrier can close only the migrated tables.");
+    if !survey.info.can(Capability::LogPrograms) {
+        let place = if survey.info.provider().is_some() { " in the service's parameters" } else { "" };
+        advice += &format!(" Setting `log_bin_trust_function_creators`{place} can replace SUPER.");
+    }
+    let mut grants = barrier_grants(topology, survey);
+    if is_requested {
+        return Some(
+            Problem::blocker(
+                "privileges",
+                format!("account {account} cannot create a write barrier on {server}"),
+                advice,
+            )
+            .with_statements(grants),
+        );
+    }
+    if !method.shared.is_empty() {
+        advice += " Or name those accounts with `--admin` if they never write there, or lock them with `--allow shared-accounts`.";
+        // The users of a hidden database count as writers, because it may have routines that write.
+        grants.extend(
+            (!survey.sees_all_databases())
+                .then(|| format!("GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}", account.quoted())),
+        );
+    }
+    let warning =
+        method.leaves_writers().then(|| Problem::warning(NAME, message, advice).with_statements(grants))?;
+    Some(if server.side == Side::Old && plan.read_only.is_none() {
+        unless_allowed(&topology.options, Risk::OpenWriters, warning)
+    } else {
+        warning
+    })
 }
 
 fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
     let (server, locked) = (&survey.server, list(&plan.lock));
-    let setting =
-        if plan.read_only.is_some() { "become read-only" } else { "stay writable for other accounts" };
+    let setting = match (plan.read_only, &plan.barrier) {
+        (Some(_), _) => "become read-only",
+        (None, Some(_)) => "stay writable for other databases",
+        (None, None) => "stay writable for other accounts",
+    };
     let mut checks = vec![match (server.side, plan.lock.is_empty()) {
         (Side::Old, false) => Problem::passed(
             NAME,
             format!("{server} will {setting}, and these accounts will be locked and disconnected: {locked}"),
         ),
+        (Side::Old, true) if plan.barrier.is_some() => {
+            Problem::passed(NAME, format!("no account will be locked on {server}"))
+        }
         (Side::Old, true) => Problem::warning(
             NAME,
             format!("{server} has no writing account to lock, and will {setting}"),
@@ -213,28 +246,20 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
             ),
             "Lock the application's accounts there now; the switch unlocks them. Name administrators with `--admin`.",
         ),
+        (Side::New, true) if !survey.method.shared.is_empty() => {
+            Problem::passed(NAME, format!("no account will be locked on {server}"))
+        }
         (Side::New, true) => {
             Problem::passed(NAME, format!("the application cannot write on {server} before the switch"))
         }
     }];
-    if !plan.lock.is_empty() && !survey.info.grants.has_on_schema(NEW_TABLE, &["SELECT"]) {
-        let message = format!(
-            "account {} cannot see all databases on {server}, so their users count as writers",
-            survey.account
-        );
-        let check = Problem::warning(
-            NAME,
-            message,
-            format!("If other applications use {server}, run this statement there."),
-        );
-        checks.push(check.with_statements([format!(
-            "GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}",
-            survey.account.quoted()
-        )]));
-    }
     let keeps_admin =
         survey.logins.iter().flatten().any(|login| !login.locked && is_admin(topology, &login.account));
-    if server.side == Side::Old && !plan.lock.is_empty() && !keeps_admin {
+    if server.side == Side::Old
+        && !plan.lock.is_empty()
+        && !keeps_admin
+        && !survey.method.shared.iter().any(|login| login.writes_globally)
+    {
         let message = format!(
             "no administrator is exempt on {server}, so only the task's account may be able to reopen it"
         );

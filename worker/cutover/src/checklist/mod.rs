@@ -1,6 +1,10 @@
 //! Checks the servers for a switch, and plans its changes. Nothing here writes to a server.
 mod closing;
+mod forced;
+mod method;
+mod opening;
 mod privileges;
+mod roles;
 mod servers;
 mod survey;
 mod way_back;
@@ -8,18 +12,24 @@ mod way_back;
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{
+    cutover::Risk,
     error::with_task,
-    pb::StopWrites,
+    pb::{CutoverOptions, StopWrites},
     worker::{AssignedCutover, CheckCutoverResponse},
 };
 use dm_worker_core::context::Process;
-use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem};
+use dm_worker_db::{
+    connection::QueryTimeout,
+    failure::Failure,
+    problem::{Impact, Problem},
+};
 use dm_worker_objects::review_objects;
 use futures::future::BoxFuture;
 
 pub use self::{
-    closing::plan_opening,
-    survey::{StatementCounts, Survey},
+    closing::{list, plan_closing},
+    opening::plan_opening,
+    survey::{Survey, read_logins_if_allowed},
 };
 use super::{
     hook::locate_hook,
@@ -72,40 +82,17 @@ impl Checklist {
         previous: &Plan,
         is_dry_run: bool,
     ) -> Result<Self, Failure> {
-        let mut plan = Plan {
-            switch_id: topology.cutover.id,
-            uses_hook: process.settings.cutover_hook.is_some()
-                || topology.options.stop_writes() == StopWrites::Hook,
-            idle_switch_id: previous.idle_switch_id,
-            idle: previous.idle.clone(),
-            ..Plan::default()
-        };
-        let (mut checks, mut surveys) = (Vec::new(), BTreeMap::new());
-        // The new side's tables, accounts and events are derived from the old side's.
-        for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
-            let (link, mut survey) = Box::pin(Survey::read(server, topology, &surveys)).await?;
-            let mut changes = closing::plan_closing(topology, &mut survey);
-            match server.side {
-                Side::Old => {
-                    checks.extend(Box::pin(servers::check_old_server(&link, topology, &survey)).await?)
-                }
-                Side::New => plan_opening(&link, topology, &plan, &survey, &mut changes).await?,
+        let uses_hook =
+            process.settings.cutover_hook.is_some() || topology.options.stop_writes() == StopWrites::Hook;
+        let plan = Plan { uses_hook, ..previous.successor(topology.cutover.id) };
+        let mut list = Self { checks: vec![check_hook(process, uses_hook)], plan, surveys: BTreeMap::new() };
+        if topology.options.force {
+            Box::pin(forced::check_forced(topology, &mut list)).await?;
+        } else {
+            Box::pin(list.check_both_sides(topology)).await?;
+            if is_dry_run || topology.options.reverse {
+                Box::pin(way_back::check_way_back(topology, &mut list)).await?;
             }
-            checks.extend(privileges::check_switch(topology, &survey, &changes));
-            plan.servers.insert(server.key.clone(), changes);
-            surveys.insert(server.key.clone(), survey);
-        }
-        let mut list = Self { checks, plan, surveys };
-        servers::compare_servers(topology, &mut list);
-        closing::describe_closing(topology, &mut list);
-        for channel in topology.channels() {
-            let reviewed = review_objects(&channel.source, &channel.subtask).await;
-            list.checks
-                .extend(reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]));
-        }
-        list.checks.push(check_hook(process, list.plan.uses_hook));
-        if is_dry_run || topology.options.reverse {
-            Box::pin(way_back::check_way_back(topology, &mut list)).await?;
         }
         const ORDER: [&str; 7] =
             ["servers", "objects", "privileges", "settings", "accounts", "hook", "reverse"];
@@ -113,6 +100,48 @@ impl Checklist {
         list.checks.dedup();
         Ok(list)
     }
+
+    async fn check_both_sides(&mut self, topology: &Topology) -> Result<(), Failure> {
+        let Self { checks, plan, surveys } = self;
+        // The new side's tables, accounts and events are derived from the old side's.
+        for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
+            let (link, mut survey) = Box::pin(Survey::read(server, topology, surveys)).await?;
+            let mut changes = plan_closing(topology, surveys, &mut survey);
+            match server.side {
+                Side::Old => checks
+                    .extend(Box::pin(servers::check_old_server(&link, topology, &survey, &changes)).await?),
+                Side::New => {
+                    checks.extend(roles::check_role(&topology.options, server, &survey.info));
+                    plan_opening(&link, topology, plan, surveys, &survey, &mut changes).await?;
+                }
+            }
+            checks.extend(privileges::check_switch(topology, &survey, &changes));
+            plan.servers.insert(server.key.clone(), changes);
+            surveys.insert(server.key.clone(), survey);
+        }
+        servers::compare_servers(topology, self);
+        closing::describe_closing(topology, self);
+        for channel in topology.channels() {
+            let reviewed = review_objects(&channel.source, &channel.subtask, topology.tolerance()).await;
+            for line in reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]) {
+                self.checks.push(Problem {
+                    message: channel.name_hosts(&line.message),
+                    advice: channel.name_hosts(&line.advice),
+                    ..line
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Makes a warning block the switch, unless the operator has accepted `risk`.
+fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) -> Problem {
+    if options.allows(risk) {
+        return warning;
+    }
+    let advice = format!("{} To switch regardless, add `--allow {}`.", warning.advice, risk.name());
+    Problem { impact: Impact::Blocker, advice, ..warning }
 }
 
 fn check_hook(process: &Process, uses_hook: bool) -> Problem {

@@ -12,10 +12,7 @@ use dm_worker_db::{
 };
 use dm_worker_objects::accounts::Account;
 
-use super::{
-    Survey,
-    closing::{list, writers},
-};
+use super::{Survey, closing::list};
 use crate::{
     plan::ServerPlan,
     topology::{Side, Topology},
@@ -109,7 +106,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     }
     if survey.server.side == Side::Old {
         missing.on_migrated(&[ManageEvents], "see the events");
-        if survey.uses_xa || !locks_accounts {
+        if (survey.uses_xa && plan.barrier.is_none()) || !topology.options.stop_writes().is_enforced() {
             missing.on_migrated(&[LockTables], "wait for open transactions");
         }
         if survey.uses_xa {
@@ -129,10 +126,26 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     };
     let checks = [
         Some(missing.into_blocker(NAME, alternative).unwrap_or_else(passed)),
-        check_system_users(topology, survey),
+        check_system_users(survey),
         check_position(survey),
     ];
     checks.into_iter().flatten().collect()
+}
+
+/// Returns the statements that grant what the task's account lacks for a write barrier.
+pub fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
+    let mut missing = MissingPrivileges::new(&survey.info);
+    missing.require(LogPrograms);
+    for capability in [WriteRows, DropTables] {
+        missing.require_on(capability, &TableName::schema_only(topology.meta_schema()));
+    }
+    for schema in survey.schemas.iter().map(TableName::schema_only) {
+        missing.require_on(ManageTriggers, &schema);
+        if survey.info.has_writable_peers() {
+            missing.require_on(WriteRows, &schema);
+        }
+    }
+    missing.into_statements()
 }
 
 /// Returns the statement that gives the task's account a global capability.
@@ -141,8 +154,8 @@ pub fn grant(server: &ServerInfo, capability: Capability) -> String {
 }
 
 /// MySQL 8 lets only an account with SYSTEM_USER lock or disconnect another such account.
-fn check_system_users(topology: &Topology, survey: &Survey) -> Option<Problem> {
-    let mut protected = writers(topology, survey);
+fn check_system_users(survey: &Survey) -> Option<Problem> {
+    let mut protected = Vec::from_iter(&survey.method.locked);
     protected.retain(|login| login.has_system_user && !login.locked && !survey.info.can(ManageSystemUsers));
     let flags: BTreeSet<String> =
         protected.iter().map(|login| format!("--admin {}", shell_word(&login.account.user))).collect();

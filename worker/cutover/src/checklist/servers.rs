@@ -1,19 +1,18 @@
 //! Checks that the old side can be closed, and compares the settings that change an application's behaviour.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_binlog::Flavor;
-use dm_proto::pb::StopWrites;
+use dm_proto::{cutover::Risk, pb::StopWrites};
 use dm_worker_db::{failure::Failure, problem::Problem, server::Capability};
+use dm_worker_objects::EventState;
 
 use super::{
     Checklist, Survey,
     closing::{is_admin, lax_settings, list},
+    roles::check_role,
+    unless_allowed,
 };
-use crate::{
-    gate::Link,
-    sessions::{list_sessions, undecided_xa},
-    topology::Topology,
-};
+use crate::{gate::Link, plan::ServerPlan, sessions::undecided_xa, topology::Topology};
 
 const NAME: &str = "servers";
 
@@ -31,28 +30,25 @@ const MUST_BE_EQUAL: [&str; 9] = [
 const MUST_NOT_SHRINK: [&str; 2] = ["max_connections", "max_allowed_packet"];
 /// A prepared XA transaction is a blocker if it outlasts this many of the waits that closing grants it.
 const XA_WAITS: usize = 5;
+/// The checklist announces the next execution of an event with at least this interval.
+const RARE_EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Checks for writes that locking accounts would not stop, and for transactions that closing would have to wait for.
 pub async fn check_old_server(
     link: &Link,
     topology: &Topology,
     survey: &Survey,
+    plan: &ServerPlan,
 ) -> Result<Vec<Problem>, Failure> {
     let (server, mut checks) = (&survey.server, Vec::new());
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
-    if survey.info.is_applying() || survey.info.has_writable_peers() {
-        let check =
-            if locks_accounts || topology.options.reverse { Problem::blocker } else { Problem::warning };
-        let advice = "Use the primary as the source. Or stop the application, wait until this server has all its writes, \
-                      and switch with `--stop-writes manual` and without `--reverse`.";
-        checks.push(check(
-            NAME,
-            format!("{server} is a replica or a cluster node, so closing it does not stop the writes"),
-            advice,
-        ));
-    }
+    checks.extend(check_role(&topology.options, server, &survey.info));
     if survey.info.is_on("super_read_only")
-        && (locks_accounts || topology.options.reverse || !survey.events.is_empty())
+        && !survey.info.role().is_follower()
+        && !checks.iter().any(Problem::is_blocker)
+        && (topology.options.stop_writes().is_enforced()
+            || topology.options.reverse
+            || !survey.events.is_empty())
     {
         let check = Problem::blocker(
             NAME,
@@ -67,13 +63,14 @@ pub async fn check_old_server(
         checks.push(Problem::blocker(
             NAME,
             format!("the version of {server} cannot lock accounts"),
-            "Use `--stop-writes manual` or `--stop-writes hook`.",
+            "Use `--stop-writes databases`, `--stop-writes manual` or `--stop-writes hook`.",
         ));
     }
     checks.extend(check_transactions(link, survey).await?);
     if checks.is_empty() {
         checks.push(Problem::passed(NAME, format!("{server} can be closed")));
     }
+    checks.extend(check_events(topology, survey, &survey.read_events(link).await?));
     let is_exempt = |user: &String| {
         *user == survey.account.user
             || survey
@@ -82,10 +79,9 @@ pub async fn check_old_server(
                 .flatten()
                 .any(|login| login.account.user == *user && is_admin(topology, &login.account))
     };
-    let sessions =
-        list_sessions(link).await?.into_iter().filter(|session| survey.schemas.contains(&session.database));
-    let users: BTreeSet<String> = sessions.map(|session| session.user).filter(is_exempt).collect();
-    if locks_accounts && !users.is_empty() {
+    let sessions = survey.sessions.iter().filter(|session| survey.schemas.contains(&session.database));
+    let users: BTreeSet<String> = sessions.map(|session| session.user.clone()).filter(is_exempt).collect();
+    if locks_accounts && plan.barrier.is_none() && !users.is_empty() {
         let message = format!(
             "these users are active in migrated databases on {server}, and will not be locked: {}",
             list(users)
@@ -97,6 +93,45 @@ pub async fn check_old_server(
         ));
     }
     Ok(checks)
+}
+
+/// Returns the lines about the events that the switch may skip, or that it cannot see running.
+fn check_events(topology: &Topology, survey: &Survey, events: &[EventState]) -> Vec<Problem> {
+    let server = &survey.server;
+    let mut checks = Vec::new();
+    for event in &survey.events {
+        let due_in =
+            survey.schedules.get(&event.name).and_then(|schedule| schedule.due_in(RARE_EVENT_INTERVAL));
+        if let Some(wait) = due_in.filter(|wait| *wait < topology.options.timeout() * 4) {
+            let message = format!(
+                "event {} falls due on {server} in {} s, and is skipped if that is during the pause",
+                event.name,
+                wait.as_secs()
+            );
+            checks.push(Problem::warning("objects", message, "Switch after it has run."));
+        }
+    }
+    let replicated = Vec::from_iter(
+        events.iter().filter(|event| event.is_replicated && survey.schemas.contains(&event.name.schema)),
+    );
+    if !replicated.is_empty() && !survey.info.role().is_follower() {
+        let names = list(replicated.iter().map(|event| &event.name));
+        let message = format!(
+            "these events were replicated to {server} and do not run there, so they will stay disabled: {names}"
+        );
+        let line = Problem::warning(
+            "objects",
+            message,
+            format!("Enable those that should run with this SQL on {server}."),
+        );
+        let line = line.with_statements(replicated.iter().flat_map(|event| event.alter_sql(true)));
+        checks.push(if survey.info.has_writable_peers() {
+            unless_allowed(&topology.options, Risk::ClusterEvents, line)
+        } else {
+            line
+        });
+    }
+    checks
 }
 
 async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>, Failure> {
@@ -157,7 +192,7 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
                 checks.push(Problem::blocker(
                     NAME,
                     message,
-                    "Use `--stop-writes manual` or `--stop-writes hook`.",
+                    "Use `--stop-writes databases`, `--stop-writes manual` or `--stop-writes hook`.",
                 ));
             }
             surveys.entry(channel.from.clone()).and_modify(|old| old.statement_counts = None);

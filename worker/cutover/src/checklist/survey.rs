@@ -2,8 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
-use dm_proto::pb::StopWrites;
-use dm_schema::TableName;
+use dm_schema::{TableName, is_system_schema};
 use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
 use dm_worker_db::{
     catalog,
@@ -15,22 +14,22 @@ use dm_worker_objects::{
     accounts::{Account, Login, read_logins},
     read_event_states,
 };
-use mysql_async::{Conn, Error};
+use mysql_async::Error;
 
+use super::{
+    closing::is_admin,
+    method::{Clients, Method},
+};
 use crate::{
-    gate::Link,
-    sessions::WriterSessions,
-    topology::{Server, Side, Topology},
+    gate::{ACCESS_DENIED, Link},
+    schedule::Schedule,
+    sessions::{Session, WriterSessions, list_sessions},
+    statement_counts::StatementCounts,
+    topology::{Channel, Server, Side, Topology},
 };
 
 /// Represents a table that is created later.
 pub const NEW_TABLE: &str = "\u{1}";
-/// The error numbers for a missing privilege on a database, a table or a column.
-const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
-/// The counters of the statements that change who can write, or which objects the new side needs.
-const CATALOG_STATEMENTS: &str =
-    "^Com_((create|alter|drop|rename)_(user|role|view|trigger|event|procedure|function)|grant.*)$";
-const XA_PREPARE: &str = "Com_xa_prepare";
 
 /// The state of a server before the switch.
 pub struct Survey {
@@ -46,6 +45,8 @@ pub struct Survey {
     pub tables: Vec<TableName>,
     pub schemas: BTreeSet<String>,
     pub sequences: Vec<TableName>,
+    /// Those of `schemas` whose new tables are migrated too.
+    whole_schemas: BTreeSet<String>,
     /// `None` if the switch locks no accounts, or if the task's account may not read them.
     pub logins: Option<Vec<Login>>,
     /// The enabled events that can change migrated tables.
@@ -53,6 +54,15 @@ pub struct Survey {
     /// The definers of the triggers of migrated tables.
     pub trigger_definers: BTreeSet<Account>,
     pub writers: WriterSessions,
+    /// The schedules of all visible events.
+    pub schedules: BTreeMap<TableName, Schedule>,
+    /// The databases that have stored routines.
+    routine_schemas: BTreeSet<String>,
+    /// The other sessions.
+    pub sessions: Vec<Session>,
+    pub clients: Clients,
+    /// How the server is closed; set by `plan_closing`.
+    pub method: Method,
     /// An XA transaction has been prepared since the server started.
     pub uses_xa: bool,
     /// The counts from before anything else was read. `None` if the switch itself would change them.
@@ -82,34 +92,148 @@ impl Survey {
             tables: Vec::new(),
             schemas: BTreeSet::new(),
             sequences: Vec::new(),
+            whole_schemas: BTreeSet::new(),
             logins: None,
             events: Vec::new(),
             trigger_definers: BTreeSet::new(),
             writers: WriterSessions::default(),
+            schedules: BTreeMap::new(),
+            routine_schemas: BTreeSet::new(),
+            sessions: Vec::new(),
+            clients: Clients::default(),
+            method: Method::default(),
             uses_xa: counts.has_prepared_xa(),
             statement_counts: Some(counts),
         };
         survey.all_tables.retain(|table| table.schema != topology.meta_schema());
-        match server.side {
-            Side::Old => survey.read_migrated(&link, topology).await?,
-            Side::New => survey.derive_migrated(topology, surveyed)?,
+        if topology.channels_to(&server.key).iter().any(|channel| surveyed.contains_key(&channel.from)) {
+            survey.derive_migrated(topology, surveyed)?;
+        } else {
+            survey.read_migrated(&link, topology).await?;
+        }
+        if server.side == Side::Old {
+            survey.events = survey.read_events(&link).await?;
+            survey.events.retain(|event| event.enabled);
         }
         if !survey.info.is_tidb() {
             survey.read_programs(&link).await?;
+            survey.sessions = list_sessions(&link).await?;
         }
-        if topology.options.stop_writes() == StopWrites::Accounts {
-            let objects: Vec<TableName> = survey
-                .tables
-                .iter()
-                .chain(&survey.sequences)
-                .cloned()
-                .chain(survey.schemas.iter().map(TableName::schema_only))
-                .collect();
-            survey.logins = link
-                .call("read the accounts", |conn| Box::pin(read_logins_if_allowed(conn, objects)))
-                .await?;
+        if topology.options.stop_writes().is_enforced() {
+            Box::pin(survey.read_clients(&link, topology)).await?;
         }
         Ok((link, survey))
+    }
+
+    /// Returns the other databases that are in use, and the tables that are left out of the migrated databases.
+    async fn read_staying(&self, link: &Link, topology: &Topology) -> Result<BTreeSet<TableName>, Failure> {
+        let migrated = BTreeSet::from_iter(&self.tables);
+        let mut objects =
+            Vec::from_iter(self.all_tables.iter().filter(|table| !migrated.contains(table)).cloned());
+        let mut schemas =
+            &self.routine_schemas | &self.schedules.keys().map(|name| name.schema.clone()).collect();
+        if !self.sees_all_databases() && !self.info.is_tidb() {
+            // The statistics name hidden databases too. An `@` marks a name in the encoding of file names.
+            let sql = "SELECT DISTINCT database_name FROM mysql.innodb_table_stats WHERE database_name NOT LIKE '%@%'";
+            schemas.extend(link.rows_unless::<String>("list the databases", sql, &ACCESS_DENIED).await?);
+        }
+        objects.extend(schemas.difference(&self.schemas).map(TableName::schema_only));
+        objects.retain(|object| object.schema != topology.meta_schema() && !is_system_schema(&object.schema));
+        // A database from which only single tables are taken stays in use.
+        let widen = |object: TableName| {
+            if self.whole_schemas.contains(&object.schema) {
+                object
+            } else {
+                TableName::schema_only(object.schema)
+            }
+        };
+        Ok(objects.into_iter().map(widen).collect())
+    }
+
+    async fn read_clients(&mut self, link: &Link, topology: &Topology) -> Result<(), Failure> {
+        let staying = self.read_staying(link, topology).await?;
+        let objects = self
+            .tables
+            .iter()
+            .chain(&self.sequences)
+            .cloned()
+            .chain(self.schemas.iter().map(TableName::schema_only))
+            .collect();
+        self.logins = read_logins_if_allowed(link, objects, staying.iter().cloned().collect()).await?;
+        self.clients = self.describe_clients(topology, &staying);
+        if !self.info.is_tidb() {
+            let sql = "SELECT USER FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
+            self.clients.replica_users.extend(link.rows::<String>("list the replicas", sql).await?);
+        }
+        Ok(())
+    }
+
+    fn describe_clients(&self, topology: &Topology, staying: &BTreeSet<TableName>) -> Clients {
+        let logins = self.logins.as_deref().unwrap_or_default();
+        let same_address = topology.servers.iter().filter(|server| server.address() == self.server.address());
+        let own: BTreeSet<&String> =
+            same_address.map(|server| &server.endpoint.user).chain([&self.account.user]).collect();
+        let is_exempt = |login: &Login| {
+            login.is_system || own.contains(&login.account.user) || is_admin(topology, &login.account)
+        };
+        let can_write = |account: &Account| {
+            logins.iter().any(|login| login.account == *account && login.has_write_grant && !login.is_system)
+        };
+        // Any name can belong to an anonymous account.
+        let is_dropped = |user: &String| {
+            !logins.is_empty()
+                && !["", "unauthenticated user"].contains(&user.as_str())
+                && !logins.iter().any(|login| ["", user].contains(&login.account.user.as_str()))
+        };
+        let outside_events = self.schedules.iter().filter(|(name, schedule)| {
+            schedule.enabled
+                && can_write(&schedule.definer)
+                && !self.events.iter().any(|event| event.name == **name)
+        });
+        let writes_rows = self
+            .tables
+            .iter()
+            .any(|table| self.info.grants.has_on_table(table, &["INSERT", "UPDATE", "DELETE"]));
+        Clients {
+            writers: logins.iter().filter(|login| login.can_write && !is_exempt(login)).cloned().collect(),
+            users_of_other_data: logins
+                .iter()
+                .filter(|login| !login.other_uses.is_empty())
+                .map(|login| login.account.user.clone())
+                .collect(),
+            replica_users: BTreeSet::new(),
+            dropped_users: self
+                .sessions
+                .iter()
+                .map(|session| session.user.clone())
+                .filter(is_dropped)
+                .collect(),
+            outside_events: outside_events.map(|(name, _)| name.clone()).collect(),
+            other_databases: staying
+                .iter()
+                .filter(|object| object.is_schema())
+                .map(|object| object.schema.clone())
+                .collect(),
+            is_dedicated: staying.is_empty() && self.sees_all_databases(),
+            own_writer: writes_rows.then(|| self.account.to_string()),
+            own_account_is_active: self
+                .sessions
+                .iter()
+                .any(|session| session.user == self.account.user && self.schemas.contains(&session.database)),
+        }
+    }
+
+    pub fn sees_all_databases(&self) -> bool {
+        self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
+    }
+
+    /// Returns the names on this server of an event or a trigger of the other side.
+    pub fn counterparts(&self, channel: &Channel, event: &TableName) -> Result<Vec<TableName>, Failure> {
+        let databases = channel.rules.target_databases(&TableName::schema_only(&event.schema))?;
+        Ok(databases
+            .into_iter()
+            .map(|database| TableName::new(self.stored_name(database).schema, &event.table))
+            .collect())
     }
 
     async fn read_migrated(&mut self, link: &Link, topology: &Topology) -> Result<(), Failure> {
@@ -125,6 +249,7 @@ impl Survey {
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
         schemas.retain(|schema| migrates(&TableName::new(schema, NEW_TABLE)));
+        self.whole_schemas.extend(schemas.clone());
         self.schemas =
             schemas.into_iter().chain(self.tables.iter().map(|table| table.schema.clone())).collect();
         if self.info.flavor == Flavor::MariaDb {
@@ -132,7 +257,7 @@ impl Survey {
                 link.call("list the sequences", |conn| Box::pin(catalog::list_sequences(conn))).await?;
             self.sequences.retain(migrates);
         }
-        self.events = self.read_events(link).await?.into_iter().filter(|event| event.enabled).collect();
+
         Ok(())
     }
 
@@ -141,7 +266,7 @@ impl Survey {
         topology: &Topology,
         surveyed: &BTreeMap<String, Self>,
     ) -> Result<(), Failure> {
-        for channel in topology.channels().iter().filter(|channel| channel.to == self.server.key) {
+        for channel in topology.channels_to(&self.server.key) {
             let Some(old) = surveyed.get(&channel.from) else { continue };
             let new_tables = old.schemas.iter().map(|schema| TableName::new(schema, NEW_TABLE));
             for table in old.tables.iter().cloned().chain(new_tables) {
@@ -150,6 +275,7 @@ impl Survey {
                     continue;
                 };
                 self.schemas.insert(target.schema.clone());
+                self.whole_schemas.extend((table.table == NEW_TABLE).then(|| target.schema.clone()));
                 self.tables.extend((table.table != NEW_TABLE).then_some(target));
             }
         }
@@ -163,11 +289,22 @@ impl Survey {
         let kills = routines
             .iter()
             .find(|(_, schema, name)| schema == "mysql" && ["rds_kill", "az_kill"].contains(&name.as_str()));
-        self.writers.kill_procedure = kills
-            .filter(|_| !self.info.can(Capability::KillSessions))
-            .map(|(_, _, name)| format!("mysql.{name}"));
-        let triggers =
-            "SELECT DEFINER, EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS";
+        if let Some((_, _, name)) = kills.filter(|_| !self.info.can(Capability::KillSessions)) {
+            // SELECT is enough to see the procedure. No connection has the id 0.
+            let procedure = format!("mysql.{name}");
+            let (_, error) = link
+                .execute_until_error("try to close a connection", vec![format!("CALL {procedure}(0)")])
+                .await?;
+            self.writers.kill_procedure =
+                error.is_none_or(|error| !ACCESS_DENIED.contains(&error.code)).then_some(procedure);
+        }
+        self.routine_schemas = routines.iter().map(|(_, schema, _)| schema.clone()).collect();
+        self.schedules = Schedule::read_all(link).await?;
+        let triggers = format!(
+            "SELECT DEFINER, EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS \
+             WHERE INSTR(TRIGGER_NAME, '{}') <> 1",
+            catalog::OWN_OBJECT_PREFIX
+        );
         let triggers: Vec<(String, String, String)> = link.rows("list the triggers", triggers).await?;
         let migrated =
             triggers.iter().filter(|(_, schema, table)| self.tables.contains(&TableName::new(schema, table)));
@@ -175,6 +312,7 @@ impl Survey {
         let programs = routines
             .into_iter()
             .chain(triggers)
+            .filter(|(_, schema, _)| self.schemas.contains(schema))
             .map(|(definer, schema, _)| (Account::parse(&definer).user, schema));
         let events = self.events.iter().map(|event| (event.definer.user.clone(), event.name.schema.clone()));
         self.writers.programs = programs.chain(events).collect();
@@ -192,44 +330,21 @@ impl Survey {
     pub fn stored_name(&self, name: TableName) -> TableName {
         TableName::new(self.info.stored_name(&name.schema), self.info.stored_name(&name.table))
     }
-
-    /// Returns whether the server has nothing but the migrated tables, so that it can be closed as a whole.
-    pub fn is_dedicated(&self) -> bool {
-        self.all_tables.len() == self.tables.len() && self.info.grants.has_on_schema(NEW_TABLE, &["SELECT"])
-    }
 }
 
 /// Returns `None` if a grant table is not readable. The checks of the privileges report that, with all else that is missing.
-async fn read_logins_if_allowed(
-    conn: &mut Conn,
+pub async fn read_logins_if_allowed(
+    link: &Link,
     objects: Vec<TableName>,
-) -> mysql_async::Result<Option<Vec<Login>>> {
-    match read_logins(conn, &objects).await {
-        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-/// How often the server has run certain statements. Reading the counts takes the same time for any number of objects.
-pub struct StatementCounts(BTreeMap<String, u64>);
-
-impl StatementCounts {
-    pub async fn read(link: &Link) -> Result<Self, Failure> {
-        let sql = format!(
-            "SHOW GLOBAL STATUS WHERE Variable_name REGEXP '{CATALOG_STATEMENTS}' OR Variable_name = '{XA_PREPARE}'"
-        );
-        Ok(Self(BTreeMap::from_iter(link.rows("read the status counters", sql).await?)))
-    }
-
-    pub fn has_prepared_xa(&self) -> bool {
-        self.0.get(XA_PREPARE).is_some_and(|count| *count > 0)
-    }
-
-    /// Returns a statement about accounts or stored objects, such as `CREATE USER`, that has run since `before`.
-    pub fn catalog_change_since(&self, before: &Self, ignored: &[&str]) -> Option<String> {
-        let mut counts =
-            self.0.iter().filter(|(name, _)| *name != XA_PREPARE && !ignored.contains(&name.as_str()));
-        let (name, _) = counts.find(|(name, count)| before.0.get(*name) != Some(count))?;
-        Some(name.trim_start_matches("Com_").replace('_', " ").to_uppercase())
-    }
+    staying: Vec<TableName>,
+) -> Result<Option<Vec<Login>>, Failure> {
+    link.call("read the accounts", |conn| {
+        Box::pin(async move {
+            match read_logins(conn, &objects, &staying).await {
+                Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
+                result => result.map(Some),
+            }
+        })
+    })
+    .await
 }

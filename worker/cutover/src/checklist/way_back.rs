@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_schema::{FilterDecision, TableName};
 use dm_worker_check::find_problems;
-use dm_worker_core::guards::Hazard;
+use dm_worker_core::{guards::Hazard, status::HostNames};
 use dm_worker_db::{
     failure::Failure,
     problem::{Impact, Problem},
@@ -45,10 +45,13 @@ pub async fn check_way_back(
     let is_possible = found.is_empty();
     for channel in &topology.forward {
         if let Some(rules) = plan.reverse.get(&channel.key).filter(|_| is_possible) {
-            found.extend(pre_check(reverse_files(topology, channel, rules, &Position::default())?).await?);
+            found.extend(
+                pre_check(channel, reverse_files(topology, channel, rules, &Position::default())?).await?,
+            );
             found.extend(warn_about_new_tables(rules));
         }
     }
+    found.extend(warn_about_left_tables(target).filter(|_| topology.options.back));
     if !found.iter().any(Problem::is_blocker) {
         let message = if topology.options.reverse {
             "replication will continue in the opposite direction"
@@ -111,8 +114,20 @@ fn invert_rules(
             // An empty list would select all of the target's databases.
             return Ok(Err(format!("the task migrates no table of source {key}")));
         }
-        let databases = databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
-        let mut rules = ReverseRules::invert(&tables, databases, &target.all_tables);
+        let databases: BTreeMap<String, String> =
+            databases.into_iter().map(|(name, origin)| (name.schema, origin.schema)).collect();
+        // A statement on the target must not reach a table that only the source has under that name.
+        let mut names = BTreeSet::from_iter(target.all_tables.iter().cloned());
+        for (schema, origin) in &databases {
+            let on_source = surveys
+                .get(key)
+                .into_iter()
+                .flat_map(|source| &source.all_tables)
+                .filter(|table| table.schema == *origin);
+            names.extend(on_source.map(|table| target.stored_name(TableName::new(schema, &table.table))));
+        }
+        let mut rules = ReverseRules::invert(&tables, databases, &Vec::from_iter(names));
+        rules.enable_gtid = target.info.is_mariadb() && target.info.has_portable_gtids();
         let evident = forward.find_lookalikes(tables.values());
         let hidden =
             tables.iter().filter(|(_, from)| forward.lookalikes.contains(from) && !evident.contains(*from));
@@ -145,6 +160,7 @@ fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -
 
 /// Runs the pre-check of a reverse task, without the items that the switch itself resolves.
 async fn pre_check(
+    forward: &Channel,
     SubtaskFiles { source_config, task_config }: SubtaskFiles,
 ) -> Result<Vec<Problem>, Failure> {
     let without_position = (["mysql-instances", "0", "meta"].map(str::to_owned).to_vec(), None);
@@ -155,19 +171,45 @@ async fn pre_check(
         begins_anew: true,
         ..CheckRequest::default()
     };
-    let resolved = BTreeSet::from([Hazard::Triggers.item(), Hazard::Events.item(), "target_read_only"]);
+    let resolved = BTreeSet::from([
+        Hazard::Triggers.item(),
+        Hazard::Events.item(),
+        "target_read_only",
+        "switched_target",
+        "source_role",
+        "target_role",
+    ]);
     let mut problems = find_problems(&request).await;
     // The other warnings repeat those of the task's own pre-check.
     problems.retain(|problem| {
         problem.is_blocker() || (problem.impact == Impact::Warning && problem.name == "target_columns")
     });
     problems.retain(|problem| !resolved.contains(problem.name.as_str()));
+    let hosts = HostNames::new(&forward.subtask.target, &forward.source.from);
     for problem in &mut problems {
         NAME.clone_into(&mut problem.name);
-        problem.message =
-            format!("the reverse task, in which source and target are swapped: {}", problem.message);
+        problem.message = format!("the reverse task: {}", hosts.apply(&problem.message));
+        problem.advice = hosts.apply(&problem.advice);
     }
     Ok(problems)
+}
+
+/// Warns about the tables in the migrated databases that the reverse tasks do not replicate.
+fn warn_about_left_tables(target: &Survey) -> Option<Problem> {
+    let migrated = BTreeSet::from_iter(&target.tables);
+    let left = Vec::from_iter(
+        target
+            .all_tables
+            .iter()
+            .filter(|table| target.schemas.contains(&table.schema) && !migrated.contains(table)),
+    );
+    let message = format!(
+        "these tables are not replicated back, and their rows stay behind on {}: {}",
+        target.server,
+        list(&left)
+    );
+    (!left.is_empty())
+        .then(|| Problem::warning(NAME, message, "Copy them yourself if the application needs them."))
 }
 
 fn warn_about_new_tables(rules: &ReverseRules) -> Option<Problem> {

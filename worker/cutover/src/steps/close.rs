@@ -5,26 +5,87 @@ use dm_proto::{error::Code, pb::StopWrites, worker::CutoverStep};
 use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::Capability};
 
-use super::{Steps, now_ms, open::set_events};
+use super::{
+    Steps, barriers,
+    confirm::ensure_primaries,
+    events::{set_events, stop_events},
+    now_ms,
+};
 use crate::{
-    checklist::{StatementCounts, Survey},
+    barrier::TriggerWork,
+    checklist::Survey,
     gate::{Gate, Link, binlog_end},
     hook::HookEvent,
     plan::{Position, ServerPlan},
     protocol::StepResult,
     sessions::{lock_tables, try_blocking, undecided_xa, unlock_tables},
+    statement_counts::StatementCounts,
     topology::Side,
 };
 
+/// The counters that closing raises, also through a hook.
+const CLOSING_STATEMENTS: [&str; 2] = ["Com_alter_user", "Com_alter_event"];
+
 /// Keeps an application that fails over by itself away from the new side until that side is complete.
-pub async fn close_new_side(steps: &Steps) -> Result<(), Failure> {
-    let closed = steps.on_each(Side::New, |gate, plan| {
+/// Also creates the old side's barriers, which stay open for now.
+pub async fn close_new_side(steps: &mut Steps) -> Result<(), Failure> {
+    let shared = &*steps;
+    ensure_both_primaries(shared).await?;
+    for side in [Side::Old, Side::New] {
+        shared.on_each(side, |gate, plan| Box::pin(rehearse(shared, gate, plan))).await?;
+    }
+    let closed = shared.on_each(Side::New, |gate, plan| {
         Box::pin(async move {
+            let survey = shared.survey(gate.key())?;
             gate.main.execute("lock the accounts", &plan.durably(plan.lock_sql())).await?;
-            steps.survey(gate.key())?.writers.disconnect(&gate.main).await
+            survey.writers.disconnect(&gate.main).await?;
+            if shared.is_barred_while_idle(gate.key()) {
+                return Ok(());
+            }
+            let deferred = barriers::install(&shared.topology, gate, &plan, &survey.tables).await?;
+            barriers::close(gate, &plan, survey, deferred).await
         })
     });
-    closed.await.map(drop)
+    closed.await?;
+    let installed = shared.on_each(Side::Old, |gate, plan| {
+        Box::pin(async move {
+            barriers::install(&shared.topology, gate, &plan, &shared.survey(gate.key())?.tables).await
+        })
+    });
+    steps.deferred_triggers = installed.await?;
+    Ok(())
+}
+
+/// Runs the privileged statements of the pause with the current values. Grants do not show all that a managed service refuses.
+async fn rehearse(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
+    let mut statements =
+        Vec::from_iter(plan.read_only.map(|_| "SET GLOBAL read_only = @@GLOBAL.read_only".to_owned()));
+    if gate.main.server.side == Side::Old {
+        statements.extend(plan.unlock_sql());
+    } else {
+        let locked = steps.survey(gate.key())?.logins.iter().flatten().filter(|login| login.locked);
+        let locked = locked.map(|login| login.account.clone()).collect();
+        statements.extend(plan.alter_accounts_sql(&(&plan.unlock & &locked), "LOCK"));
+        set_events(gate, &plan, false).await?;
+    }
+    let advice = "Give the task's account that right, or exempt the protected accounts with `--admin`. `--stop-writes databases` \
+                  locks no account and sets no `read_only`.";
+    for statement in statements
+        .into_iter()
+        .chain(plan.lax_settings.keys().map(|name| format!("SET GLOBAL {name} = @@GLOBAL.{name}")))
+    {
+        let action = format!("run \"{statement}\"");
+        if let (_, Some(error)) = gate.main.execute_until_error(&action, vec![statement]).await? {
+            return Err(gate.main.rejection(&action, error).workaround(advice));
+        }
+    }
+    Ok(())
+}
+
+async fn ensure_both_primaries(steps: &Steps) -> Result<(), Failure> {
+    let (old, new) =
+        tokio::join!(ensure_primaries(steps, Side::Old, false), ensure_primaries(steps, Side::New, false));
+    old.and(new)
 }
 
 pub async fn binlog_ends(steps: &Steps) -> StepResult {
@@ -50,9 +111,7 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
     shared.on_each(Side::Old, |gate, _| Box::pin(ensure_catalog_unchanged(shared, gate, &[]))).await?;
     shared.on_each(Side::New, |gate, _| Box::pin(gate.verify())).await?;
     steps.plan.closed_at_ms = Some(now_ms());
-    let changes = steps.audit(Side::Old, |plan| {
-        [plan.event_changes("DISABLE"), plan.durably(plan.lock_sql()), plan.read_only_sql()].concat()
-    });
+    let changes = steps.audit(Side::Old, ServerPlan::closing_changes);
     let event = format!(
         "Replication has caught up. Stopping the writes on the {}.",
         steps.topology.name_of(Side::Old)
@@ -61,16 +120,18 @@ pub async fn announce_closing(steps: &mut Steps) -> StepResult {
 }
 
 pub async fn close_old_side(steps: &mut Steps) -> StepResult {
-    // If an event falls due during its ALTER EVENT, MySQL's scheduler writes the previous status back.
-    for _ in 0..2 {
-        steps.on_each(Side::Old, |gate, plan| Box::pin(set_events(gate, plan, false))).await?;
-    }
+    ensure_both_primaries(steps).await?;
+    steps.old_side_is_untouched = false;
+    stop_events(steps).await?;
     steps.closed_at = Some(Instant::now());
     let shared = &*steps;
     if steps.topology.options.stop_writes() == StopWrites::Hook {
         shared.on_each(Side::Old, |gate, _| Box::pin(shared.run_hook(gate, HookEvent::StopWrites))).await?;
     }
     let ends = shared.on_each(Side::Old, |gate, plan| Box::pin(close_server(shared, gate, plan))).await?;
+    shared
+        .on_each(Side::Old, |gate, _| Box::pin(ensure_catalog_unchanged(shared, gate, &CLOSING_STATEMENTS)))
+        .await?;
     let channels = steps.topology.channels().iter();
     let drain_to = channels
         .filter_map(|channel| Some((channel.key.clone(), ends.get(&channel.from)?.to_wire())))
@@ -85,8 +146,9 @@ pub async fn close_old_side(steps: &mut Steps) -> StepResult {
 /// Closes one server, and returns the position after its last write.
 async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Position, Failure> {
     let survey = steps.survey(gate.key())?;
-    if steps.topology.options.stop_writes() == StopWrites::Accounts {
-        lock_out_writers(gate, &plan, survey).await?;
+    if steps.topology.options.stop_writes().is_enforced() {
+        let deferred = steps.deferred_triggers.get(gate.key()).cloned().unwrap_or_default();
+        Box::pin(lock_out_writers(gate, &plan, survey, deferred)).await?;
     } else {
         while !lock_tables(&gate.pool[0], &survey.tables).await? {}
         unlock_tables(&gate.pool[0]).await?;
@@ -101,17 +163,23 @@ async fn close_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Po
         return Err(Failure::new(Code::CutoverFailed, message)
             .workaround("Let the application commit or roll back the transactions that `XA RECOVER` lists. Then start the switch again."));
     }
-    ensure_catalog_unchanged(steps, gate, &["Com_alter_user", "Com_alter_event"]).await?;
+
     gate.binlog_end().await
 }
 
 /// Locks the writers' accounts and closes their connections. Where possible, running commits complete first, so that
 /// their clients learn the outcome.
-async fn lock_out_writers(gate: &Gate, plan: &ServerPlan, survey: &Survey) -> Result<(), Failure> {
+pub async fn lock_out_writers(
+    gate: &Gate,
+    plan: &ServerPlan,
+    survey: &Survey,
+    deferred: TriggerWork,
+) -> Result<(), Failure> {
     let set_read_only = || try_blocking(&gate.main, "set read_only", plan.read_only_sql());
     gate.main.execute("lock the accounts", &plan.durably(plan.lock_sql())).await?;
+    barriers::close(gate, plan, survey, deferred).await?;
     let mut is_read_only = false;
-    if survey.uses_xa {
+    if survey.uses_xa && plan.barrier.is_none() {
         // `read_only` or a kill could leave a transaction prepared. If the lock is not granted, the kills follow anyway.
         lock_tables(&gate.pool[0], &survey.tables).await?;
         // From MySQL 8.0.29, a prepared transaction is detached from its session.
@@ -129,11 +197,22 @@ async fn lock_out_writers(gate: &Gate, plan: &ServerPlan, survey: &Survey) -> Re
         .failure("set read_only", "an administrator's session is running a long write or holds a table lock"))
 }
 
-/// Fails if an account or a stored program may have changed since the checklist read them. `own` names the counters
-/// that closing raises.
-async fn ensure_catalog_unchanged(steps: &Steps, gate: &Gate, own: &[&str]) -> Result<(), Failure> {
+/// Fails if an account or a stored program may have changed since the checklist read them. The statements of the gates do not
+/// count, nor those of the `ignored` counters.
+async fn ensure_catalog_unchanged(steps: &Steps, gate: &Gate, ignored: &[&str]) -> Result<(), Failure> {
     let Some(before) = &steps.survey(gate.key())?.statement_counts else { return Ok(()) };
-    let Some(statement) = StatementCounts::read(&gate.main).await?.catalog_change_since(before, own) else {
+    let mut counts = StatementCounts::read(&gate.main).await?;
+    if counts.catalog_change_since(before, ignored).is_some() {
+        let identity = gate.info.server();
+        for own in steps.gates.values().flatten() {
+            if own.info.server() == identity {
+                for link in own.pool.iter().chain([&own.main]) {
+                    counts.subtract_session(link).await?;
+                }
+            }
+        }
+    }
+    let Some(statement) = counts.catalog_change_since(before, ignored) else {
         return Ok(());
     };
     Err(Failure::new(

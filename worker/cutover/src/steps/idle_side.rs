@@ -1,30 +1,25 @@
 //! Looks after the side that a switch has closed, until `--finish`.
-use std::time::{Duration, Instant};
 
-use dm_proto::{pb, worker::CutoverStep};
+use dm_proto::worker::CutoverStep;
 use dm_schema::TableName;
 use dm_worker_core::{guards::format_name_list, rules::META_TABLE_SUFFIXES};
-use dm_worker_db::{failure::Failure, source::list_binlog_files};
-use futures::future::join_all;
-use tracing::warn;
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
-use super::{Steps, audit_entry, now_ms};
+use super::{Steps, audit_entry, barriers, confirm::ensure_primaries};
 use crate::{
-    foreign_writes::{ForeignWrite, WriteDetector},
-    gate::{Link, binlog_end},
-    plan::{Position, ServerPlan},
+    barrier::{Barrier, TriggerWork},
+    gate::{Link, MISSING_TABLE, use_sql},
+    plan::ServerPlan,
     protocol::StepResult,
     reverse_task::reverse_files,
-    topology::{Server, Side, TARGET},
-    triggers::SavedTriggers,
+    topology::{Server, Side, TARGET, Topology},
+    triggers::{SavedTriggers, list_migrated_tables},
 };
 
-/// The foreign writes of this period are reported as one, which limits the rate of Raft commits.
-const WATCH_PERIOD: Duration = Duration::from_secs(2);
-const MAX_REPORTED_TABLES: usize = 20;
 const MAX_TABLE_NAME_CHARS: usize = 64;
 
 pub async fn prepare_reverse(steps: &Steps) -> StepResult {
+    ensure_primaries(steps, Side::Old, true).await?;
     let topology = &steps.topology;
     let saved = steps.on_each(Side::Old, |gate, plan| {
         Box::pin(async move {
@@ -35,6 +30,7 @@ pub async fn prepare_reverse(steps: &Steps) -> StepResult {
         })
     });
     let (saved, side) = (saved.await?.into_values().sum::<usize>(), topology.name_of(Side::Old));
+    ensure_primaries(steps, Side::Old, true).await?;
     let mut step = CutoverStep {
         event: format!(
             "The switch is complete, and changes are replicated to the {side}. Triggers saved and removed there: {saved}."
@@ -51,82 +47,36 @@ pub async fn prepare_reverse(steps: &Steps) -> StepResult {
     Ok(step)
 }
 
-/// Reads the idle servers' binlogs for one period. The positions are stored only with a foreign write or a new binlog
-/// file, so a successor reads at most one file again.
-pub async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
-    let (mut plan, mut runs) = (steps.plan.clone(), Vec::new());
-    for server in &steps.topology.servers {
-        if let Some(stored) = plan.idle.get(&server.key).and_then(|idle| idle.position.clone()) {
-            runs.push(async move { (server, Box::pin(watch_server(steps, server, stored)).await) });
-        }
-    }
-    if runs.is_empty() {
-        return std::future::pending().await;
-    }
-    let (mut foreign_writes, mut outcome) = (Vec::new(), Ok(None));
-    for (server, result) in join_all(runs).await {
-        match result {
-            Ok((position, write)) => {
-                plan.idle.entry(server.key.clone()).or_default().position = Some(position);
-                foreign_writes.extend(write.map(|write| report_write(server, write)));
-            }
-            Err(failure) => outcome = Err(failure.context(format!("cannot watch {server} for writes"))),
-        }
-    }
-    if plan == steps.plan {
-        return outcome;
-    }
-    Ok(Some(CutoverStep { plan: Some(plan.to_json()), foreign_writes, ..CutoverStep::default() }))
-}
-
-fn report_write(server: &Server, ForeignWrite { position, tables }: ForeignWrite) -> pb::ForeignWrite {
-    warn!(%server, position = %position.to_wire(), ?tables, "the idle side has a write that did not come from replication");
-    pb::ForeignWrite {
-        found_at_ms: now_ms(),
-        address: server.address(),
-        position: Some(position.to_wire()),
-        tables,
-    }
-}
-
-/// Returns the position to store, and the period's first foreign write with the tables of all of them.
-async fn watch_server(
+/// Returns the barrier of an idle server and the triggers that it lacks, if replication has created tables since the switch.
+pub async fn unbarred_tables(
     steps: &Steps,
-    server: &Server,
-    stored: Position,
-) -> Result<(Position, Option<ForeignWrite>), Failure> {
-    let open = steps.detectors.lock().remove(&server.key);
-    let mut detector = match open {
-        Some(detector) => detector,
-        None => {
-            let (link, info) = Link::open(server).await?;
-            let files = link.call("list the binlog files", |conn| Box::pin(list_binlog_files(conn))).await?;
-            if info.unique_id() != stored.server
-                || !files.iter().any(|(file, size)| *file == stored.file && *size >= stored.pos)
-            {
-                // After a failover or a purge, nobody can tell whether there were writes.
-                return Ok((
-                    binlog_end(&link, &info).await?,
-                    Some(ForeignWrite { position: stored, tables: Vec::new() }),
-                ));
-            }
-            WriteDetector::open(&steps.process, &steps.topology, server, &info, stored.clone()).await?
-        }
-    };
-    let (started, mut found) = (Instant::now(), None::<ForeignWrite>);
-    while started.elapsed() < WATCH_PERIOD {
-        if let Some(ForeignWrite { position, tables }) = detector.check_next_event().await? {
-            let all = &mut found.get_or_insert(ForeignWrite { position, tables: Vec::new() }).tables;
-            all.extend(tables);
-            all.sort();
-            all.dedup();
-            all.truncate(MAX_REPORTED_TABLES);
+    link: &Link,
+    info: &ServerInfo,
+) -> Result<Option<(Barrier, TriggerWork)>, Failure> {
+    let plan = steps
+        .plan
+        .idle
+        .get(&link.server.key)
+        .filter(|plan| !plan.is_demoted(info) && !info.is_on("super_read_only"));
+    let Some(mut barrier) = plan.and_then(|plan| plan.barrier.clone()) else { return Ok(None) };
+    let tables = list_migrated_tables(link, &steps.topology).await?;
+    barrier.schemas.extend(tables.iter().map(|table| table.schema.clone()));
+    let work = barrier.missing_triggers(link, &steps.topology, &tables).await?;
+    Ok((!work.is_done()).then_some((barrier, work)))
+}
+
+pub async fn bar_new_tables(steps: &Steps) -> StepResult {
+    let mut plan = steps.plan.clone();
+    for (key, idle) in &mut plan.idle {
+        let gate = steps.gate(key)?;
+        match unbarred_tables(steps, &gate.main, &gate.info).await? {
+            Some((barrier, mut work)) if idle.barrier.as_ref() == Some(&barrier) => work.run(gate).await?,
+            // A new database is stored first, so that its triggers are found again.
+            Some((barrier, _)) => idle.barrier = Some(barrier),
+            None => {}
         }
     }
-    let advances = found.is_some() || (detector.checked.file != stored.file && !detector.expects_ddl);
-    let position = if advances { detector.checked.clone() } else { stored };
-    steps.detectors.lock().insert(server.key.clone(), detector);
-    Ok((position, found))
+    Ok(CutoverStep { plan: Some(plan.to_json()), ..CutoverStep::default() })
 }
 
 pub async fn clean_up(steps: &Steps) -> StepResult {
@@ -140,17 +90,24 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
             &topology.cutover.reverse_tasks[..]
         }
     };
-    let servers: Vec<&Server> = topology.servers.iter().filter(|server| !tasks(server).is_empty()).collect();
+    let is_lost = |server: &Server| {
+        topology.options.force
+            && server.key == TARGET
+            && (steps.gate(TARGET).is_err() || steps.plan.server(TARGET).is_abandoned)
+    };
+    let servers: Vec<&Server> =
+        topology.servers.iter().filter(|server| !tasks(server).is_empty() && !is_lost(server)).collect();
     for server in servers {
-        let (link, plan) =
-            (&steps.gate(&server.key)?.main, steps.plan.idle.get(&server.key).cloned().unwrap_or_default());
+        let gate = steps.gate(&server.key)?;
+        let link = &gate.main;
+        let idle = steps.plan.idle.get(&server.key);
+        let plan = idle.cloned().unwrap_or_default().on(&gate.info);
         // Without its meta tables, a subtask that is still running cannot write, and so cannot fire the triggers.
         let statements =
-            [plan.admit_replication_sql(), drop_meta_tables_sql(topology.meta_schema(), tasks(server))]
-                .concat();
-        link.execute("remove the meta tables", &statements).await?;
+            [plan.admit_replication_sql(), drop_meta_tables_sql(topology, tasks(server))].concat();
+        link.execute_tolerating("remove the meta tables", &statements, &MISSING_TABLE).await?;
         let saved = SavedTriggers::new(link, topology, steps.plan.idle_switch_id);
-        let (count, names) = saved.restore().await?;
+        let (count, names) = if idle.is_some() { saved.restore().await? } else { (0, Vec::new()) };
         restored += count;
         obsolete.extend(names);
         saved_tables.push((link, plan, saved.table));
@@ -158,10 +115,26 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
     step.event = format!("The meta tables are removed. Triggers restored on the idle side: {restored}.");
     // Sources on one server share the table, so it is dropped only after all of them are restored.
     for (link, plan, table) in saved_tables {
-        let drop = obsolete.is_empty().then(|| format!("DROP TABLE IF EXISTS {}", table.quoted()));
-        link.execute("remove the saved triggers", &[Vec::from_iter(drop), plan.read_only_sql()].concat())
-            .await?;
+        let drop = obsolete
+            .is_empty()
+            .then(|| vec![use_sql(&table.schema), format!("DROP TABLE IF EXISTS {}", table.quoted())]);
+        link.execute_tolerating(
+            "remove the saved triggers",
+            &[drop.unwrap_or_default(), plan.read_only_sql()].concat(),
+            &MISSING_TABLE,
+        )
+        .await?;
         step.changes.extend(audit_entry(&link.server, &plan.read_only_sql()));
+    }
+    for side in [Side::Old, Side::New] {
+        step.event += &barriers::remove(steps, side).await?;
+    }
+    for server in &topology.servers {
+        if steps.is_barred_while_idle(&server.key) {
+            step.event += &format!(" The write barrier keeps the tables on {server} closed.");
+        } else if steps.plan.server(&server.key).is_abandoned {
+            step.event += &format!(" Warning: nothing closes {server} any more if it returns.");
+        }
     }
     if !obsolete.is_empty() {
         let (names, task) = (format_name_list(&obsolete), &topology.cutover.task);
@@ -172,9 +145,15 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
     Ok(step)
 }
 
-fn drop_meta_tables_sql(schema: &str, tasks: &[String]) -> Vec<String> {
-    let names = tasks.iter().flat_map(|task| META_TABLE_SUFFIXES.map(|suffix| format!("{task}{suffix}")));
-    let names =
-        names.filter(|name| name.chars().count() <= MAX_TABLE_NAME_CHARS && !name.ends_with("_triggers"));
-    names.map(|name| format!("DROP TABLE IF EXISTS {}", TableName::new(schema, name).quoted())).collect()
+/// Returns the statements that drop the tables of the tasks that write to a server, and the definitions for those that read it.
+fn drop_meta_tables_sql(topology: &Topology, writers: &[String]) -> Vec<String> {
+    let schema = topology.meta_schema();
+    let suffixes =
+        META_TABLE_SUFFIXES.iter().filter(|suffix| !["_triggers", "_barrier", "_start"].contains(suffix));
+    let names = writers.iter().flat_map(|task| suffixes.clone().map(move |suffix| format!("{task}{suffix}")));
+    let names = names
+        .chain(topology.tasks().map(|task| format!("{task}_start")))
+        .filter(|name| name.chars().count() <= MAX_TABLE_NAME_CHARS);
+    let drops = names.map(|name| format!("DROP TABLE IF EXISTS {}", TableName::new(schema, name).quoted()));
+    [use_sql(schema)].into_iter().chain(drops).collect()
 }

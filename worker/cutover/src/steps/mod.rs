@@ -1,13 +1,23 @@
 //! Executes the actions of the [protocol](super::protocol) on real servers.
+mod barriers;
 mod close;
+mod confirm;
+mod definitions;
+mod events;
+mod forced;
 mod idle_side;
 mod open;
 mod prepare;
 mod seal;
+mod undo;
+mod watch;
 
 use std::{
     collections::BTreeMap,
-    sync::Arc,
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -16,32 +26,43 @@ use dm_worker_core::context::Process;
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::Trigger;
 use futures::future::{BoxFuture, join_all};
-use tokio::sync::watch;
+use tokio::sync::watch::Receiver;
 
 use super::{
+    barrier::TriggerWork,
     checklist::Survey,
     counters::Counters,
-    foreign_writes::WriteDetector,
     gate::Gate,
     hook::{HookEvent, run_hook},
     plan::{Plan, ServerPlan},
     protocol::{Databases, StepResult},
+    statement_counts::StatementCounts,
     topology::{Side, Topology},
 };
 
 /// The connections and the knowledge of one coordinator. Its maps are by server key.
 pub struct Steps {
     process: Arc<Process>,
-    assigned: watch::Receiver<AssignedCutover>,
+    assigned: Receiver<AssignedCutover>,
     topology: Arc<Topology>,
     plan: Plan,
     /// The digest of the plan that the operator has seen.
     confirmed_digest: String,
     gates: BTreeMap<String, Result<Gate, Failure>>,
-    /// The next three fields are filled by `prepare`, and are needed only before the point of no return.
+    /// The next five fields are needed only before the point of no return.
     surveys: BTreeMap<String, Survey>,
     counters: BTreeMap<String, Counters>,
     triggers: BTreeMap<String, Vec<Trigger>>,
+    /// The barriers' triggers for the tables that were busy before the pause.
+    deferred_triggers: BTreeMap<String, TriggerWork>,
+    definitions_stored_at: BTreeMap<String, StatementCounts>,
+    /// This coordinator has run the switch from its start, and knows that it has not come this far.
+    old_side_is_untouched: bool,
+    new_side_is_unsealed: bool,
+    /// It is settled which side opens.
+    is_decided: bool,
+    /// When an undo first found a demoted server.
+    demotion_seen_at: OnceLock<Instant>,
     /// When this coordinator stopped the writes.
     closed_at: Option<Instant>,
     pause_ms: Option<u64>,
@@ -49,11 +70,12 @@ pub struct Steps {
     reopened: Option<CutoverStep>,
     /// A hook may edit a file that all sources share.
     hook_turn: tokio::sync::Mutex<()>,
-    detectors: parking_lot::Mutex<BTreeMap<String, WriteDetector>>,
+    watches: parking_lot::Mutex<BTreeMap<String, watch::Watch>>,
+    has_open_idle_tables: AtomicBool,
 }
 
 impl Steps {
-    pub fn new(process: Arc<Process>, assigned: watch::Receiver<AssignedCutover>) -> Self {
+    pub fn new(process: Arc<Process>, assigned: Receiver<AssignedCutover>) -> Self {
         Self {
             process,
             assigned,
@@ -64,11 +86,18 @@ impl Steps {
             surveys: BTreeMap::new(),
             counters: BTreeMap::new(),
             triggers: BTreeMap::new(),
+            deferred_triggers: BTreeMap::new(),
+            definitions_stored_at: BTreeMap::new(),
+            old_side_is_untouched: false,
+            new_side_is_unsealed: false,
+            is_decided: false,
+            demotion_seen_at: OnceLock::new(),
             closed_at: None,
             pause_ms: None,
             reopened: None,
             hook_turn: tokio::sync::Mutex::default(),
-            detectors: parking_lot::Mutex::default(),
+            watches: parking_lot::Mutex::default(),
+            has_open_idle_tables: AtomicBool::new(false),
         }
     }
 
@@ -79,6 +108,11 @@ impl Steps {
             .get(key)
             .ok_or_else(|| Failure::internal("the cutover has no connection to a server"))?;
         gate.as_ref().map_err(Failure::clone)
+    }
+
+    /// Returns whether the server is on the idle side, and a write barrier keeps it closed.
+    fn is_barred_while_idle(&self, key: &str) -> bool {
+        self.plan.idle.get(key).is_some_and(|idle| idle.barrier.is_some())
     }
 
     fn survey(&self, key: &str) -> Result<&Survey, Failure> {
@@ -94,7 +128,8 @@ impl Steps {
     ) -> Result<BTreeMap<String, T>, Failure> {
         let mut runs = Vec::new();
         for server in self.topology.servers_of(side) {
-            let run = self.gate(&server.key).map(|gate| action(gate, self.plan.server(&server.key)));
+            let run =
+                self.gate(&server.key).map(|gate| action(gate, self.plan.server(&server.key).on(&gate.info)));
             runs.push(async move { Ok((server.key.clone(), run?.await?)) });
         }
         join_all(runs).await.into_iter().collect()
@@ -148,6 +183,7 @@ impl Databases for Steps {
     fn load(&mut self, record: &CutoverRecord) -> Result<(), Failure> {
         self.topology = Arc::new(Topology::parse(&self.assigned.borrow())?);
         self.plan = Plan::parse(&record.plan)?;
+        self.is_decided = !self.topology.cutover.stage().can_undo();
         self.confirmed_digest.clone_from(&record.plan_digest);
         Ok(())
     }
@@ -191,7 +227,9 @@ impl Databases for Steps {
     }
 
     async fn raise_counters(&mut self) -> Result<(), Failure> {
-        prepare::raise_counters(self).await.map(drop)
+        confirm::ensure_primaries(self, Side::New, false).await?;
+        prepare::raise_counters(self).await?;
+        definitions::store_definitions(self).await
     }
 
     async fn announce_closing(&mut self) -> StepResult {
@@ -215,7 +253,9 @@ impl Databases for Steps {
     }
 
     async fn repoint(&mut self) -> StepResult {
-        open::repoint(self).await
+        let mut step = open::repoint(self).await?;
+        step.event += &barriers::remove(self, Side::New).await?;
+        Ok(step)
     }
 
     async fn prepare_reverse(&mut self) -> StepResult {
@@ -223,15 +263,32 @@ impl Databases for Steps {
     }
 
     async fn reopen_old_side(&mut self) -> StepResult {
-        open::reopen_old_side(self).await
+        undo::reopen_old_side(self).await
     }
 
     async fn restore_new_side(&mut self) -> StepResult {
-        seal::unseal(self).await
+        undo::restore_new_side(self).await
     }
 
     async fn watch_idle_side(&mut self) -> Result<Option<CutoverStep>, Failure> {
-        idle_side::watch(self).await
+        watch::watch(self).await
+    }
+
+    fn idle_side_is_open(&self) -> bool {
+        self.has_open_idle_tables.load(Ordering::Relaxed)
+    }
+
+    async fn close_idle_side(&mut self) -> StepResult {
+        self.has_open_idle_tables.store(false, Ordering::Relaxed);
+        if self.plan.idle.values().any(|idle| idle.is_abandoned) {
+            Box::pin(forced::close_target(self)).await
+        } else {
+            idle_side::bar_new_tables(self).await
+        }
+    }
+
+    async fn check_idle_side(&mut self) -> CutoverStep {
+        watch::check_once_more(self).await
     }
 
     async fn clean_up(&mut self) -> StepResult {

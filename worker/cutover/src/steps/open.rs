@@ -1,18 +1,40 @@
-//! Lets the application write again: on the new side after a switch, or on the old side after an undo.
-use dm_proto::{error::Code, pb::StopWrites, worker::CutoverStep};
-use dm_worker_db::failure::Failure;
+//! Lets the application write on the new side.
+use dm_proto::{error::Code, worker::CutoverStep};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
+use dm_worker_objects::accounts::Account;
 use tracing::warn;
 
-use super::{Steps, seal::seals};
-use crate::{gate::Gate, hook::HookEvent, plan::ServerPlan, protocol::StepResult, topology::Side};
-
-/// MySQL's `ER_EVENT_DOES_NOT_EXIST`. An event can drop itself after its last execution.
-const UNKNOWN_EVENT: u16 = 1539;
+use super::{
+    Steps,
+    confirm::ensure_primaries,
+    events::{missed_events_note, start_events},
+    forced::recover_source,
+    seal::seals,
+};
+use crate::{
+    checklist::read_logins_if_allowed,
+    gate::{Gate, MISSING_TABLE},
+    hook::HookEvent,
+    plan::ServerPlan,
+    protocol::StepResult,
+    topology::Side,
+};
 
 pub async fn open_new_side(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
-    // No server opens unless all can, because the remedy for a lost seal is to reopen the old side.
-    shared.on_each(Side::New, |gate, _| Box::pin(ensure_sealed(shared, gate))).await?;
+    ensure_primaries(shared, Side::New, true).await?;
+    let mut notes = String::new();
+    if steps.topology.options.force {
+        notes.extend(
+            shared
+                .on_each(Side::New, |gate, plan| Box::pin(recover_source(shared, gate, plan)))
+                .await?
+                .into_values(),
+        );
+    } else {
+        // No server opens unless all can, because the remedy for a lost seal is to reopen the old side.
+        shared.on_each(Side::New, |gate, _| Box::pin(ensure_sealed(shared, gate))).await?;
+    }
     shared.on_each(Side::New, |gate, plan| Box::pin(admit_application(gate, plan))).await?;
     // The application must wait neither for the events nor for a commit. `repoint` retries a failed hook.
     let pause_ms = repoint(steps)
@@ -20,10 +42,20 @@ pub async fn open_new_side(steps: &mut Steps) -> StepResult {
         .inspect_err(|error| warn!(%error, "the hook will be retried"))
         .ok()
         .and_then(|step| step.pause_ms);
-    steps.on_each(Side::New, |gate, plan| Box::pin(set_events(gate, plan, true))).await?;
+    steps.on_each(Side::New, |gate, plan| Box::pin(start_events(gate, plan))).await?;
+    // A failover in the meantime may have left these statements on the demoted server.
+    ensure_primaries(steps, Side::New, true).await?;
     steps.plan.new_side_is_open = true;
-    let event = format!("The {} accepts writes.", steps.topology.name_of(Side::New));
-    Ok(CutoverStep { pause_ms, changes: steps.audit(Side::New, opening_changes), ..steps.step(event) })
+    let event = format!(
+        "The {} accepts writes.{notes}{}",
+        steps.topology.name_of(Side::New),
+        missed_events_note(steps)
+    );
+    Ok(CutoverStep {
+        pause_ms,
+        changes: steps.audit(Side::New, ServerPlan::opening_changes),
+        ..steps.step(event)
+    })
 }
 
 pub async fn repoint(steps: &mut Steps) -> StepResult {
@@ -41,46 +73,39 @@ pub async fn repoint(steps: &mut Steps) -> StepResult {
     Ok(CutoverStep { event, pause_ms: steps.end_pause(), ..CutoverStep::default() })
 }
 
-pub async fn reopen_old_side(steps: &mut Steps) -> StepResult {
-    if let Some(reopened) = &steps.reopened {
-        return Ok(reopened.clone());
+/// Clears `read_only`, opens the barrier and unlocks the accounts. If the server refuses a statement, each part that is really
+/// closed is opened on its own: a server that refuses UNLOCK has usually refused LOCK too.
+pub async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
+    let action = "admit the application";
+    let link = &gate.main;
+    // A replica that was promoted meanwhile may never have received the barrier.
+    let Err(error) = link.execute_tolerating(action, &plan.durably(plan.open_sql()), &MISSING_TABLE).await
+    else {
+        return Ok(());
+    };
+    let info = link.call(action, ServerInfo::read).await.map_err(|_| error)?;
+    let mut parts = vec![
+        ServerPlan { read_only: plan.read_only.filter(|_| info.is_read_only()), ..ServerPlan::default() }
+            .open_sql(),
+    ];
+    parts.extend(plan.barrier.iter().map(|barrier| barrier.open_sql().to_vec()));
+    let logins = read_logins_if_allowed(link, Vec::new(), Vec::new()).await?;
+    let may_be_locked = |account: &&Account| {
+        logins.as_ref().is_none_or(|all| all.iter().any(|login| login.locked && login.account == **account))
+    };
+    parts.extend(
+        plan.unlock
+            .iter()
+            .filter(may_be_locked)
+            .map(|account| plan.alter_accounts_sql(&[account.clone()].into(), "UNLOCK")),
+    );
+    let changed = plan.lax_settings.iter().filter(|(name, value)| info.number(name) != **value);
+    parts.extend(changed.map(|(name, value)| vec![format!("SET GLOBAL {name} = {value}")]));
+    let mut result = Ok(true);
+    for part in parts {
+        result = result.and(link.execute_tolerating(action, &part, &MISSING_TABLE).await);
     }
-    let shared = &*steps;
-    let reopened = shared.on_each(Side::Old, |gate, plan| {
-        Box::pin(async move {
-            // An interrupted closing may have left table locks.
-            gate.pool[0].close().await;
-            admit_application(gate, plan.clone()).await?;
-            if shared.topology.options.stop_writes() == StopWrites::Hook {
-                shared.run_hook(gate, HookEvent::ResumeWrites).await?;
-            }
-            set_events(gate, plan, true).await
-        })
-    });
-    reopened.await?;
-    let pause_ms = steps.end_pause();
-    steps.plan.closed_at_ms = None;
-    let event = format!("The {} accepts writes again.", steps.topology.name_of(Side::Old));
-    let step =
-        CutoverStep { pause_ms, changes: steps.audit(Side::Old, opening_changes), ..steps.step(event) };
-    Ok(steps.reopened.insert(step).clone())
-}
-
-async fn admit_application(gate: &Gate, plan: ServerPlan) -> Result<(), Failure> {
-    gate.main.execute("admit the application", &plan.durably(plan.open_sql())).await
-}
-
-/// Enables or disables the plan's events.
-pub async fn set_events(gate: &Gate, plan: ServerPlan, enabled: bool) -> Result<(), Failure> {
-    for event in &plan.events {
-        let action = format!("{} event {}", if enabled { "enable" } else { "disable" }, event.name);
-        gate.main.execute_tolerating(&action, &event.alter_sql(enabled), &[UNKNOWN_EVENT]).await?;
-    }
-    Ok(())
-}
-
-fn opening_changes(plan: &ServerPlan) -> Vec<String> {
-    [plan.durably(plan.open_sql()), plan.event_changes("ENABLE")].concat()
+    result.map(drop)
 }
 
 /// Fails if a crash or a failover has lost the seals, and possibly the last replicated rows with them.
@@ -91,10 +116,15 @@ async fn ensure_sealed(steps: &Steps, gate: &Gate) -> Result<(), Failure> {
                 "{} has lost its last commits since the point of no return, so it stays closed",
                 gate.main.server
             );
-            return Err(Failure::new(Code::CutoverFailed, message).workaround(
-                "If the server has failed over, wait until it has applied its relay log. Otherwise run \
-                 `dmctl cutover --finish --force`, and reopen the old side with the statements that `dmctl cutover --status` prints.",
-            ));
+            let way_out = if steps.topology.options.back {
+                "`dmctl cutover --finish --force`, and reopen the old side with the statements that `dmctl cutover --status` prints"
+            } else {
+                "`dmctl cutover --back --force --allow live-target`, which reopens the old side"
+            };
+            let advice = format!(
+                "If the server has failed over, wait until it has applied its relay log. Otherwise run {way_out}."
+            );
+            return Err(Failure::new(Code::CutoverFailed, message).workaround(advice));
         }
     }
     Ok(())

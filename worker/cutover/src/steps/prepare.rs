@@ -2,17 +2,18 @@
 use std::sync::Arc;
 
 use dm_proto::{config::ObjectGroup, error::Code, worker::CutoverStep};
+use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
-use dm_worker_objects::prepare_switch;
+use dm_worker_objects::{Trigger, prepare_switch};
 use futures::future::try_join_all;
 use tracing::info;
 
-use super::Steps;
+use super::{Steps, forced::abandon_target};
 use crate::{
     checklist::{Checklist, plan_opening},
     counters::Counters,
     protocol::StepResult,
-    topology::Side,
+    topology::{Channel, Side},
     triggers::{SavedTriggers, qualified_name},
 };
 
@@ -30,6 +31,19 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
         return Err(Failure::new(Code::CutoverBlocked, message).workaround("Start the switch again."));
     }
     (steps.plan, steps.surveys) = (plan, surveys);
+    if topology.options.force {
+        return Ok(abandon_target(steps));
+    }
+    steps.old_side_is_untouched = true;
+    steps.new_side_is_unsealed = true;
+    for server in &topology.servers {
+        let checked = &steps.survey(&server.key)?.info;
+        if !checked.is(&steps.gate(&server.key)?.info.server()) {
+            return Err(checked
+                .moved_failure(&server.endpoint, server.scope())
+                .workaround("Start the switch again."));
+        }
+    }
     copy_objects(steps).await?;
     for server in topology.servers_of(Side::New) {
         // The accounts and events to open may exist only now.
@@ -38,6 +52,7 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
             &steps.gate(&server.key)?.main,
             &topology,
             &steps.plan,
+            &steps.surveys,
             steps.survey(&server.key)?,
             &mut plan,
         )
@@ -65,15 +80,21 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
     for channel in topology.channels() {
         // The objects are copied on other connections, which a successor does not kill.
         steps.gate(&channel.to)?.verify().await?;
-        let mut triggers = prepare_switch(&channel.source, &channel.subtask).await?;
-        if !channel.subtask.objects.contains(&ObjectGroup::Triggers)
-            && steps.plan.idle.contains_key(&channel.to)
-        {
-            triggers =
-                SavedTriggers::new(&steps.gate(&channel.to)?.main, &topology, steps.plan.idle_switch_id)
-                    .read()
-                    .await?;
+        let mut saved = Vec::new();
+        if steps.plan.idle.contains_key(&channel.to) {
+            saved = SavedTriggers::new(&steps.gate(&channel.to)?.main, &topology, steps.plan.idle_switch_id)
+                .read()
+                .await?;
         }
+        let migrates_triggers = channel.subtask.objects.contains(&ObjectGroup::Triggers);
+        let unmigrated = if migrates_triggers { never_migrated(steps, channel, &saved)? } else { Vec::new() };
+        let prepared = prepare_switch(&channel.source, &channel.subtask, &unmigrated, topology.tolerance())
+            .await
+            .map_err(|mut failure| {
+                failure.error.message = channel.name_hosts(&failure.error.message);
+                failure.edit_workaround(|advice| channel.name_hosts(advice))
+            })?;
+        let triggers = if migrates_triggers { prepared } else { saved };
         let all = steps.triggers.entry(channel.to.clone()).or_default();
         for trigger in triggers {
             match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
@@ -90,6 +111,21 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
         }
     }
     Ok(())
+}
+
+/// Returns the saved triggers that the earlier switch could not create on the other side. That side lacks them, although
+/// nobody has dropped them.
+fn never_migrated(steps: &Steps, channel: &Channel, saved: &[Trigger]) -> Result<Vec<Trigger>, Failure> {
+    let Some(opened) = steps.plan.opened.get(&channel.from) else { return Ok(Vec::new()) };
+    let survey = steps.survey(&channel.to)?;
+    let mut created = Vec::new();
+    for (schema, name) in &opened.triggers {
+        created.extend(survey.counterparts(channel, &TableName::new(schema, name))?);
+    }
+    let is_lost = |trigger: &&Trigger| {
+        !created.contains(&qualified_name(trigger)) && survey.all_tables.contains(&trigger.table)
+    };
+    Ok(saved.iter().filter(is_lost).cloned().collect())
 }
 
 pub async fn read_counters(steps: &mut Steps) -> Result<(), Failure> {

@@ -1,26 +1,40 @@
-//! Completes the new side while no side accepts writes, and undoes that.
-use dm_proto::{error::Code, pb::CutoverStage, worker::CutoverStep};
+//! Completes the new side while no side accepts writes.
+use dm_proto::{error::Code, worker::CutoverStep};
 use dm_schema::TableName;
 use dm_target::SealSql;
 use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{failure::Failure, server::Capability};
 
-use super::{Steps, prepare::raise_counters};
+use super::{
+    Steps,
+    confirm::{ensure_complete, ensure_primaries},
+    definitions::store_definitions,
+    prepare::raise_counters,
+};
 use crate::{
     foreign_writes::WriteDetector,
     gate::Gate,
     plan::{Position, ServerPlan},
     protocol::StepResult,
     topology::Side,
-    triggers::{create_triggers, drop_triggers},
+    triggers::create_triggers,
 };
 
 pub async fn seal(steps: &mut Steps) -> StepResult {
+    // A cancelled query would close its connection, which the undo needs.
+    let (is_primary, is_complete) =
+        tokio::join!(ensure_primaries(steps, Side::New, true), Box::pin(ensure_complete(steps)));
+    is_primary.and(is_complete)?;
+    steps.new_side_is_unsealed = false;
+    store_definitions(steps).await?;
     let raised = raise_counters(steps).await?;
     let shared = &*steps;
     let ends = shared.on_each(Side::New, |gate, plan| Box::pin(seal_server(shared, gate, plan))).await?;
     let idle =
         shared.on_each(Side::Old, |gate, plan| Box::pin(ensure_still_closed(shared, gate, plan))).await?;
+    let (old, new) =
+        tokio::join!(ensure_primaries(shared, Side::Old, true), ensure_primaries(shared, Side::New, true));
+    old.and(new)?;
     for (key, end) in ends {
         steps.plan.servers.entry(key).or_default().position = end;
     }
@@ -52,7 +66,8 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
     let fences: Vec<String> = seals(steps, gate).into_iter().flat_map(|seal| seal.begin).collect();
     gate.main.execute("fence the task", &fences).await?;
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
-    let completions = seals(steps, gate).into_iter().map(|seal| seal.complete).collect();
+    let tables = Vec::from_iter(steps.survey(gate.key())?.tables.iter().map(TableName::quoted));
+    let completions = seals(steps, gate).into_iter().map(|seal| seal.complete(&tables)).collect();
     gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
     if gate.info.has_binlog() && gate.info.can(Capability::ReadBinlogPosition) {
         gate.binlog_end().await.map(Some)
@@ -66,7 +81,9 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
     // A session that was running a routine may have been mistaken for its definer's.
     let survey = steps.survey(gate.key())?;
     survey.writers.disconnect(&gate.main).await?;
-    if let Some(event) = survey.read_events(&gate.main).await?.iter().find(|event| event.enabled) {
+    let must_be_disabled = |schema| plan.barrier.is_none() || survey.schemas.contains(schema);
+    let events = survey.read_events(&gate.main).await?;
+    if let Some(event) = events.iter().find(|event| event.enabled && must_be_disabled(&event.name.schema)) {
         let message = format!("event {} was enabled on {} during the switch", event.name, gate.main.server);
         return Err(Failure::new(Code::CutoverFailed, message).workaround("Start the switch again."));
     }
@@ -81,31 +98,6 @@ async fn ensure_still_closed(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Re
     let (tables, position) = (format_name_list(&write.tables), write.position.to_wire());
     Err(Failure::new(Code::CutoverFailed, format!("writes have not stopped: {server} changed {tables} at {position}")).workaround(
         "Stop that client, then start the switch again. The task's own account and the accounts in `--admin` are never \
-         locked, so the application must not use them.",
+         locked, but `--stop-writes databases` stops them too.",
     ))
-}
-
-pub async fn unseal(steps: &Steps) -> StepResult {
-    // Otherwise the task is still running, and its guards would take DROP TRIGGER for a sign of a hidden trigger.
-    let began_sealing =
-        steps.topology.cutover.timeline.iter().any(|event| event.stage() == CutoverStage::CutoverSealing);
-    let restored = steps.on_each(Side::New, |gate, plan| {
-        Box::pin(async move {
-            let names = plan
-                .triggers
-                .iter()
-                .filter(|_| began_sealing)
-                .map(|(schema, name)| TableName::new(schema, name))
-                .collect();
-            drop_triggers(&gate.main, names).await?;
-            let statements =
-                seals(steps, gate).into_iter().map(|seal| seal.delete).chain(plan.unlock_sql()).collect();
-            gate.main.execute("undo the switch", &plan.durably(statements)).await
-        })
-    });
-    restored.await?;
-    Ok(CutoverStep {
-        changes: steps.audit(Side::New, |plan| plan.durably(plan.unlock_sql())),
-        ..CutoverStep::default()
-    })
 }

@@ -16,7 +16,9 @@ pub use self::{
     databases::{list_database_charsets, list_databases, list_user_databases, list_visible_databases},
     definitions::{definition_from_result, show_create, show_create_table_sql, table_definition},
     foreign_keys::{list_foreign_keys, list_referential_constraints},
-    objects::{StoredObjectKind, list_stored_objects},
+    objects::{
+        BarrierTrigger, OWN_OBJECT_PREFIX, StoredObjectKind, list_barrier_triggers, list_stored_objects,
+    },
     tables::{
         Occupancy, TableSize, count_tables_sql, existing_tables, list_all_tables, list_base_tables,
         list_non_innodb_tables, list_non_innodb_user_tables, list_sequences, list_table_sizes,

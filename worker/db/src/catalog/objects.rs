@@ -1,9 +1,47 @@
 //! Views, triggers, stored routines and events.
+use std::collections::BTreeSet;
+
 use dm_schema::{TableName, quote_string};
 use mysql_async::Result;
 
 use super::tables::tables_sql;
-use crate::connection::BatchQuery;
+use crate::connection::{BatchQuery, convert_rows};
+
+/// The names of the objects that raft-dm creates for itself among the user's begin with this. They are never migrated.
+pub const OWN_OBJECT_PREFIX: &str = "raft_dm_";
+
+/// A trigger with which a cutover closes a table.
+pub struct BarrierTrigger {
+    pub table: TableName,
+    pub name: String,
+    /// `INSERT`, `UPDATE` or `DELETE`.
+    pub event: String,
+}
+
+/// Lists the triggers of all write barriers in some databases.
+pub async fn list_barrier_triggers(
+    server: &mut impl BatchQuery,
+    schemas: BTreeSet<&str>,
+) -> Result<Vec<BarrierTrigger>> {
+    let select = "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME, EVENT_MANIPULATION FROM information_schema.TRIGGERS";
+    // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
+    let queries: Vec<String> = schemas
+        .into_iter()
+        .map(|schema| format!("{select} WHERE EVENT_OBJECT_SCHEMA = {}", quote_string(schema)))
+        .collect();
+    let results = server.query_batch(&queries).await?;
+    let mut rows: Vec<(String, String, String, String)> =
+        convert_rows(results.into_iter().flatten().flatten().collect())?;
+    rows.retain(|(_, _, name, _)| name.starts_with(OWN_OBJECT_PREFIX));
+    Ok(rows
+        .into_iter()
+        .map(|(schema, table, name, event)| BarrierTrigger {
+            table: TableName::new(schema, table),
+            name,
+            event,
+        })
+        .collect())
+}
 
 /// A kind of stored object.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +65,9 @@ pub async fn list_stored_objects(
         StoredObjectKind::Routine => select("ROUTINE_SCHEMA, ROUTINE_NAME, ''", "ROUTINES"),
         StoredObjectKind::Event => select("EVENT_SCHEMA, EVENT_NAME, ''", "EVENTS"),
     };
-    server.query_rows(sql).await
+    let mut rows: Vec<(String, String, String)> = server.query_rows(sql).await?;
+    rows.retain(|(_, name, _)| !name.starts_with(OWN_OBJECT_PREFIX));
+    Ok(rows)
 }
 
 /// Builds a query that returns `trigger db.name` if the table has a trigger, or `view db.name` if it is a view.
@@ -35,7 +75,7 @@ pub fn trigger_or_view_sql(name: &TableName) -> String {
     let (schema, table) = (quote_string(&name.schema), quote_string(&name.table));
     format!(
         "SELECT CONCAT('trigger ', TRIGGER_SCHEMA, '.', TRIGGER_NAME) FROM information_schema.TRIGGERS \
-         WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {table} \
+         WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {table} AND LOCATE('{OWN_OBJECT_PREFIX}', TRIGGER_NAME) <> 1 \
          UNION ALL SELECT CONCAT('view ', TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.VIEWS \
          WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} LIMIT 1"
     )

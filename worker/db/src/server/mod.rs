@@ -1,5 +1,6 @@
 //! The one description of a server, on which all checks are based.
 
+mod address;
 mod capabilities;
 mod replication;
 
@@ -13,6 +14,7 @@ use futures::future::BoxFuture;
 use mysql_async::Conn;
 
 pub use self::{
+    address::ADDRESS_POLL_INTERVAL,
     capabilities::{Capability, MissingPrivileges},
     replication::{Cluster, Role, Upstream},
 };

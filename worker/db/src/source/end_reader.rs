@@ -12,7 +12,7 @@ use mysql_async::Conn;
 use super::{connect, read_binlog_status};
 use crate::{
     failure::{Failure, UNPARSEABLE_GTIDS_WORKAROUND, from_mysql},
-    server::ServerInfo,
+    server::{ADDRESS_POLL_INTERVAL, ServerInfo},
 };
 
 /// The end of a source's binlog at one moment.
@@ -26,29 +26,31 @@ pub struct SourceEnd {
     pub read_at: Instant,
 }
 
-/// Reads the end of a source's binlog repeatedly. The connection stays open, so that a poll costs no
-/// handshake.
+/// Reads the end of a source's binlog repeatedly. The connection stays open for a while, so that frequent polls
+/// cost no handshake.
 pub struct BinlogEndReader {
     source: Arc<SourceConfig>,
     conn: Option<(Conn, ServerInfo)>,
+    connected_at: Instant,
 }
 
 impl BinlogEndReader {
     pub fn new(source: Arc<SourceConfig>) -> Self {
-        Self { source, conn: None }
+        Self { source, conn: None, connected_at: Instant::now() }
     }
 
     /// Returns the current end of the source's binlog. The caller must apply a timeout. Cancelling the call
     /// closes the connection.
     pub async fn read(&mut self) -> Result<SourceEnd, Failure> {
         if let Some((mut conn, identity)) = self.conn.take()
+            && self.connected_at.elapsed() < ADDRESS_POLL_INTERVAL
             && let Ok(end) = read_source_end(&mut conn, &identity).await
         {
             self.conn = Some((conn, identity));
             return Ok(end);
         }
-        // The server closes idle connections. Read the identity again, because the address may lead to a
-        // different server.
+        // The address may lead to another server by now.
+        self.connected_at = Instant::now();
         let mut conn = connect(&self.source).await?;
         let identity = ServerInfo::of_source(&mut conn).await?;
         let end = read_source_end(&mut conn, &identity).await?;

@@ -125,6 +125,12 @@ impl<'a> BatchBuilder<'a> {
         self.load_data_batch_bytes = CHUNK_BYTES as usize;
     }
 
+    /// Keeps every batch below `bytes`, unless a single row is larger.
+    pub fn limit_batches(&mut self, bytes: usize) {
+        self.insert_batch_bytes = self.insert_batch_bytes.min(bytes);
+        self.load_data_batch_bytes = self.load_data_batch_bytes.min(bytes);
+    }
+
     /// Adds a row, and returns a batch if one is full.
     pub fn push(&mut self, row: &Row) -> Result<Option<ChunkBatch>, Failure> {
         let mut values = text_values(row, &self.table.source)?;
@@ -210,7 +216,11 @@ impl<'a> BatchBuilder<'a> {
         }
         self.needs += self.writer.strict_mode_needs(values);
         self.rows += 1;
-        let max_bytes = if self.small { LOAD_DATA_BATCH_BYTES } else { self.load_data_batch_bytes };
+        let max_bytes = if self.small {
+            LOAD_DATA_BATCH_BYTES.min(self.load_data_batch_bytes)
+        } else {
+            self.load_data_batch_bytes
+        };
         Ok((self.statement.len() >= max_bytes).then(|| self.finish_batch(false)))
     }
 

@@ -49,6 +49,7 @@ pub struct ChunkReader {
     pub flavor: Flavor,
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
+    pub max_batch_bytes: usize,
     /// The factor by which batches are enlarged for a target with high latency.
     pub growth: usize,
     pub small_first_batch: bool,
@@ -79,6 +80,7 @@ impl ChunkReader {
         } else if self.small_first_batch {
             builder.start_with_small_batch();
         }
+        builder.limit_batches(self.max_batch_bytes);
         let mut rows = RowReader::start(&mut conn, query).await?;
         // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
         // also wait for the target.

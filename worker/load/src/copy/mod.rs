@@ -241,6 +241,7 @@ impl Copier<'_> {
             chunk,
             flavor: self.context.identity.flavor,
             max_packet: self.max_packet,
+            max_batch_bytes: self.context.profile.max_batch_bytes(),
             growth: self.attachment.round_trip_time().size_factor(),
             small_first_batch: self.attachment.stats().requests == 0,
             chunk_sized_batches: self.prefers_chunk_sized_batches(table.table()),
@@ -259,7 +260,9 @@ impl Copier<'_> {
             self.lock.verify_held().await?;
         }
         let last = self.admit_batch(table, last, copied).await;
-        if table.table().is_tiny() && TableGroup::accepts(&last, self.max_packet) {
+        if table.table().is_tiny()
+            && TableGroup::accepts(&last, self.context.profile.max_batch_bytes().min(self.max_packet / 4))
+        {
             group.add(last, origin);
             if group.is_full() {
                 self.submit_group(group).await?;

@@ -15,9 +15,9 @@ pub struct TableGroup {
 }
 
 impl TableGroup {
-    /// Returns whether `batch` can join a group, on a target whose `max_allowed_packet` is `max_packet`.
-    pub fn accepts(batch: &Batch, max_packet: usize) -> bool {
-        batch.is_appendable_chunk() && batch.weight() <= MAX_TABLE_BYTES.min(max_packet / 4 / GROUP_TABLES)
+    /// Returns whether `batch` can join a group of at most `max_group_bytes`.
+    pub fn accepts(batch: &Batch, max_group_bytes: usize) -> bool {
+        batch.is_appendable_chunk() && batch.weight() <= MAX_TABLE_BYTES.min(max_group_bytes / GROUP_TABLES)
     }
 
     /// Adds a batch that [`Self::accepts`].

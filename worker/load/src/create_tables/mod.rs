@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
-use dm_schema::TableName;
+use dm_schema::{TableName, quote_identifier};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, Recovery, TargetError};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -117,6 +117,13 @@ pub async fn create_tables(
     Ok(())
 }
 
+/// Returns the statements that prepare a session for DDL on a table or a database.
+pub(crate) fn definition_session(object: &TableName) -> Vec<String> {
+    // A replica with `replicate-do-db` filters DDL on tables by the default database.
+    let default_database = (!object.is_schema()).then(|| format!("USE {}", quote_identifier(&object.schema)));
+    DEFINITION_SESSION.map(str::to_owned).into_iter().chain(default_database).collect()
+}
+
 /// Returns the plan's target tables that already exist.
 async fn existing_target_tables(
     context: &SubtaskContext,
@@ -165,7 +172,11 @@ impl DdlBatcher<'_> {
         let max_statements =
             if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_STATEMENTS };
         let bytes: usize = self.queued.iter().map(|(_, sql)| sql.len()).sum();
-        if self.queued.len() >= max_statements || bytes + sql.len() > MAX_BATCH_BYTES {
+        let changes_database = self
+            .queued
+            .last()
+            .is_some_and(|(last, _)| !name.is_schema() && (last.is_schema() || last.schema != name.schema));
+        if changes_database || self.queued.len() >= max_statements || bytes + sql.len() > MAX_BATCH_BYTES {
             self.flush().await?;
         }
         self.queued.push((name, sql));
@@ -183,7 +194,7 @@ impl DdlBatcher<'_> {
             sql: first.clone().into_bytes(),
             class: DdlClass::Repeatable,
             objects: Vec::new(),
-            session: DEFINITION_SESSION.iter().map(|&s| s.to_owned()).collect(),
+            session: definition_session(&names[0]),
             concurrent: false,
         };
         self.execute(step, more, &names).await?;

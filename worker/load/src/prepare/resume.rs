@@ -10,7 +10,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_target::{Attachment, ChunkState, DdlClass, DdlStep, LoadState, strip_auto_increment};
+use dm_target::{Attachment, ChunkState, DdlClass, DdlObject, DdlStep, LoadState, strip_auto_increment};
 use dm_worker_core::{
     checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
     context::SubtaskContext,
@@ -367,7 +367,10 @@ impl ResumePlanner<'_> {
                     last: false,
                     sql: format!("DROP TABLE IF EXISTS {}", target.quoted()).into_bytes(),
                     class: DdlClass::Repeatable,
-                    objects: Vec::new(),
+                    objects: vec![DdlObject {
+                        schema: target.schema.clone(),
+                        table: Some(target.table.clone()),
+                    }],
                     session: vec!["SET SESSION foreign_key_checks = 0".to_owned()],
                     concurrent: false,
                 };

@@ -165,7 +165,7 @@ pub async fn store_plan(
     let manifest = RestoreManifest {
         files: directory.fingerprint(),
         rules: rules_text(&context.subtask),
-        batch_bytes: BATCH_BYTES,
+        batch_bytes: BATCH_BYTES.min(context.profile.max_batch_bytes()),
         start,
         source_fingerprint,
     };

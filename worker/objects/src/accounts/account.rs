@@ -15,7 +15,7 @@ const SYSTEM_USERS: &str = "mysql.sys mysql.session mysql.infoschema mariadb.sys
     azure_superuser";
 
 /// A user or a role. A role of MariaDB has an empty host.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Account {
     pub user: String,
     pub host: String,
@@ -44,7 +44,7 @@ impl Account {
     }
 
     /// Returns whether a server's installation creates this administrator, so that each server has its own.
-    pub(super) fn is_default_administrator(&self) -> bool {
+    pub fn is_default_administrator(&self) -> bool {
         matches!((&*self.user, &*self.host), ("root", _) | ("debian-sys-maint" | "mysql", "localhost"))
     }
 

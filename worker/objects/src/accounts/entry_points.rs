@@ -1,7 +1,11 @@
 //! The routines, views and triggers through which an account can act with a definer's privileges.
 use dm_dial::Query;
 use dm_schema::{TableName, is_system_schema};
-use dm_worker_db::{catalog::list_user_databases, privileges::NameMatching, server::ServerInfo};
+use dm_worker_db::{
+    catalog::{OWN_OBJECT_PREFIX, list_user_databases},
+    privileges::NameMatching,
+    server::ServerInfo,
+};
 use mysql_async::{Conn, Result, Row};
 
 use super::{Account, grant_row::GrantRow, right::Level};
@@ -16,7 +20,7 @@ const ROUTINES_SQL: &str = "SELECT ROUTINE_SCHEMA AS db, ROUTINE_NAME AS name, D
     WHERE ROUTINE_SCHEMA NOT IN ('mysql', 'sys')";
 const VIEWS_SQL: &str = "SELECT TABLE_SCHEMA AS db, TABLE_NAME AS name, DEFINER, SECURITY_TYPE, \
     VIEW_DEFINITION AS body FROM information_schema.VIEWS WHERE TABLE_SCHEMA NOT IN ('mysql', 'sys')";
-const TRIGGERS_SQL: &str = "SELECT EVENT_OBJECT_SCHEMA AS db, EVENT_OBJECT_TABLE AS name, DEFINER \
+const TRIGGERS_SQL: &str = "SELECT EVENT_OBJECT_SCHEMA AS db, EVENT_OBJECT_TABLE AS name, DEFINER, TRIGGER_NAME \
     FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA NOT IN ('mysql', 'sys')";
 
 /// An object that runs as its definer.
@@ -84,7 +88,8 @@ impl EntryPoints {
 async fn list_entry_points(conn: &mut Conn) -> Result<Vec<EntryPoint>> {
     let routines = query(conn, ROUTINES_SQL).await?;
     let views = query(conn, VIEWS_SQL).await?;
-    let triggers = query(conn, TRIGGERS_SQL).await?;
+    let mut triggers = query(conn, TRIGGERS_SQL).await?;
+    triggers.retain(|trigger| !trigger.text("trigger_name").starts_with(OWN_OBJECT_PREFIX));
     let writing = names_that_write_when_read(&routines, &views);
     let views = views.iter().map(|view| {
         (view, if writing.contains(&view.text("name").to_lowercase()) { DML_AND_SELECT } else { DML })

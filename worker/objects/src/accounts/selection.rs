@@ -67,7 +67,17 @@ impl<'a> AccountSelector<'a> {
             };
             !account.is_system() && (is_copied || is_needed)
         });
-        let mut selected = self.source.with_roles(roots);
+        let roots = Vec::from_iter(roots);
+        // An account with a narrower host may exist only to keep that host from logging in as the wider account.
+        let narrower = self.source.accounts.keys().filter(|account| {
+            let narrows = |root: &&Account| {
+                root.user == account.user && !self.source.is_mariadb_role(root) && root.host_includes(account)
+            };
+            !account.is_default_administrator()
+                && !self.source.is_mariadb_role(account)
+                && roots.iter().any(narrows)
+        });
+        let mut selected = self.source.with_roles(narrower.chain(roots.iter().copied()));
         selected.retain(|account| !account.is_system());
         let wanted = selected.iter().filter_map(|account| {
             Some((

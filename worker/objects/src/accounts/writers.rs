@@ -10,6 +10,7 @@ use super::{
     catalog::AccountCatalog,
     entry_points::EntryPoints,
     right::{Level, Right, WRITE_PRIVILEGES},
+    settings::{TLS, is_default},
 };
 
 /// The global privileges with which an account can apply binlog events, choose any definer or take any role.
@@ -17,12 +18,20 @@ const BYPASS_PRIVILEGES: [&str; 7] =
     ["SUPER", "BINLOG_ADMIN", "BINLOG REPLAY", "SET_USER_ID", "SET_ANY_DEFINER", "SET USER", "ROLE_ADMIN"];
 
 /// A user of a server.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Login {
     pub account: Account,
     pub locked: bool,
     /// The user may be able to change one of the tables, directly or through another account's privileges.
     pub can_write: bool,
+    /// That is so through privileges on databases or their objects, and not only through a privilege such as SUPER.
+    pub has_write_grant: bool,
+    /// The user has a write privilege on all databases.
+    pub writes_globally: bool,
+    /// The databases and tables that stay on the server, and on which the user has privileges too.
+    pub other_uses: BTreeSet<TableName>,
+    /// The text after REQUIRE, if the user needs TLS.
+    pub tls: Option<String>,
     /// The user belongs to the server or to its provider.
     pub is_system: bool,
     /// The user or one of its roles has SYSTEM_USER, which is then needed to lock it or to kill its connections.
@@ -30,23 +39,35 @@ pub struct Login {
 }
 
 /// Lists all users of a server. MySQL's roles are locked users; MariaDB's roles are not listed. An entry of `tables`
-/// without a table name stands for every table of a database.
+/// without a table name stands for every table of a database. `staying` has the databases that are not migrated, and the
+/// tables that are excluded from migrated databases.
 ///
 /// Fails with the server's error unless the account has SELECT on `mysql.*`. The caller must apply a timeout.
-pub fn read_logins<'a>(conn: &'a mut Conn, tables: &'a [TableName]) -> BoxFuture<'a, Result<Vec<Login>>> {
+pub fn read_logins<'a>(
+    conn: &'a mut Conn,
+    tables: &'a [TableName],
+    staying: &'a [TableName],
+) -> BoxFuture<'a, Result<Vec<Login>>> {
     Box::pin(async move {
         let catalog = Box::pin(AccountCatalog::read(conn)).await?;
-        let writers = Box::pin(find_writers(conn, &catalog, tables)).await?;
+        let analysis = Box::pin(WriteAnalysis::read(conn, &catalog, tables)).await?;
+        let writers = analysis.writers(&BYPASS_PRIVILEGES);
+        let granted = analysis.writers(&[]);
         let users = catalog.accounts.iter().filter(|(account, _)| !catalog.is_mariadb_role(account));
         let logins = users.map(|(account, definition)| {
-            let mut rights =
+            let rights =
                 catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
+            let global = Vec::from_iter(rights.filter_map(Right::global_name));
             Login {
                 account: account.clone(),
                 locked: definition.locked,
                 can_write: writers.contains(account),
                 is_system: account.is_system(),
-                has_system_user: rights.any(|right| right.global_name() == Some("SYSTEM_USER")),
+                has_system_user: global.contains(&"SYSTEM_USER"),
+                has_write_grant: granted.contains(account),
+                writes_globally: global.iter().any(|name| WRITE_PRIVILEGES.contains(name)),
+                other_uses: analysis.other_uses(account, staying),
+                tls: definition.settings.get(TLS).filter(|value| !is_default(value)).cloned(),
             }
         });
         Ok(logins.collect())
@@ -59,9 +80,7 @@ pub(super) async fn find_writers(
     catalog: &AccountCatalog,
     tables: &[TableName],
 ) -> Result<BTreeSet<Account>> {
-    let entry_points = EntryPoints::read(conn, &catalog.server).await?;
-    let databases = tables.iter().map(|table| TableName::schema_only(&table.schema)).collect();
-    Ok(WriteAnalysis { catalog, entry_points, tables, databases }.writers())
+    Ok(WriteAnalysis::read(conn, catalog, tables).await?.writers(&BYPASS_PRIVILEGES))
 }
 
 struct WriteAnalysis<'a> {
@@ -71,9 +90,50 @@ struct WriteAnalysis<'a> {
     databases: BTreeSet<TableName>,
 }
 
-impl WriteAnalysis<'_> {
-    /// Starts with the direct writers, and adds every account that can act as a writer.
-    fn writers(&self) -> BTreeSet<Account> {
+impl<'c> WriteAnalysis<'c> {
+    async fn read(conn: &mut Conn, catalog: &'c AccountCatalog, tables: &'c [TableName]) -> Result<Self> {
+        let entry_points = EntryPoints::read(conn, &catalog.server).await?;
+        let databases = tables.iter().map(|table| TableName::schema_only(&table.schema)).collect();
+        Ok(Self { catalog, entry_points, tables, databases })
+    }
+
+    /// Returns those of `staying` on which an account has privileges, and the databases in its grants that may exist
+    /// without being visible. A privilege that every user has says nothing about this account.
+    fn other_uses(&self, account: &Account, staying: &[TableName]) -> BTreeSet<TableName> {
+        let catalog = self.catalog;
+        let grantees = catalog
+            .with_roles([account])
+            .into_iter()
+            .filter(|grantee| !catalog.mandatory_roles.contains(grantee));
+        let rights =
+            grantees.flat_map(|grantee| catalog.rights(grantee)).filter(|right| right.concerns_data());
+        let levels = rights.filter_map(|right| match right {
+            Right::Privilege { level, .. } => Some(level),
+            _ => None,
+        });
+        let mut uses = BTreeSet::new();
+        for level in BTreeSet::from_iter(levels) {
+            let named = level.object();
+            let overlaps = |object: &TableName| level.overlaps(object, catalog.names);
+            // The application's grant on its database includes the tables that were left out.
+            uses.extend(
+                staying
+                    .iter()
+                    .filter(|object| (object.is_schema() || !named.is_schema()) && overlaps(object))
+                    .cloned(),
+            );
+            if !self.databases.iter().any(overlaps)
+                && !catalog.server.grants.has_on_schema(&named.schema, &["SELECT"])
+            {
+                uses.insert(TableName::schema_only(named.schema));
+            }
+        }
+        uses
+    }
+
+    /// Starts with the direct writers, and adds every account that can act as a writer. The holders of the
+    /// global privileges `bypasses` count as direct writers.
+    fn writers(&self, bypasses: &[&str]) -> BTreeSet<Account> {
         let mut pending = Vec::new();
         let mut usable_by: BTreeMap<&Account, BTreeSet<&Account>> = BTreeMap::new();
         for account in self.catalog.accounts.keys() {
@@ -81,7 +141,8 @@ impl WriteAnalysis<'_> {
             let shared =
                 shared.filter(|right| right.global_name().is_none() && !matches!(right, Right::Role { .. }));
             let rights: Vec<&Right> = shared.chain(self.catalog.rights(account)).collect();
-            if rights.iter().any(|right| self.allows_write(account, right)) {
+            let is_bypass = |right: &Right| right.global_name().is_some_and(|name| bypasses.contains(&name));
+            if rights.iter().any(|right| is_bypass(right) || self.allows_write(account, right)) {
                 pending.push(account);
                 continue;
             }
@@ -106,9 +167,6 @@ impl WriteAnalysis<'_> {
     }
 
     fn allows_write(&self, account: &Account, right: &Right) -> bool {
-        if right.global_name().is_some_and(|name| BYPASS_PRIVILEGES.contains(&name)) {
-            return true;
-        }
         let Right::Privilege { level, name } = right else { return false };
         let overlaps = |object: &TableName| level.overlaps(object, self.catalog.names);
         let is_direct = WRITE_PRIVILEGES.contains(&name.as_str())

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{Migration, pairs, wait_until};
-use dm_worker_objects::prepare_switch;
+use dm_worker_objects::{Tolerance, prepare_switch};
 
 use crate::commands::{ObjectCommands as _, TASK, TIMEOUT, with_migration};
 
@@ -84,7 +84,7 @@ async fn report_obstacles(m: &Migration) -> Result<()> {
     m.wait_findings(&[]).await?;
     m.assert_target("SELECT c FROM shop.theirs", "copied").await?;
     let (source, subtask) = m.configs()?;
-    let outcome = format!("{:?}", prepare_switch(&source, &subtask).await);
+    let outcome = format!("{:?}", prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await);
     ensure!(outcome.contains("rejects trigger `shop`.`loops`"), "{outcome}");
     m.assert_target("CALL shop.loops()", "ported").await
 }

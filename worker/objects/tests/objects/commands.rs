@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_proto::config::{SourceConfig, SubtaskConfig, TaskConfig};
 use dm_tests::{Database, FixtureOptions, Migration, Pair, SourceFile, TaskFile, wait_until};
 use dm_worker_db::problem::Problem;
-use dm_worker_objects::review_objects;
+use dm_worker_objects::{Tolerance, review_objects};
 use easy_ext::ext;
 use mysql_async::{Row, Value, prelude::Queryable as _};
 use serde_json::Value as Json;
@@ -82,7 +82,7 @@ pub impl Migration {
 
     async fn blockers(&self) -> Result<Vec<Problem>> {
         let (source, subtask) = self.configs()?;
-        let lines = review_objects(&source, &subtask).await?;
+        let lines = review_objects(&source, &subtask, Tolerance::Nothing).await?;
         Ok(lines.into_iter().filter(Problem::is_blocker).collect())
     }
 

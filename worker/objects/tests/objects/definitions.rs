@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail, ensure};
 use dm_tests::{Database, Migration, Pair, SourceFile, StandIn, Switch, TaskFile, pairs};
-use dm_worker_objects::{Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
+use dm_worker_objects::{Tolerance, Trigger, diff_objects, prepare_switch, read_event_states, read_triggers};
 use mysql_async::prelude::Queryable as _;
 
 use crate::commands::{ObjectCommands as _, SOURCES, TASK, TIMEOUT, parse_files, select, with_migration};
@@ -99,7 +99,7 @@ async fn follow_advice(m: &Migration) -> Result<()> {
 async fn switch(m: &Migration) -> Result<()> {
     let ((config, subtask), source, target) = (m.configs()?, &m.source, &m.target);
     assert_eq!(m.blockers().await?, []);
-    let triggers = prepare_switch(&config, &subtask).await?;
+    let triggers = prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?;
     m.change(&["INSERT INTO t VALUES (2, 'b')"]).await?;
     m.wait_findings(&[]).await?;
     m.assert_target(TRIGGERS, "").await?;
@@ -150,12 +150,12 @@ async fn reverse(m: &Migration) -> Result<()> {
     new.run(&["DROP VIEW shop.latin"]).await?;
     let task = TaskFile { extra: m.task.extra.clone(), ..TaskFile::new("back", "new", old, &["shop"]) };
     let (config, subtask) = parse_files(&SourceFile::new("new", new), &task)?;
-    assert_eq!(prepare_switch(&config, &subtask).await?.len(), 2);
+    assert_eq!(prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?.len(), 2);
     assert_eq!(select(old, CREATED).await?, created);
     assert_eq!(select(old, "SHOW TABLES FROM shop").await?, "a; t; z");
 
     new.run(&["ALTER DEFINER='a@pp'@'%' VIEW shop.a AS SELECT 'x' COLLATE utf8mb4_0900_ai_ci AS c"]).await?;
-    prepare_switch(&config, &subtask).await?;
+    prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?;
     assert_eq!(select(old, "SELECT c FROM shop.a").await?, "x");
     create_triggers(old, &serde_json::from_str::<Vec<Trigger>>(&saved)?).await?;
     assert_eq!(select(old, TRIGGERS).await?, originals);

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::pairs;
-use dm_worker_objects::prepare_switch;
+use dm_worker_objects::{Tolerance, prepare_switch};
 
 use crate::commands::{ObjectCommands as _, with_migration};
 
@@ -37,9 +37,9 @@ async fn views_are_routed_and_misdirected_programs_are_reported() -> Result<()> 
         m.assert_target("SELECT table_name, column_name FROM mysql.column_stats", "items t").await?;
 
         let (source, subtask) = m.configs()?;
-        assert!(prepare_switch(&source, &subtask).await.is_err());
+        assert!(prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await.is_err());
         m.change(&["DROP PROCEDURE renamed", "DROP PROCEDURE qualified", "DROP PROCEDURE prepared"]).await?;
-        let triggers = prepare_switch(&source, &subtask).await?;
+        let triggers = prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await?;
         assert_eq!(Vec::from_iter(triggers.iter().map(|trigger| trigger.table.quoted())), ["`store`.`items`"]);
         Ok(())
     })

@@ -88,7 +88,9 @@ impl<'a> Batcher<'a> {
             } else {
                 0
             },
-            max_bytes: context.retry_hints.batch_bytes((max_allowed_packet / 2).min(MAX_BATCH_BYTES)),
+            max_bytes: context.retry_hints.batch_bytes(
+                (max_allowed_packet / 2).min(MAX_BATCH_BYTES).min(context.profile.max_batch_bytes()),
+            ),
             max_allowed_packet,
             applied_parts: resume.parts.iter().map(|p| (p.txn.clone(), p.clone())).collect(),
             unbatched_remaining: if context.retry_hints.take_one_by_one() {

@@ -7,16 +7,15 @@ use dm_proto::{
     error::Code,
 };
 use dm_replication::StartAt;
-use dm_schema::TableName;
 use dm_target::{Attachment, ExecutedSet, ResumePoint};
 use dm_worker_core::{
     checkpoint::{
         applied_before::{AppliedBefore, SafeModeWindow},
         build_start_point,
         dm_checkpoint::{DmCheckpoint, DmTables},
-        lookalikes::{find_initial_lookalikes, lookalike_entries},
+        lookalikes::find_initial_lookalikes,
         resume_location::set_first_resume_location,
-        stored::StoredTables,
+        switch_start::{StartDefinitions, start_on_current_server},
     },
     context::SubtaskContext,
     tables::{persisted::PersistedDefinitions, registry::TableRegistry},
@@ -54,7 +53,7 @@ pub async fn start_new_stream(
     match &context.subtask.start {
         Some(start) => {
             start.ensure_specified(&context.source_id)?;
-            start_at_position(context, attachment, start, None, dm).await
+            start_at_position(context, attachment, &start_on_current_server(context, start)?, None, dm).await
         }
         None if context.subtask.task_mode == TaskMode::Incremental => {
             let BinlogPosition { file, pos } =
@@ -113,8 +112,9 @@ async fn start_at_position(
     };
     let first = BinlogLocation { position: position.clone(), gtids };
     find_initial_lookalikes(context).await?;
-    let none: [(TableName, String); 0] = [];
-    let mut point = build_start_point(context, attachment, &first, none).await?;
+    let definitions = StartDefinitions::read(context).await?;
+    let mut point = build_start_point(context, attachment, &first, definitions).await?;
+    let (stored, persisted) = PersistedDefinitions::from_start_point(&point)?;
     let before = window.map(AppliedBefore::Window);
     if let Some(before) = &before {
         point.windows = format!("{}\n{}", before.to_text(), point.windows).trim_end().to_owned();
@@ -138,7 +138,7 @@ async fn start_at_position(
         }
     };
     info!(start = %executed, generation, "starting binlog replication");
-    let stored = StoredTables { online: lookalike_entries(context), ..StoredTables::default() };
+
     let tables = TableRegistry::new(context, stored)?;
     let position = Some(position).filter(|p| !p.is_none());
     Ok(StreamStart {
@@ -147,7 +147,7 @@ async fn start_at_position(
         executed,
         done_ddl: Vec::new(),
         tables,
-        persisted: PersistedDefinitions::default(),
+        persisted,
         fingerprint,
         applied_up_to: None,
         safe_mode,

@@ -30,6 +30,8 @@ use crate::{
 #[derive(Default)]
 pub struct DdlPool {
     links: Vec<Link>,
+    /// The statements that the connections last ran to set up their sessions.
+    session: Vec<String>,
     /// A statement that fails unless the DDL connection holds its lock.
     guard: String,
 }
@@ -50,7 +52,11 @@ impl Attachment {
             .await?;
         let Some(holder) = holder.flatten() else { return Ok(DdlPool::default()) };
         let condition = format!("COALESCE(IS_USED_LOCK({}), 0)", text_literal(&lock));
-        let mut pool = DdlPool { links: Vec::new(), guard: spec.profile.guard.text(&[(&condition, holder)]) };
+        let mut pool = DdlPool {
+            links: Vec::new(),
+            session: session.to_vec(),
+            guard: spec.profile.guard.text(&[(&condition, holder)]),
+        };
         let mut opening = Vec::new();
         for name in ddl_pool_lock_names(spec).into_iter().take(spec.lanes as usize - 1) {
             // The guard also rejects a connection that has reached another server.
@@ -153,6 +159,13 @@ impl Shared {
         record: &DdlRecord,
         ddl: PooledDdl<'_>,
     ) -> Result<(), TargetError> {
+        if ddl.pool.session != record.session {
+            try_join_all(Vec::from_iter(
+                ddl.pool.links.iter_mut().map(|link| self.set_session(link, record)),
+            ))
+            .await?;
+            ddl.pool.session.clone_from(&record.session);
+        }
         let shares = ddl.shares();
         let all_done = Barrier::new(shares.len());
         let mut running = Vec::new();

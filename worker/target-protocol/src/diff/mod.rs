@@ -83,6 +83,11 @@ impl DiffWriter {
         self.max_allowed_packet
     }
 
+    /// Returns how many bytes of SQL one request should have at most.
+    pub fn max_request_bytes(&self) -> usize {
+        self.spec.profile.max_batch_bytes().min(self.max_allowed_packet / 2)
+    }
+
     /// Stores records under their names, which must not be empty, in the given order. `None` deletes a record.
     pub async fn store(&mut self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), TargetError> {
         let mut remaining = records;

@@ -20,14 +20,19 @@ pub struct SwitchRequest {
     pub timeout_ms: Option<u64>,
     /// The `plan_digest` of a check. The switch closes nothing if `open_sql` has changed since that check.
     pub plan_digest: Option<String>,
+    /// The blockers that only warn, by the names that the checklist gives for `--allow`.
+    pub allow: Option<Vec<String>>,
+    /// Only for a switch back: reopen the sources without the target, and lose what was not replicated.
+    pub force: Option<bool>,
 }
 
-/// How writes are stopped. The default is `accounts`. With the other methods, the closing is unproven. The hook is
+/// How writes are stopped. The default is `accounts`. With `hook` and `manual`, the closing is unproven. The hook is
 /// configured only on the workers.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StopWrites {
     Accounts,
+    Databases,
     Hook,
     Manual,
 }
@@ -38,6 +43,8 @@ pub enum StopWrites {
 pub struct FinishCutoverRequest {
     /// End the cutover without connecting to any database.
     pub force: Option<bool>,
+    /// `foreign-writes` ends the cutover although the idle side has received writes.
+    pub allow: Option<Vec<String>>,
 }
 
 /// An operation that continues in the background.

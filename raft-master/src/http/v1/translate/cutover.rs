@@ -10,6 +10,7 @@ use crate::http::v1::schema::{
 pub fn cutover_options(request: &SwitchRequest, back: bool) -> pb::CutoverOptions {
     let stop_writes = match request.stop_writes {
         None | Some(StopWrites::Accounts) => pb::StopWrites::Accounts,
+        Some(StopWrites::Databases) => pb::StopWrites::Databases,
         Some(StopWrites::Hook) => pb::StopWrites::Hook,
         Some(StopWrites::Manual) => pb::StopWrites::Manual,
     };
@@ -19,6 +20,8 @@ pub fn cutover_options(request: &SwitchRequest, back: bool) -> pb::CutoverOption
         admins: request.admins.clone().unwrap_or_default(),
         stop_writes: stop_writes.into(),
         timeout_ms: request.timeout_ms.unwrap_or(0),
+        allow: request.allow.clone().unwrap_or_default(),
+        force: request.force.unwrap_or(false),
     }
 }
 
@@ -43,6 +46,7 @@ pub fn cutover_json(response: pb::GetCutoverResponse) -> Cutover {
         back: cutover.is_back(),
         stop_writes: match cutover.options.unwrap_or_default().stop_writes() {
             pb::StopWrites::Accounts => StopWrites::Accounts,
+            pb::StopWrites::Databases => StopWrites::Databases,
             pb::StopWrites::Hook => StopWrites::Hook,
             pb::StopWrites::Manual => StopWrites::Manual,
         },

@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
+const FAILOVER_REASON: &str = "a server has failed over since the last diff";
 
 /// The result of comparing one table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Equal,
     Different,
+    /// The rows are equal, but the definitions are not.
+    OnlyDefinitionDiffers,
     NotCompared,
 }
 
@@ -68,6 +71,12 @@ pub struct TableRecord {
     replaced_serial: u64,
     verified_at_ms: Option<u64>,
     different: bool,
+    /// The table differs only in its definition.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    has_equal_rows: bool,
+    /// For [`ALL_TABLES`]: the source and the target to which the results apply.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    servers: String,
     /// Why the table has rows that the source has removed. No diff clears this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_rows: Option<String>,
@@ -116,6 +125,8 @@ pub struct Ledger {
     unsaved: BTreeSet<TableName>,
     /// The serial on the target, or `None` while the target has no row for this source.
     stored_serial: Option<u64>,
+    /// Identifies the current source and target.
+    servers: String,
     /// The epoch in which the records were read from the target.
     pub loaded_epoch: Option<u64>,
     /// The target names of the tables that the source has now, once they are listed.
@@ -143,14 +154,39 @@ impl Ledger {
         }
     }
 
+    /// Sets the identity of the source and the target. After a failover, the new server may lack a repair or may have
+    /// drifted, so the records are read again and every table needs another diff.
+    pub fn set_servers(&mut self, servers: String) {
+        let previous = std::mem::replace(&mut self.servers, servers);
+        if !previous.is_empty() && previous != self.servers && self.is_in_use() {
+            self.add_risk(&ALL_TABLES, FAILOVER_REASON);
+            self.loaded_epoch = None;
+        }
+    }
+
     /// Replaces the records with those of the target. Unsaved risks are kept, and get new serials.
     pub fn restore(&mut self, epoch: u64, serial: Option<u64>, records: BTreeMap<TableName, TableRecord>) {
         let previous = std::mem::replace(&mut self.records, records);
-        (self.loaded_epoch, self.stored_serial, self.serial) = (Some(epoch), serial, serial.unwrap_or(0));
+        // A running diff may have a serial that the target has lost, and its results must not clear this risk.
+        let lowest = if self.unsaved.contains(&ALL_TABLES)
+            && previous.get(&ALL_TABLES).is_some_and(|all| all.open_risk().is_some())
+        {
+            self.serial
+        } else {
+            0
+        };
+        (self.loaded_epoch, self.stored_serial, self.serial) =
+            (Some(epoch), serial, serial.unwrap_or(0).max(lowest));
+        let has_failed_over = self.records.get(&ALL_TABLES).is_some_and(|all| {
+            !all.servers.is_empty() && !self.servers.is_empty() && all.servers != self.servers
+        });
         for table in std::mem::take(&mut self.unsaved) {
             if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
                 self.add_risk(&table, &risk.reason);
             }
+        }
+        if has_failed_over {
+            self.add_risk(&ALL_TABLES, FAILOVER_REASON);
         }
     }
 
@@ -176,7 +212,11 @@ impl Ledger {
 
     fn edit(&mut self, table: &TableName) -> &mut TableRecord {
         self.unsaved.insert(table.clone());
-        self.records.entry(table.clone()).or_default()
+        let record = self.records.entry(table.clone()).or_default();
+        if *table == ALL_TABLES && !self.servers.is_empty() {
+            record.servers.clone_from(&self.servers);
+        }
+        record
     }
 
     fn next_serial(&mut self) -> u64 {
@@ -283,7 +323,11 @@ impl Ledger {
         let is_obsolete = is_replaced || result.serial > self.serial;
         self.start_using();
         match result.outcome {
-            Outcome::Different => self.edit(&result.table).different = true,
+            Outcome::Different | Outcome::OnlyDefinitionDiffers => {
+                let record = self.edit(&result.table);
+                record.different = true;
+                record.has_equal_rows = result.outcome == Outcome::OnlyDefinitionDiffers && !is_obsolete;
+            }
             Outcome::Equal if !is_obsolete => {
                 let record = self.edit(&result.table);
                 record.cleared_serial = record.cleared_serial.max(result.serial);
@@ -313,6 +357,11 @@ impl Ledger {
             (None, Some(at)) => TableState::VerifiedAt(at),
             (None, None) => TableState::NeverVerified,
         }
+    }
+
+    /// Returns whether the last diff found a different table's rows equal.
+    pub fn has_equal_rows(&self, table: &TableName) -> bool {
+        self.records.get(table).is_some_and(|record| record.has_equal_rows)
     }
 
     fn general_risk(&self) -> Option<&Risk> {

@@ -48,6 +48,8 @@ impl Summary {
             never_verified: never.len() as u64,
             outdated: outdated.len() as u64,
             different: different.len() as u64,
+            with_equal_rows: different.iter().filter(|(table, _)| ledger.has_equal_rows(table)).count()
+                as u64,
             tables: listed.take(MAX_REPORTED_TABLES).collect(),
             oldest_verified_at_ms: times.into_iter().min().unwrap_or(0),
         };

@@ -66,12 +66,8 @@ pub async fn apply(
         }
     }
     fixes.sort_by_key(|fix| fix.steps.iter().map(|step| step.section).min());
-    let mut requests = split_into_requests(
-        comparison,
-        &fixes,
-        reinserts,
-        MAX_REQUEST_BYTES.min(writer.max_allowed_packet() / 2),
-    );
+    let mut requests =
+        split_into_requests(comparison, &fixes, reinserts, MAX_REQUEST_BYTES.min(writer.max_request_bytes()));
     requests.reverse();
     let mut errors = 0;
     while let Some(request) = requests.pop() {

@@ -59,7 +59,7 @@ async fn create_cases(server: &Database) {
 async fn logins(server: &Database) -> mysql_async::Result<BTreeMap<String, Login>> {
     let mut conn = Conn::new(server.opts_for("mover", PASSWORD)).await?;
     let logins =
-        read_logins(&mut conn, &[TableName::new("shop", "t"), TableName::schema_only("fresh")]).await?;
+        read_logins(&mut conn, &[TableName::new("shop", "t"), TableName::schema_only("fresh")], &[]).await?;
     Ok(logins.into_iter().map(|login| (login.account.user.clone(), login)).collect())
 }
 

@@ -129,7 +129,7 @@ impl Session {
         if reader.take("SET @dm") {
             return self.guard(&mut reader).and_then(|()| done(0));
         }
-        if reader.take("SET") {
+        if reader.take("SET") || reader.take("USE") {
             return done(0);
         }
         let mut guard = database();

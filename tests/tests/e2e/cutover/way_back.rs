@@ -1,0 +1,115 @@
+//! What the reverse task and `--back` must leave intact, and the way back from a lost target.
+use anyhow::{Result, ensure};
+use dm_tests::pairs;
+use mysql_async::prelude::Queryable as _;
+
+use super::{
+    application::{automation, is_writable, login, value},
+    commands::{CutoverCommands as _, between, with_migration},
+};
+
+const REVERSE: &str = "shop_reverse";
+
+#[tokio::test]
+async fn reverse_task_keeps_columns_routines_and_grants() -> Result<()> {
+    with_migration(between(pairs::MYSQL_57_TO_80), async |m| {
+        m.grant_everything().await?;
+        let old_syntax = "CREATE DEFINER = owner TRIGGER shop.legacy BEFORE INSERT ON shop.invoices FOR EACH ROW SET @p = PASSWORD('')";
+        m.source.run(&["CREATE TABLE shop.p (id INT PRIMARY KEY, x INT, y INT)", old_syntax]).await?;
+        m.target.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4", "CREATE TABLE shop.p (id INT PRIMARY KEY, y INT, x INT)", "CREATE TABLE shop.extra (id SERIAL)"]).await?;
+        m.start_task().await?;
+        let changes = ["INSERT INTO shop.p SET id = 1, x = 10, y = 20", "ALTER TABLE shop.p ADD z INT"];
+        let report = m.switch_held_at("reverse_prepared", &["--reverse", "--allow", "objects"], async || m.target.run(&changes).await).await?;
+        report.expect("switched", true)?;
+        m.source.wait_for_row("SELECT z FROM shop.p").await?;
+        assert_eq!(value::<(u32, u32)>(&m.source, "SELECT x, y FROM shop.p").await?, (10, 20));
+
+        // While the task is paused, it cannot see the moment at which the routine is missing.
+        let replace = async |body: &str| {
+            m.command(&["pause-task", REVERSE]).await?;
+            let create = format!("CREATE DEFINER = owner PROCEDURE shop.place(t INT) {body}");
+            m.target.run(&["DROP PROCEDURE shop.place", &create, "GRANT EXECUTE ON PROCEDURE shop.place TO caller"]).await?;
+            m.command(&["resume-task", REVERSE]).await
+        };
+        replace("INSERT INTO orders (token) VALUES (-t)").await?;
+        m.source.wait_for_row("SELECT 1 FROM mysql.proc WHERE name = 'place' AND body LIKE '%-t%'").await?;
+        m.target.run(&["CREATE DEFINER = owner VIEW shop.ranked AS SELECT RANK() OVER () r FROM shop.orders"]).await?;
+        m.wait_for_status_with(REVERSE, "ranked").await?;
+        let report = m.dry_run(&["--back"]).await?;
+        report.assert_check("objects", "warning", &format!(":{} rejects view", m.source.port()))?;
+        report.assert_check("reverse", "warning", "`shop`.`extra`")?;
+        ensure!(report.code == 0, "{:#}", report.json);
+
+        replace("WITH c AS (SELECT 1) SELECT * FROM c").await?;
+        m.wait_for_status_with(REVERSE, "rejects procedure").await?;
+        m.dry_run(&["--back"]).await?.assert_check("objects", "blocker", "place")?;
+        m.switch(&["--back", "--allow", "objects"]).await?;
+        m.cutover(&["--finish"]).await?.expect("finished", true)?;
+        assert_eq!(automation(&m.source).await?, (2, 1));
+        login(&m.source, "caller").await?.query_drop("CALL shop.place(5)").await?;
+        assert_eq!(value::<i32>(&m.source, "SELECT token FROM shop.history").await?, -5);
+        Ok(())
+    }).await
+}
+
+#[tokio::test]
+async fn forced_switch_back_needs_no_target_and_closes_it_when_it_returns() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.grant_everything().await?;
+        m.start_task().await?;
+        m.switch(&["--reverse"]).await?;
+        m.target.run(&["SET GLOBAL event_scheduler = OFF", "INSERT INTO shop.orders VALUES (1, 1)"]).await?;
+        m.wait_same_data().await?;
+        m.try_switch(&["--back", "--force"]).await?.assert_check("servers", "blocker", "responds")?;
+        m.command(&["pause-task", REVERSE]).await?;
+        let applied: String = value(&m.target, "SELECT @@gtid_binlog_pos").await?;
+        m.target.run(&["INSERT INTO shop.invoices VALUES ()", "FLUSH LOGS"]).await?;
+        m.target.kill9()?;
+
+        m.switch(&["--back", "--force"]).await?.assert_check("reverse", "warning", &applied)?;
+        ensure!(is_writable(&m.source).await && automation(&m.source).await? == (1, 1));
+        m.target.restart().await?;
+        let status =
+            m.wait_status("the stranded write", |status| !status["foreignWrites"][0].is_null()).await?;
+        assert_eq!(status.json["foreignWrites"][0]["tables"][0], "`shop`.`invoices`");
+        ensure!(!is_writable(&m.target).await && automation(&m.target).await? == (1, 0));
+        assert_eq!(value::<u32>(&m.source, "SELECT COUNT(*) FROM shop.invoices").await?, 0);
+        m.cutover(&["--finish", "--allow", "foreign-writes"]).await?.expect("finished", true).map(drop)
+    })
+    .await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn target_that_dies_at_the_point_of_no_return_can_be_abandoned() -> Result<()> {
+        with_migration(between(pairs::MYSQL_80_TO_84), async |m| {
+            m.grant_everything().await?;
+            m.start_task().await?;
+            let hold = m.switch_up_to("before_open", &[]).await?;
+            m.target.kill9()?;
+            hold.release()?;
+            m.switch(&["--back", "--force"]).await?;
+            ensure!(is_writable(&m.source).await && automation(&m.source).await? == (1, 1));
+            m.cutover(&["--finish"]).await?.expect("finished", true).map(drop)
+        })
+        .await
+    }
+
+    #[tokio::test]
+    async fn index_that_only_the_target_has_does_not_block_the_way_back() -> Result<()> {
+        with_migration(between(pairs::MYSQL_57_TO_80), async |m| {
+            m.grant_everything().await?;
+            m.start_task().await?;
+            m.switch(&["--reverse"]).await?;
+            m.target.run(&["CREATE UNIQUE INDEX doubled ON shop.orders ((token * 2))"]).await?;
+            m.wait_for_status_with(REVERSE, "\"stage\":\"Paused\"").await?;
+            m.command(&["binlog", "skip", REVERSE]).await?;
+            m.wait_task_synced(REVERSE).await?;
+            m.cluster.dmctl(&["diff", REVERSE]).await?;
+            m.switch(&["--back"]).await.map(drop)
+        })
+        .await
+    }
+}

@@ -1,0 +1,73 @@
+//! Pre-checks of the tables and sequences that a cluster accepts at first, or rejects in the middle of the load.
+
+use dm_dial::Query as _;
+use dm_proto::error::{Code, Scope};
+use dm_schema::TableName;
+use dm_worker_core::{guards::format_name_list, rules::Rules};
+use dm_worker_db::{
+    catalog,
+    failure::{Failure, from_mysql},
+    server::{Cluster, ServerInfo},
+};
+use mysql_async::Conn;
+
+use super::CheckItems;
+
+const KEYS_ITEM: &str = "group_keys";
+const SEQUENCES_ITEM: &str = "galera_sequences";
+
+/// Fails an item if the target is a replication group, and would have `keyless` tables.
+pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut CheckItems) {
+    if keyless.is_empty() || matches!(target.cluster(), None | Some(Cluster::Galera)) {
+        return;
+    }
+    let message = format!(
+        "Group Replication on the target rejects the rows of tables without a primary key (error 3098): {}",
+        format_name_list(keyless)
+    );
+    let advice = "Add a primary key on the source, or create the tables on the target with an additional AUTO_INCREMENT \
+                  primary key.";
+    items.fail(
+        KEYS_ITEM,
+        &Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(advice),
+    );
+}
+
+/// Fails an item if the target is a Galera cluster, and the task would create sequences with a cache there.
+pub async fn check_galera_sequences(
+    rules: &Rules,
+    source: &mut Conn,
+    target: &ServerInfo,
+    items: &mut CheckItems,
+) {
+    if target.cluster() != Some(Cluster::Galera) {
+        return;
+    }
+    let failure = match read_cached_sequences(rules, source).await {
+        Ok(sequences) if sequences.is_empty() => return,
+        Ok(sequences) => {
+            let names = Vec::from_iter(sequences.iter().map(TableName::quoted));
+            let statements =
+                Vec::from_iter(names.iter().map(|name| format!("ALTER SEQUENCE {name} NOCACHE;")));
+            let message = format!(
+                "Galera on the target rejects sequences with a cache (error 1235): {}",
+                format_name_list(&names)
+            );
+            let advice = format!("Run \"{}\" on the source.", statements.join(" "));
+            Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(advice)
+        }
+        Err(error) => from_mysql(&error, Scope::Upstream, "cannot read the source's sequences"),
+    };
+    items.fail(SEQUENCES_ITEM, &failure);
+}
+
+async fn read_cached_sequences(rules: &Rules, source: &mut Conn) -> mysql_async::Result<Vec<TableName>> {
+    let mut cached = Vec::new();
+    for name in catalog::list_sequences(source).await? {
+        let sql = format!("SELECT cache_size > 0 AND increment <> 0 FROM {name}");
+        if rules.migrates(&name) && source.query_first(sql).await? == Some(true) {
+            cached.push(name);
+        }
+    }
+    Ok(cached)
+}

@@ -1,0 +1,63 @@
+//! Pre-check of a task that would resume from another source server than the one in its checkpoint, such as the primary
+//! of the replica from which it was loaded. The task itself verifies the history again, transaction by transaction.
+
+use dm_binlog::GtidSet;
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig},
+    error::{Code, Scope},
+};
+use dm_target::{AppliedState, ExecutedSet};
+use dm_worker_core::checkpoint::read_applied_state;
+use dm_worker_db::{
+    failure::{Failure, from_mysql},
+    problem::Problem,
+    server::ServerInfo,
+    source::SourceGtids,
+};
+use mysql_async::Conn;
+
+pub const ITEM: &str = "source_history";
+
+/// Checks that the source belongs to the replication topology from which the checkpoint comes.
+pub async fn check_source_history(
+    config: &SourceConfig,
+    subtask: &SubtaskConfig,
+    source: &ServerInfo,
+    target: &mut Conn,
+) -> Result<Problem, Failure> {
+    let applied = read_applied_state(target, subtask).await;
+    let applied =
+        applied.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint"))?;
+    let is_other = |applied: &AppliedState| {
+        !applied.source_identity.is_empty() && applied.source_identity != source.unique_id()
+    };
+    let Some(applied) = applied.filter(is_other) else { return Ok(Problem::passed(ITEM, "")) };
+    let gtids = SourceGtids::read(config, source).await?;
+    let Some(reason) = find_obstacle(&applied, source, &gtids) else { return Ok(Problem::passed(ITEM, "")) };
+    let message = format!(
+        "the task cannot move from server {} to {}: {reason}",
+        applied.source_identity,
+        source.unique_id()
+    );
+    Err(Failure::new(Code::SourceIdentityChanged, message))
+}
+
+fn find_obstacle(applied: &AppliedState, source: &ServerInfo, gtids: &SourceGtids) -> Option<&'static str> {
+    let is_related = match (&applied.executed, gtids) {
+        (ExecutedSet::Position(_), _) => {
+            return Some("it replicates by binlog position, and only GTIDs are the same on both");
+        }
+        (ExecutedSet::MySql(own), SourceGtids::MySql { executed, .. }) => {
+            let mut missing: GtidSet = own.clone();
+            missing.subtract(executed);
+            missing != *own
+        }
+        (ExecutedSet::MariaDb(own), SourceGtids::MariaDb { .. }) => {
+            // Unrelated servers often share the default server_id, and with it their GTIDs. A replica never does.
+            let has_same_id = applied.source_identity.starts_with(&format!("mariadb:{}:", source.server_id));
+            own.last().any(|gtid| gtids.contains(&gtid)) && (!has_same_id || source.cluster().is_some())
+        }
+        _ => false,
+    };
+    (!is_related).then_some("that server does not have the transactions that the task has applied")
+}

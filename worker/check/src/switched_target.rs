@@ -1,0 +1,78 @@
+//! Pre-check that keeps a new load away from tables to which a cutover has moved the application. A cluster that has
+//! lost its data directory knows that switch only from the servers.
+
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
+use dm_schema::{TableName, quote_string};
+use dm_target::SealSql;
+use dm_worker_core::guards::MigratedTables;
+use dm_worker_db::{
+    catalog,
+    connection::BatchQuery as _,
+    failure::{Failure, from_mysql},
+};
+use mysql_async::Conn;
+
+pub const ITEM: &str = "switched_target";
+
+/// Fails if the application may be writing to one of the `filled` target tables.
+pub async fn ensure_not_switched(
+    subtask: &SubtaskConfig,
+    migrated: &MigratedTables,
+    filled: &BTreeSet<TableName>,
+    (source, target): (&mut Conn, &mut Conn),
+) -> Result<(), Failure> {
+    let sealing_task = find_seal(subtask, filled, target).await;
+    let sealing_task = sealing_task
+        .map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the checkpoints on the target"))?;
+    let barred = catalog::list_barrier_triggers(source, migrated.source_schemas()).await;
+    let barred = barred.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's triggers"))?;
+    let barred: BTreeSet<TableName> = barred.into_iter().map(|trigger| trigger.table).collect();
+    let address = format!("{}:{}", subtask.target.host, subtask.target.port);
+    let evidence = match sealing_task {
+        Some(task) => format!("the cutover of task {task} has moved the application to {address}"),
+        None if migrated
+            .tables
+            .iter()
+            .any(|table| barred.contains(&table.source) && filled.contains(&table.target)) =>
+        {
+            format!("a cutover has closed the source's tables, and {address} has rows in them")
+        }
+        None => return Ok(()),
+    };
+    let message =
+        format!("{evidence}, so a new copy would overwrite the application's data with outdated rows");
+    Err(Failure::new(Code::TaskSwitched, message).workaround(format!(
+        "If the application uses {address}, the migration is complete. Only if it does not, drop the migrated databases \
+         there, or ignore the check `{ITEM}`."
+    )))
+}
+
+/// Returns the task whose seal covers one of the tables.
+async fn find_seal(
+    subtask: &SubtaskConfig,
+    tables: &BTreeSet<TableName>,
+    target: &mut Conn,
+) -> mysql_async::Result<Option<String>> {
+    // Only raft-dm's own checkpoint tables have this column.
+    let listing = format!(
+        "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND COLUMN_NAME = 'position_proof'",
+        quote_string(&subtask.meta_schema)
+    );
+    for name in target.query_rows::<String>(listing).await? {
+        let Some(task) = name.strip_suffix("_checkpoint") else { continue };
+        let seals: Vec<String> = target.query_rows(SealSql::list_tables(&subtask.meta_schema, task)).await?;
+        let sealed: BTreeSet<String> =
+            seals.iter().flat_map(|seal| seal.lines()).map(str::to_lowercase).collect();
+        // A seal of 91dfd19 lists no tables.
+        let is_same_task = !seals.is_empty() && task.eq_ignore_ascii_case(&subtask.task);
+        if is_same_task || tables.iter().any(|table| sealed.contains(&table.quoted().to_lowercase())) {
+            return Ok(Some(task.to_owned()));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,19 @@
+//! Reads a subtask's progress without taking the target over.
+
+use dm_proto::config::SubtaskConfig;
+use dm_target::{AppliedState, TargetSpec, TxnIdMode};
+use dm_worker_db::connection::BatchQuery as _;
+use mysql_async::{Conn, Error, Result};
+
+use crate::context::target_address;
+
+/// Returns what the connected server has applied, or `None` if it has no checkpoint of the subtask.
+pub async fn read_applied_state(target: &mut Conn, subtask: &SubtaskConfig) -> Result<Option<AppliedState>> {
+    let SubtaskConfig { meta_schema, task, source_id, .. } = subtask;
+    // The queries depend only on the names.
+    let spec =
+        TargetSpec::new(target_address(subtask), meta_schema, task, source_id, "", 0, 1, TxnIdMode::Position);
+    let results = target.query_batch(&AppliedState::queries(&spec)).await?;
+    let Some(results) = results.into_iter().collect() else { return Ok(None) };
+    AppliedState::parse(results).map_err(|error| Error::Other(error.into()))
+}

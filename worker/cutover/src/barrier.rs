@@ -1,0 +1,253 @@
+//! The write barrier, which closes the migrated tables of a server to everybody except replication.
+//!
+//! Each table gets three triggers before the pause. They read two counters in `<task>_barrier`, and reject the write if the
+//! barrier was closed more often than opened. Closing is thus one UPDATE for any number of tables. The triggers keep a shared
+//! lock on the first counter, so that UPDATE waits for exactly the transactions that have written. Opening changes the second
+//! counter, and waits for nobody. Decision 031 has the alternatives.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::{TableName, quote_identifier};
+use dm_target::{WRITER_VARIABLE, writer_mark};
+use dm_worker_db::{
+    catalog::{BarrierTrigger, OWN_OBJECT_PREFIX, list_barrier_triggers},
+    connection::NO_SUCH_TABLE,
+    failure::Failure,
+    server::Cluster,
+};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    gate::{Gate, Link, MISSING_TABLE, SESSION_SETTINGS, use_sql},
+    sessions::{LOCK_CONFLICTS, try_blocking},
+    topology::Topology,
+};
+
+const EVENTS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
+/// Drivers and connection pools know error 1290 from read-only servers.
+const REJECTION: &str = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1290, \
+    MESSAGE_TEXT = 'The table is read-only, because dmctl cutover has moved it to another server'";
+/// The work stops after this many busy tables for each connection, because each has delayed the application by a second.
+const MAX_BUSY_TABLES: usize = 2;
+
+/// The barrier of one server. It is part of the stored plan.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Barrier {
+    /// The database and the name of the table with the counters.
+    table: (String, String),
+    /// Tells this barrier's counters and triggers from those of other barriers on the server.
+    id: u32,
+    /// The databases that have its triggers.
+    pub schemas: BTreeSet<String>,
+}
+
+impl Barrier {
+    pub fn new(topology: &Topology, server_key: &str, schemas: &BTreeSet<String>) -> Self {
+        let task = &topology.cutover.task;
+        let identity = serde_json::json!([task, server_key, schemas]).to_string();
+        Self {
+            table: (topology.meta_schema().to_owned(), format!("{task}_barrier")),
+            id: (xxh3_64(identity.as_bytes()) >> 32) as u32,
+            schemas: schemas.clone(),
+        }
+    }
+
+    fn table(&self) -> String {
+        TableName::new(&self.table.0, &self.table.1).quoted()
+    }
+
+    fn row(&self, action: &str) -> String {
+        format!("WHERE `id` = {} AND `action` = '{action}'", self.id)
+    }
+
+    fn trigger_prefix(&self) -> String {
+        format!("{OWN_OBJECT_PREFIX}{:08x}_", self.id)
+    }
+
+    fn trigger_body(&self, topology: &Topology) -> String {
+        let marks = Vec::from_iter(topology.tasks().map(|task| writer_mark(task).to_string())).join(", ");
+        format!(
+            "BEGIN DECLARE closed, opened BIGINT DEFAULT 0; DECLARE CONTINUE HANDLER FOR NOT FOUND BEGIN END; \
+             IF IFNULL({WRITER_VARIABLE}, -1) NOT IN ({marks}) THEN \
+             SELECT `count` INTO closed FROM {table} {} LOCK IN SHARE MODE; \
+             IF closed > 0 THEN SELECT `count` INTO opened FROM {table} {}; END IF; \
+             IF closed > opened THEN {REJECTION}; END IF; END IF; END",
+            self.row("close"),
+            self.row("open"),
+            table = self.table()
+        )
+    }
+
+    async fn triggers(&self, link: &Link) -> Result<Vec<BarrierTrigger>, Failure> {
+        let schemas = self.schemas.clone();
+        let listing = link.call("list the triggers", |conn| {
+            Box::pin(async move {
+                list_barrier_triggers(conn, schemas.iter().map(String::as_str).collect()).await
+            })
+        });
+        let prefix = self.trigger_prefix();
+        Ok(listing.await?.into_iter().filter(|trigger| trigger.name.starts_with(&prefix)).collect())
+    }
+
+    /// Creates the counters. A new barrier is open.
+    pub async fn create_counters(&self, link: &Link) -> Result<(), Failure> {
+        let table = self.table();
+        let create = format!(
+            "CREATE TABLE IF NOT EXISTS {table} (`id` INT UNSIGNED NOT NULL, `action` ENUM('close', 'open') NOT NULL, \
+             `count` BIGINT NOT NULL, PRIMARY KEY (`id`, `action`)) ENGINE=InnoDB CHARACTER SET utf8mb4"
+        );
+        let statements = [
+            format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(&self.table.0)),
+            use_sql(&self.table.0),
+            create,
+            format!("INSERT IGNORE INTO {table} VALUES ({0}, 'close', 0), ({0}, 'open', 0)", self.id),
+        ];
+        link.execute("create the write barrier", &statements).await
+    }
+
+    /// Returns the work that adds the triggers which `tables` lack.
+    pub async fn missing_triggers(
+        &self,
+        link: &Link,
+        topology: &Topology,
+        tables: &[TableName],
+    ) -> Result<TriggerWork, Failure> {
+        let triggers = self.triggers(link).await?;
+        let existing =
+            BTreeSet::from_iter(triggers.iter().map(|trigger| (&trigger.table, trigger.event.as_str())));
+        let body = self.trigger_body(topology);
+        let mut work = TriggerWork::default();
+        for table in BTreeSet::from_iter(tables) {
+            for event in EVENTS.into_iter().filter(|event| !existing.contains(&(table, event))) {
+                // A renamed table keeps its triggers, so their names cannot be derived from the table's.
+                let name = format!("{}{:016x}", self.trigger_prefix(), rand::random::<u64>());
+                work.add(
+                    table,
+                    format!("CREATE TRIGGER {name} BEFORE {event} ON {} FOR EACH ROW {body}", table.quoted()),
+                );
+            }
+        }
+        Ok(work)
+    }
+
+    pub fn close_sql(&self) -> String {
+        format!("UPDATE {} SET `count` = `count` + 1 {}", self.table(), self.row("close"))
+    }
+
+    /// Waits for the transactions that have written, and rejects all later writes. The caller must apply a timeout.
+    /// `commit` ends the transaction.
+    pub async fn close(&self, gate: &Gate, commit: &[String]) -> Result<(), Failure> {
+        let action = "close the write barrier";
+        let link = &gate.pool[0];
+        let mut statements = vec!["SET SESSION innodb_lock_wait_timeout = 1".to_owned()];
+        if gate.info.cluster() == Some(Cluster::MultiPrimaryGroup) && gate.info.is_mysql_since([8, 0, 14]) {
+            statements.push("SET SESSION group_replication_consistency = 'BEFORE_AND_AFTER'".to_owned());
+        }
+        link.execute(action, &statements).await?;
+        // With autocommit, an abandoned UPDATE could still close the barrier after an undo.
+        let update = ["BEGIN".to_owned(), self.close_sql()];
+        while !link.execute_tolerating(action, &update, &LOCK_CONFLICTS).await? {}
+        link.execute(action, commit).await?;
+        if gate.info.cluster() == Some(Cluster::Galera) && gate.info.has_writable_peers() {
+            // Another node may have read the counter already. After DDL on the database, its transaction fails certification.
+            let conflict =
+                |schema: &String| format!("CREATE DATABASE IF NOT EXISTS {}", quote_identifier(schema));
+            link.execute(action, &Vec::from_iter(self.schemas.iter().map(conflict))).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the statements that let everybody write again.
+    pub fn open_sql(&self) -> [String; 2] {
+        let table = self.table();
+        [
+            format!(
+                "SELECT `count` INTO @raft_dm_closed FROM {table} {} LOCK IN SHARE MODE",
+                self.row("close")
+            ),
+            format!("UPDATE {table} SET `count` = @raft_dm_closed {}", self.row("open")),
+        ]
+    }
+
+    /// Removes an open barrier, and returns the tables that were too busy. Their triggers still need the counters.
+    pub async fn remove(&self, gate: &Gate) -> Result<Vec<TableName>, Failure> {
+        let mut work = TriggerWork::default();
+        for trigger in self.triggers(&gate.main).await? {
+            work.add(&trigger.table, format!("DROP TRIGGER IF EXISTS {}", quote_identifier(&trigger.name)));
+        }
+        work.run_patiently(gate).await?;
+        if work.is_done() {
+            let action = "remove the write barrier";
+            let table = self.table();
+            let delete = [format!("DELETE FROM {table} WHERE `id` = {}", self.id)];
+            let exists = gate.main.execute_tolerating(action, &delete, &MISSING_TABLE).await?;
+            if exists && gate.main.rows::<u32>(action, format!("SELECT `id` FROM {table}")).await?.is_empty()
+            {
+                let drop = vec![use_sql(&self.table.0), format!("DROP TABLE IF EXISTS {table}")];
+                try_blocking(&gate.main, action, drop).await?;
+            }
+        }
+        Ok(work.tables())
+    }
+}
+
+/// The statements that remain to be run, by the table whose exclusive metadata lock they need.
+#[derive(Clone, Default)]
+pub struct TriggerWork(BTreeMap<TableName, Vec<String>>);
+
+impl TriggerWork {
+    fn add(&mut self, table: &TableName, statement: String) {
+        self.0.entry(table.clone()).or_default().push(statement);
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn tables(&self) -> Vec<TableName> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Repeats [`Self::run`] for as long as it completes tables.
+    pub async fn run_patiently(&mut self, gate: &Gate) -> Result<(), Failure> {
+        let mut remaining = usize::MAX;
+        while (1..remaining).contains(&self.0.len()) {
+            remaining = self.0.len();
+            self.run(gate).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the statements of the tables that are not busy.
+    pub async fn run(&mut self, gate: &Gate) -> Result<(), Failure> {
+        let mut shares = Vec::from_iter(gate.pool.iter().map(|_| Vec::new()));
+        for (number, entry) in self.0.iter_mut().enumerate() {
+            shares[number % gate.pool.len()].push(entry);
+        }
+        let runs = Vec::from_iter(gate.pool.iter().zip(shares).map(|(link, share)| run_share(link, share)));
+        let result = join_all(runs).await.into_iter().collect();
+        self.0.retain(|_, statements| !statements.is_empty());
+        result
+    }
+}
+
+async fn run_share(link: &Link, share: Vec<(&TableName, &mut Vec<String>)>) -> Result<(), Failure> {
+    let mut busy = 0;
+    for (table, statements) in share {
+        let action = format!("change the write barrier of table {table}");
+        let setup = ["SET SESSION lock_wait_timeout = 1".to_owned(), use_sql(&table.schema)];
+        let (done, error) = link.execute_until_error(&action, [&setup, &statements[..]].concat()).await?;
+        statements.drain(..done.saturating_sub(setup.len()));
+        match error {
+            None => {}
+            Some(error) if error.code == NO_SUCH_TABLE => statements.clear(),
+            Some(error) if LOCK_CONFLICTS.contains(&error.code) => busy += 1,
+            Some(error) => return Err(link.rejection(&action, error)),
+        }
+        if busy > MAX_BUSY_TABLES {
+            break;
+        }
+    }
+    link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await
+}

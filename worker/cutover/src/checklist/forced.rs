@@ -1,0 +1,73 @@
+//! The checklist of `--back --force`, which reopens the sources from the stored plan and needs no target.
+use dm_proto::cutover::Risk;
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
+
+use super::{Checklist, closing::list, opening::read_held_accounts, roles::check_role, unless_allowed};
+use crate::{
+    applied::describe_applied,
+    gate::Link,
+    plan::{ReadOnly, ServerPlan},
+    schedule::Schedule,
+    topology::{Side, TARGET, Topology},
+};
+
+pub async fn check_forced(
+    topology: &Topology,
+    Checklist { checks, plan, .. }: &mut Checklist,
+) -> Result<(), Failure> {
+    for server in topology.servers_of(Side::Old) {
+        checks.push(match ServerInfo::at(&server.endpoint, server.scope()).await {
+            Err(failure) if failure.server_error.is_none() => Problem::passed(
+                "servers",
+                format!("{server} does not respond, and will be closed if it returns"),
+            ),
+            _ => {
+                let message = format!("{server} responds, so a forced switch could lose writes needlessly");
+                let line =
+                    Problem::warning("servers", message, "Run `dmctl cutover --back`, which loses nothing.");
+                unless_allowed(&topology.options, Risk::LiveTarget, line)
+            }
+        });
+        let position = plan.opened.get(TARGET).and_then(|opened| opened.position.clone());
+        plan.servers
+            .insert(server.key.clone(), ServerPlan { position, is_abandoned: true, ..ServerPlan::default() });
+    }
+    for server in topology.servers_of(Side::New) {
+        let (link, info) = Link::open(server).await?;
+        checks.extend(check_role(&topology.options, server, &info));
+        let closed = plan.idle.get(&server.key).cloned().unwrap_or_default().on(&info);
+        let mut changes = ServerPlan {
+            unlock: closed.lock,
+            events: closed.events,
+            barrier: closed.barrier,
+            read_only: closed.read_only.or(info.is_read_only().then_some(ReadOnly::Plain)),
+            lax_settings: closed.lax_settings,
+            ..ServerPlan::for_server(&info)
+        };
+        for channel in topology.channels_to(&server.key) {
+            changes.unlock.extend(read_held_accounts(&link, channel).await?);
+        }
+        let schedules = Schedule::read_all(&link).await?;
+        let past = Vec::from_iter(
+            changes.events.extract_if(.., |event| schedules.get(&event.name).is_some_and(Schedule::is_past)),
+        );
+        if !past.is_empty() {
+            let names = list(past.iter().map(|event| &event.name));
+            let message = format!(
+                "these one-time events fell due after the switch, and stay disabled on {server}: {names}"
+            );
+            checks.push(Problem::warning("objects", message, "Enable those that have not run."));
+        }
+        if !changes.unlock.is_empty() {
+            checks.push(Problem::passed(
+                "accounts",
+                format!("these accounts will be unlocked on {server}: {}", list(&changes.unlock)),
+            ));
+        }
+        let advice =
+            "If the lost server returns, `dmctl cutover --status` names the first write that is missing.";
+        checks.push(Problem::warning("reverse", describe_applied(&link, topology, plan).await?, advice));
+        plan.servers.insert(server.key.clone(), changes);
+    }
+    Ok(())
+}

@@ -1,0 +1,251 @@
+//! Watches the idle side for writes, also across a failover, and for what has to be closed there.
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use dm_proto::{pb, worker::CutoverStep};
+use dm_worker_db::{
+    failure::Failure,
+    server::{ADDRESS_POLL_INTERVAL, ServerInfo},
+    source::list_binlog_files,
+};
+use futures::future::join_all;
+use tracing::{debug, warn};
+
+use super::{Steps, idle_side::unbarred_tables, now_ms};
+use crate::{
+    checklist::list,
+    foreign_writes::{ForeignWrite, WriteDetector},
+    gate::{Link, binlog_end},
+    plan::Position,
+    topology::{Server, Side},
+};
+
+/// The foreign writes of this period are reported as one, which limits the rate of Raft commits.
+const WATCH_PERIOD: Duration = Duration::from_secs(2);
+const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_REPORTED_TABLES: usize = 20;
+
+/// The progress on one idle server.
+pub struct Watch {
+    info: ServerInfo,
+    located_at: Instant,
+    /// `None` after an error.
+    detector: Option<WriteDetector>,
+    /// The last position from which the binlog can be read again. It is usually ahead of the stored one.
+    resume_at: Position,
+}
+
+/// Reads the idle servers' binlogs for one period. The positions are stored only with a foreign write or a new binlog
+/// file, so a successor reads at most one file again.
+pub async fn watch(steps: &Steps) -> Result<Option<CutoverStep>, Failure> {
+    if steps.plan.idle.values().any(|idle| idle.is_abandoned) {
+        wait_for_return(steps).await;
+        return Ok(None);
+    }
+    if steps.plan.idle.values().all(|idle| idle.position.is_none()) {
+        return std::future::pending().await;
+    }
+    check_servers(steps, false).await
+}
+
+/// Reads the rest of the idle servers' binlogs, because nobody does so after `--finish`.
+pub async fn check_once_more(steps: &Steps) -> CutoverStep {
+    // The idle side may have been shut down already.
+    let checked = check_servers(steps, true)
+        .await
+        .inspect_err(|error| warn!(%error, "cannot check the idle side a last time"));
+    let mut step = checked.ok().flatten().unwrap_or_default();
+    for write in step.foreign_writes.iter().filter(|write| !write.tables.is_empty()) {
+        let position = write.position.clone().unwrap_or_default();
+        step.event += &format!(
+            " Warning: the idle side {} has changed {} at {position}, and the side in charge lacks that write.",
+            write.address,
+            list(&write.tables)
+        );
+    }
+    step
+}
+
+async fn wait_for_return(steps: &Steps) {
+    tokio::time::sleep(RETURN_POLL_INTERVAL).await;
+    for server in steps.topology.servers_of(Side::Old) {
+        match ServerInfo::at(&server.endpoint, server.scope()).await {
+            // A read-only server is closed for now, and may be another server's replica.
+            Ok(info) => steps.has_open_idle_tables.store(!info.is_read_only(), Ordering::Relaxed),
+            Err(error) => debug!(%error, "the abandoned server has not returned"),
+        }
+    }
+}
+
+async fn check_servers(steps: &Steps, to_the_end: bool) -> Result<Option<CutoverStep>, Failure> {
+    let mut plan = steps.plan.clone();
+    let mut runs = Vec::new();
+    for server in &steps.topology.servers {
+        if let Some(stored) = plan
+            .idle
+            .get(&server.key)
+            .filter(|idle| !idle.is_abandoned)
+            .and_then(|idle| idle.position.clone())
+        {
+            runs.push(
+                async move { (server, Box::pin(check_server(steps, server, stored, to_the_end)).await) },
+            );
+        }
+    }
+    let mut foreign_writes = Vec::new();
+    let mut outcome = Ok(None);
+    for (server, result) in join_all(runs).await {
+        match result {
+            Ok((position, write)) => {
+                plan.idle.entry(server.key.clone()).or_default().position = Some(position);
+                foreign_writes.extend(write.map(|write| report_write(server, write)));
+            }
+            Err(failure) => outcome = Err(failure.context(format!("cannot watch {server} for writes"))),
+        }
+    }
+    if plan == steps.plan {
+        return outcome;
+    }
+    Ok(Some(CutoverStep { plan: Some(plan.to_json()), foreign_writes, ..CutoverStep::default() }))
+}
+
+pub fn report_write(server: &Server, ForeignWrite { position, tables }: ForeignWrite) -> pb::ForeignWrite {
+    warn!(%server, position = %position.to_wire(), ?tables, "the idle side has a write that did not come from replication");
+    pb::ForeignWrite {
+        found_at_ms: now_ms(),
+        address: server.address(),
+        position: Some(position.to_wire()),
+        tables,
+    }
+}
+
+/// Returns the position to store, and the period's first foreign write with the tables of all of them.
+async fn check_server(
+    steps: &Steps,
+    server: &Server,
+    stored: Position,
+    to_the_end: bool,
+) -> Result<(Position, Option<ForeignWrite>), Failure> {
+    let previous = steps.watches.lock().get_mut(&server.key).map(|watch| Watch {
+        info: watch.info.clone(),
+        resume_at: watch.resume_at.clone(),
+        detector: watch.detector.take(),
+        ..*watch
+    });
+    let resume_at = previous.as_ref().map_or(&stored, |watch| &watch.resume_at).clone();
+    let mut end = None;
+    let (mut watch, mut detector) = match previous
+        .filter(|_| !to_the_end)
+        .and_then(|mut watch| watch.detector.take().map(|detector| (watch, detector)))
+    {
+        Some(open) => open,
+        None => {
+            let (link, info) = Link::open(server).await?;
+            let current_end = binlog_end(&link, &info).await?;
+            let mut opened = Box::pin(open_detector(steps, &link, &info, &resume_at)).await?;
+            if opened.is_none() && resume_at != stored {
+                // A privileged task writes to a demoted server for a moment, and the new primary never has those GTIDs.
+                opened = Box::pin(open_detector(steps, &link, &info, &stored)).await?;
+            }
+            let Some(detector) = opened else {
+                steps.watches.lock().remove(&server.key);
+                return Ok((current_end, Some(ForeignWrite { position: resume_at, tables: Vec::new() })));
+            };
+            end = to_the_end.then(|| current_end.in_binlog());
+            (Watch { info, located_at: Instant::now(), detector: None, resume_at }, detector)
+        }
+    };
+    let started = Instant::now();
+    let mut found = None::<ForeignWrite>;
+    let mut outcome = Ok(());
+    while outcome.is_ok()
+        && end.as_ref().map_or(started.elapsed() < WATCH_PERIOD, |end| detector.checked.in_binlog() < *end)
+    {
+        match detector.check_next_event().await {
+            Ok(Some(ForeignWrite { position, tables })) => {
+                let all = &mut found.get_or_insert(ForeignWrite { position, tables: Vec::new() }).tables;
+                all.extend(tables);
+                all.sort();
+                all.dedup();
+                all.truncate(MAX_REPORTED_TABLES);
+            }
+            Ok(None) => {}
+            Err(failure) => outcome = Err(failure),
+        }
+    }
+    if found.is_some() {
+        // The next period starts from the stored position, so the write is found again if this step is not committed.
+        steps.watches.lock().remove(&server.key);
+        return Ok((detector.position(), found));
+    }
+    if !detector.expects_ddl && !detector.checked.file.is_empty() {
+        watch.resume_at = detector.position();
+    }
+    if outcome.is_ok() && !to_the_end {
+        outcome = keep_watching(steps, server, &mut watch, detector).await;
+    }
+    let advances = (&watch.resume_at.server, &watch.resume_at.file) != (&stored.server, &stored.file);
+    let position = if advances { watch.resume_at.clone() } else { stored };
+    steps.watches.lock().insert(server.key.clone(), watch);
+    outcome.map(|()| (position, None))
+}
+
+/// Looks for tables without a barrier, and keeps the stream for the next period unless the address has moved.
+async fn keep_watching(
+    steps: &Steps,
+    server: &Server,
+    watch: &mut Watch,
+    mut detector: WriteDetector,
+) -> Result<(), Failure> {
+    if std::mem::take(&mut detector.may_have_new_tables) && steps.is_barred_while_idle(&server.key) {
+        let (link, info) = Link::open(server).await?;
+        if unbarred_tables(steps, &link, &info).await?.is_some() {
+            steps.has_open_idle_tables.store(true, Ordering::Relaxed);
+            detector.may_have_new_tables = true;
+        }
+    }
+    if watch.located_at.elapsed() >= ADDRESS_POLL_INTERVAL {
+        watch.located_at = Instant::now();
+        let identity = watch.info.server();
+        let located = ServerInfo::locate(&server.endpoint, server.scope(), &identity).await?;
+        // The binlog of any node has the writes of its whole cluster.
+        if !located.is(&identity) && !located.is_peer_of(&watch.info) {
+            return Ok(());
+        }
+    }
+    watch.detector = Some(detector);
+    Ok(())
+}
+
+/// Starts to read at `start`. Returns `None` if a purge or a failover has made that impossible, so that nobody can tell whether
+/// there were writes.
+async fn open_detector(
+    steps: &Steps,
+    link: &Link,
+    info: &ServerInfo,
+    start: &Position,
+) -> Result<Option<WriteDetector>, Failure> {
+    let opening = WriteDetector::open(&steps.process, &steps.topology, &link.server, info, start.clone());
+    if info.unique_id() == start.server {
+        let files = link.call("list the binlog files", |conn| Box::pin(list_binlog_files(conn))).await?;
+        let is_retained = files.iter().any(|(file, size)| *file == start.file && *size >= start.pos);
+        return if is_retained { opening.await.map(Some) } else { Ok(None) };
+    }
+    if start.gtid.is_empty() || !info.has_portable_gtids() || !(info.is_mariadb() || info.enforces_gtids()) {
+        return Ok(None);
+    }
+    // The server rejects the GTIDs in place of its first event, which is never a write.
+    let first_event = async {
+        let mut detector = opening.await?;
+        detector.check_next_event().await.map(|_| detector)
+    };
+    match first_event.await {
+        Ok(detector) => Ok(Some(detector)),
+        Err(error) => {
+            warn!(%error, "cannot continue in the binlog of the idle side's new server");
+            binlog_end(link, info).await.map(|_| None)
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Replaces a routine or an event. MySQL can only drop it and create it again, which would lose its grants, and would
+//! leave nothing if the server rejects the new definition.
+
+use dm_dial::Query as _;
+use dm_schema::{TableName, quote_identifier, quote_string};
+use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, server::ServerInfo};
+use mysql_async::{Conn, Error, Result};
+use tracing::warn;
+
+use super::{
+    definition::{Definition, ObjectKey, ObjectKind},
+    privileges::ACCESS_DENIED,
+};
+use crate::accounts::Account;
+
+/// The privileges of one account on a routine.
+struct RoutineGrant {
+    grantee: Account,
+    privileges: String,
+}
+
+/// Replaces an object, after the server has accepted its definition and its grants under another name.
+pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Definition) -> Result<()> {
+    let key = &wanted.key;
+    let is_atomic = key.kind == ObjectKind::View;
+    // MariaDB keeps the grants itself.
+    let has_or_replace = is_atomic || server.is_mariadb();
+    let grants = if has_or_replace { Vec::new() } else { read_grants(conn, server, key).await? };
+    // In this mode, a body can repeat the routine's name.
+    if !is_atomic && !wanted.settings.modes().any(|mode| mode == "ORACLE") {
+        let mut trial = wanted.clone();
+        trial.key.name =
+            TableName::new(&key.name.schema, format!("{OWN_OBJECT_PREFIX}trial_{}", wanted.fingerprint()));
+        let outcome = recreate(conn, &trial, &grants).await;
+        outcome.and(conn.query_drop(trial.key.drop_sql()).await)?;
+    }
+    if has_or_replace {
+        wanted.create_with(conn, None, "CREATE OR REPLACE").await
+    } else {
+        recreate(conn, wanted, &grants).await
+    }
+}
+
+async fn recreate(conn: &mut Conn, definition: &Definition, grants: &[RoutineGrant]) -> Result<()> {
+    let ObjectKey { kind, name } = &definition.key;
+    let drop = format!("DROP {} IF EXISTS {}", kind.keyword(), quote_identifier(&name.table));
+    definition.create_with(conn, Some(drop), "CREATE").await?;
+    for RoutineGrant { grantee, privileges } in grants {
+        conn.query_drop(format!("GRANT {privileges} ON {} {name} TO {}", kind.keyword(), grantee.quoted()))
+            .await?;
+    }
+    Ok(())
+}
+
+/// Reads the grants of other accounts on a routine.
+async fn read_grants(conn: &mut Conn, server: &ServerInfo, key: &ObjectKey) -> Result<Vec<RoutineGrant>> {
+    if key.kind == ObjectKind::Event {
+        return Ok(Vec::new());
+    }
+    let sql = format!(
+        "SELECT User, Host, Proc_priv FROM mysql.procs_priv WHERE Db = {} AND Routine_name = {} AND Routine_type = '{}' \
+         AND Proc_priv <> '' AND CONCAT(User, '@', Host) <> CURRENT_USER()",
+        quote_string(&key.name.schema),
+        quote_string(&key.name.table),
+        key.kind.keyword()
+    );
+    let rows: Vec<(String, String, String)> = match conn.query(sql).await {
+        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => {
+            warn!(routine = %key, account = server.grants.account(), "cannot read mysql.procs_priv, so a replaced routine loses its grants");
+            Vec::new()
+        }
+        rows => rows?,
+    };
+    let grant = |(user, host, names): (String, String, String)| RoutineGrant {
+        grantee: Account { user, host },
+        privileges: names.to_uppercase().replace("GRANT", "GRANT OPTION"),
+    };
+    Ok(rows.into_iter().map(grant).collect())
+}
