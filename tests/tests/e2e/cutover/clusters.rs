@@ -84,7 +84,7 @@ mod extended {
             let mut on_secondary = m.task.clone();
             on_secondary.target_port = secondary.port();
             secondary.catch_up_with(&m.target).await?;
-            let refusal = format!("{:?}", m.cluster.start_task(&on_secondary).await);
+            let file = m.cluster.write("secondary.yaml", &on_secondary.yaml())?.display().to_string(); let refusal = m.cluster.dmctl(&["check-task", &file]).await?.stdout;
             ensure!(refusal.contains("not a primary") && !refusal.contains("read_only = OFF"), "{refusal}");
 
             let fill = "INSERT INTO shop.wide (text) SELECT REPEAT('x', 10000) FROM information_schema.COLLATIONS LIMIT 100";

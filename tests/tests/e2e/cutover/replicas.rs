@@ -1,10 +1,10 @@
 //! Switches between servers that have replicas, and that fail over.
 use anyhow::{Result, ensure};
-use dm_tests::{Database, FixtureOptions, Migration, Pair, Proxy, pairs};
+use dm_tests::{Database, FixtureOptions, Migration, Pair, Proxy, pairs, wait_until};
 
 use super::{
     application::{is_writable, value},
-    commands::{CutoverCommands as _, TASK, between, with_migration},
+    commands::{CutoverCommands as _, TASK, TIMEOUT, between, with_migration},
 };
 
 const INVOICES: &str = "SELECT COUNT(*) FROM shop.invoices";
@@ -36,7 +36,8 @@ async fn follow_the_promoted_target(pair: Pair) -> Result<()> {
         let (replica, address) = replicate_target(m).await?;
         m.start_task().await?;
         m.command(&["diff", TASK]).await?;
-        m.dry_run(&[]).await?.assert_check("diff", "passed", "")?;
+        let is_verified = async || m.dry_run(&[]).await?.assert_check("diff", "passed", "").map(|()| true);
+        wait_until(TIMEOUT, "the result of the diff", is_verified).await?;
 
         let fails_over = async || {
             m.target.fail_over_to(&replica).await?;
@@ -72,7 +73,7 @@ async fn new_side_must_have_the_checkpoint_and_be_a_primary() -> Result<()> {
         let save = "CREATE TABLE dm_meta.c AS SELECT * FROM dm_meta.shop_checkpoint; CREATE TABLE dm_meta.l AS SELECT * FROM dm_meta.shop_lane";
         m.target.run(&[save]).await?;
         m.source.run(&[ADD_INVOICES]).await?;
-        let restore = ["USE dm_meta", "REPLACE shop_checkpoint SELECT * FROM c", "REPLACE shop_lane SELECT * FROM l", "DELETE FROM shop.invoices"];
+        let restore = ["USE dm_meta", "REPLACE shop_checkpoint SELECT * FROM c", "REPLACE shop_lane SELECT * FROM l", "DELETE FROM shop_syncer_checkpoint", "DELETE FROM shop.invoices"];
         let report = m.switch_held_at("drained", &[], async || m.target.run(&restore).await).await?;
         report.expect_undone("lacks the change of `shop`.`invoices`")?;
         m.wait_same_data().await?;

@@ -115,6 +115,10 @@ async fn close_only_the_migrated_tables(pair: Pair) -> Result<()> {
         m.cutover(&["--finish"]).await?.expect("finished", true)?;
         assert_eq!(automation(&m.source).await?, (1, 1));
         assert_barred(&mut production, ADD_INVOICE).await?;
+        ensure!(
+            login(&m.source, "production").await.is_err(),
+            "an account of the target has gained the source"
+        );
         Ok(login(&m.target, "production").await?.query_drop(ADD_VISIT).await?)
     })
     .await

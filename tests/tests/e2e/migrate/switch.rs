@@ -116,9 +116,16 @@ async fn copy_from_a_replica_is_switched_on_its_primary() -> Result<()> {
 
     replica.run_on_replica("STOP REPLICA").await?;
     user.source.run(&["INSERT INTO shop.orders VALUES ()"]).await?;
-    user.migrate(&["--cutover", "--yes", "--admin", "root"])?
-        .expect(0, &["without a new copy", "has switched"])
-        .await?;
+    user.migrate(&[
+        "--cutover",
+        "--yes",
+        "--admin",
+        "root",
+        "--data-dir",
+        &run.after("export DM_DATA_DIR=")?,
+    ])?
+    .expect(0, &["without a new copy", "has switched"])
+    .await?;
     user.assert_equal(&["shop"]).await
 }
 

@@ -33,6 +33,11 @@ impl StartDefinitions {
         }
     }
 
+    /// Returns whether a source with these tables has the definitions, so that a switch has started the subtask.
+    pub fn is_among(&self, tables: &[TableName]) -> bool {
+        tables.iter().any(|table| table.quoted().eq_ignore_ascii_case(&self.table.quoted()))
+    }
+
     /// Returns the statements that replace the stored definitions.
     pub fn store_sql(&self, definitions: &[(TableName, String)]) -> Vec<String> {
         let Self { table, source_id } = self;

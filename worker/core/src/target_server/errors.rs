@@ -166,8 +166,8 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }
         TargetError::Sql { code: READ_ONLY, .. } => {
-            "If the target has become a replica, set `target-database` to its primary. Otherwise run \
-             \"SET GLOBAL read_only = OFF;\" on the target."
+            "If the target is a replica or a cluster's secondary, set `target-database` to its primary. If it is the \
+             primary, find out who has set `read_only` before you turn it off."
         }
         TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
         TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,

@@ -31,10 +31,11 @@ pub async fn seal(steps: &mut Steps) -> StepResult {
     let shared = &*steps;
     let ends = shared.on_each(Side::New, |gate, plan| Box::pin(seal_server(shared, gate, plan))).await?;
     let idle =
-        shared.on_each(Side::Old, |gate, plan| Box::pin(ensure_still_closed(shared, gate, plan))).await?;
+        shared.on_each(Side::Old, |gate, plan| Box::pin(ensure_still_closed(shared, gate, plan))).await;
     let (old, new) =
         tokio::join!(ensure_primaries(shared, Side::Old, true), ensure_primaries(shared, Side::New, true));
-    old.and(new)?;
+    // A failover explains any other error.
+    let idle = old.and(new).and(idle)?;
     for (key, end) in ends {
         steps.plan.servers.entry(key).or_default().position = end;
     }

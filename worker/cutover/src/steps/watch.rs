@@ -146,7 +146,7 @@ async fn check_server(
             let current_end = binlog_end(&link, &info).await?;
             let mut opened = Box::pin(open_detector(steps, &link, &info, &resume_at)).await?;
             if opened.is_none() && resume_at != stored {
-                // A privileged task writes to a demoted server for a moment, and the new primary never has those GTIDs.
+                // A demotion is not visible on a server that the switch has made read-only.
                 opened = Box::pin(open_detector(steps, &link, &info, &stored)).await?;
             }
             let Some(detector) = opened else {
@@ -180,9 +180,7 @@ async fn check_server(
         steps.watches.lock().remove(&server.key);
         return Ok((detector.position(), found));
     }
-    if !detector.expects_ddl && !detector.checked.file.is_empty() {
-        watch.resume_at = detector.position();
-    }
+
     if outcome.is_ok() && !to_the_end {
         outcome = keep_watching(steps, server, &mut watch, detector).await;
     }
@@ -213,6 +211,11 @@ async fn keep_watching(
         // The binlog of any node has the writes of its whole cluster.
         if !located.is(&identity) && !located.is_peer_of(&watch.info) {
             return Ok(());
+        }
+        // A privileged task writes to a demoted server for a moment, and the new primary never has those GTIDs.
+        let is_demoted = steps.plan.idle.get(&server.key).is_some_and(|idle| idle.is_demoted(&located));
+        if !is_demoted && !detector.expects_ddl && !detector.checked.file.is_empty() {
+            watch.resume_at = detector.position();
         }
     }
     watch.detector = Some(detector);

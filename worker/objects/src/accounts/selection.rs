@@ -47,11 +47,13 @@ impl<'a> AccountSelector<'a> {
     }
 
     /// Returns the accounts to copy, by their names on the target. An account in `copied` stays selected for as long
-    /// as the source has it.
+    /// as the source has it. After a switch, global privileges select no account: it would be the server's own, and the
+    /// next switch would give it all databases of the other server.
     pub fn select(
         &self,
         definers: &BTreeSet<Account>,
         copied: &BTreeSet<Account>,
+        is_after_switch: bool,
     ) -> BTreeMap<Account, WantedAccount> {
         let roots = self.source.accounts.keys().filter(|account| {
             let is_definer = definers.iter().any(|definer| {
@@ -63,7 +65,7 @@ impl<'a> AccountSelector<'a> {
                 || account.is_default_administrator();
             let is_needed = match is_local {
                 true => is_definer && !self.target.accounts.contains_key(account),
-                false => is_definer || self.has_access(account),
+                false => is_definer || self.has_access(account, is_after_switch),
             };
             !account.is_system() && (is_copied || is_needed)
         });
@@ -93,7 +95,7 @@ impl<'a> AccountSelector<'a> {
     }
 
     /// Returns whether an account has any privilege on a migrated database.
-    fn has_access(&self, account: &Account) -> bool {
+    fn has_access(&self, account: &Account, by_name_only: bool) -> bool {
         let proxied = self.source.rights(account).iter().filter_map(|right| match right {
             Right::Proxy { account, .. } => Some(account),
             _ => None,
@@ -101,6 +103,7 @@ impl<'a> AccountSelector<'a> {
         let grantees = self.source.with_roles(proxied.chain([account]));
         let shared = self.source.namesakes(account).flat_map(|other| self.routed_rights(other));
         let own = grantees.into_iter().flat_map(|grantee| self.routed_rights(grantee));
+        let own = own.filter(|right| !by_name_only || right.global_name().is_none());
         own.chain(shared.filter(|right| right.global_name().is_none())).any(Right::concerns_data)
     }
 

@@ -6,7 +6,10 @@ use std::{
 
 use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_schema::quote_identifier;
-use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
+use dm_worker_core::{
+    checkpoint::{lookalikes::read_lookalikes, switch_start::StartDefinitions},
+    rules::Rules,
+};
 use dm_worker_db::{
     catalog::{list_all_tables, list_user_databases},
     connection::QueryTimeout,
@@ -84,9 +87,14 @@ impl Connections {
         let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
         let rules = Rules::new(subtask)?;
         read_lookalikes(&rules, subtask, &tables).await?;
+        let is_after_switch =
+            StartDefinitions::new(&subtask.meta_schema, &subtask.task, &source_id).is_among(&tables);
         let router = GrantRouter::new(rules, target.names, databases, tables)?;
-        let wanted = AccountSelector::new(&source, &target, &router)?
-            .select(definers, &ledger.copied_from(&source_id));
+        let wanted = AccountSelector::new(&source, &target, &router)?.select(
+            definers,
+            &ledger.copied_from(&source_id),
+            is_after_switch,
+        );
         Ok(Ok(AccountSnapshot { source_id, source, target, ledger, router, wanted }))
     }
 
