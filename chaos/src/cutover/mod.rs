@@ -240,6 +240,7 @@ impl Run {
         let cutover = self.operator.wait_settled(self.recovery_timeout).await?;
         checks::check_exit_code(output.code, &self.settled, &cutover)?;
         if cutover.id == self.settled.id {
+            println!("    refused: {}", output.json().unwrap_or_default()["msg"]);
             self.totals.refused += 1;
             return Ok(None);
         }

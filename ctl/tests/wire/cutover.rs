@@ -99,7 +99,7 @@ async fn a_dry_run_a_blocker_or_bad_input_starts_nothing() {
     assert_eq!(outcome(&cutover(&master, "--dry-run").await), json!([0, true, "none", "source"]));
     let unconfirmed = cutover(&master, "--reverse").await;
     assert!(unconfirmed.code == 1 && unconfirmed.err.contains("`dmctl cutover t1 --reverse --yes`"));
-    let invalid = "--finish --dry-run, --undo --dry-run, --back --finish, --force, --back --force, \
+    let invalid = "--finish --dry-run, --undo --dry-run, --back --finish, --force, --reverse --force, --allow all, \
                    --undo --force, --undo --finish, --timeout 0, --timeout 2h, -s s1";
     for flags in invalid.split(',') {
         assert_eq!(cutover(&master, &format!("{flags} --yes")).await.code, 1, "{flags}");

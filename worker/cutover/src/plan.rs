@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     barrier::Barrier,
     reverse_task::ReverseRules,
-    topology::{Side, Topology},
+    topology::{Server, Side, Topology},
 };
 
 /// The plan of the latest switch, and what remains of the last one that passed the point of no return.
@@ -80,6 +80,8 @@ pub struct ServerPlan {
 /// The server that the checklist has seen at an address, and the role that it has accepted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct CheckedServer {
+    identity: String,
+    /// The part of the identity that survives a restart on another host.
     instance: String,
     was_follower: bool,
     was_read_only: bool,
@@ -180,6 +182,16 @@ impl Plan {
         }
     }
 
+    /// Returns whether the address of `server` has been pointed to the other side, as a hook does with the application's name.
+    pub fn leads_to_other_side(&self, topology: &Topology, server: &Server, info: &ServerInfo) -> bool {
+        let identity = info.server().text;
+        let was_there = |server: &Server| {
+            self.server(&server.key).checked.is_some_and(|checked| checked.identity == identity)
+        };
+        !was_there(server)
+            && topology.servers.iter().any(|other| other.side != server.side && was_there(other))
+    }
+
     /// Returns the changes on the server `key`.
     pub fn server(&self, key: &str) -> ServerPlan {
         self.servers.get(key).cloned().unwrap_or_default()
@@ -187,7 +199,7 @@ impl Plan {
 
     /// Describes each server's changes for clients.
     pub fn to_wire(&self, topology: &Topology) -> Vec<pb::CutoverServer> {
-        let describe = |server: &super::topology::Server| {
+        let describe = |server: &Server| {
             let plan = self.server(&server.key);
             pb::CutoverServer {
                 source: server.key.clone(),
@@ -213,6 +225,7 @@ impl ServerPlan {
     /// Returns a plan without changes.
     pub fn for_server(info: &ServerInfo) -> Self {
         let checked = CheckedServer {
+            identity: info.server().text,
             instance: info.server().instance(),
             was_follower: info.role().is_follower(),
             was_read_only: info.is_read_only(),

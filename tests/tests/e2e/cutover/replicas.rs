@@ -121,6 +121,24 @@ mod extended {
     }
 
     #[tokio::test]
+    async fn side_in_charge_is_not_closed_through_the_idle_sides_address() -> Result<()> {
+        with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+            prepare(m).await?;
+            let address = m.put_source_behind_proxy().await?;
+            m.start_task().await?;
+            let hold = m.switch_up_to("opened", &["--reverse"]).await?;
+            address.redirect(m.target.port());
+            hold.release()?;
+            m.wait_status("the error", |status| status["error"].to_string().contains("the other side"))
+                .await?;
+            m.target.wait_for_row("SHOW TRIGGERS FROM shop").await?;
+            address.redirect(m.source.port());
+            m.wait_status("the switch", |status| status["stage"] == "switched").await.map(drop)
+        })
+        .await
+    }
+
+    #[tokio::test]
     async fn lag_includes_that_of_a_replica_source() -> Result<()> {
         with_migration(with_replicas(pairs::MARIADB_TO_MARIADB), async |m| {
             prepare(m).await?;

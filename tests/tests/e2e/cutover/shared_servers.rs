@@ -134,6 +134,16 @@ async fn without_the_privileges_for_a_barrier_no_bystander_is_locked() -> Result
     with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
         add_bystanders(&m.source, &[("app", "ALL ON crm.*"), ("crm", "ALL ON crm.*")]).await?;
         m.source.run(&["DROP TRIGGER shop.record", "GRANT SELECT ON mysql.* TO dm_source"]).await?;
+        // The privileges of a role would not apply to the barrier's triggers.
+        m.source
+            .run(&[
+                "CREATE ROLE mover",
+                "GRANT ALL ON shop.* TO mover",
+                "GRANT ALL ON dm_meta.* TO mover",
+                "GRANT mover TO dm_source",
+                "SET DEFAULT ROLE mover FOR dm_source",
+            ])
+            .await?;
         m.task.extra.clear();
         m.start_task().await?;
         m.try_switch(&[]).await?.assert_check("accounts", "blocker", "app@% (also uses `crm`")?;

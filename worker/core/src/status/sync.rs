@@ -226,6 +226,10 @@ impl SyncStats {
     /// Records the polled end of the source's binlog.
     pub fn set_end(&self, end: Arc<SourceEnd>) {
         let mut s = self.lock();
+        // A busy source is always a little ahead, so the subtask only ever reaches the end of the previous poll.
+        if s.has_reached_end() {
+            s.caught_up_at = s.caught_up_at.max(s.end.as_ref().map(|previous| previous.read_at));
+        }
         s.end = Some(end);
         if s.has_reached_end() {
             s.caught_up_at = Some(Instant::now());

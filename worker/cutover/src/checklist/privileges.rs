@@ -134,8 +134,11 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
 
 /// Returns the statements that grant what the task's account lacks for a write barrier.
 pub fn barrier_grants(topology: &Topology, survey: &Survey) -> Vec<String> {
-    let mut missing = MissingPrivileges::new(&survey.info);
-    missing.require(LogPrograms);
+    // A trigger whose definer lacks a privilege would reject the application's writes before the switch.
+    let mut missing = MissingPrivileges::new(survey.info_without_role.as_ref().unwrap_or(&survey.info));
+    if !survey.info.can(LogPrograms) {
+        missing.require(LogPrograms);
+    }
     for capability in [WriteRows, DropTables] {
         missing.require_on(capability, &TableName::schema_only(topology.meta_schema()));
     }

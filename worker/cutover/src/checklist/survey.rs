@@ -35,6 +35,8 @@ pub const NEW_TABLE: &str = "\u{1}";
 pub struct Survey {
     pub server: Server,
     pub info: ServerInfo,
+    /// The description without the privileges of a MariaDB role, which the account's triggers would not have.
+    pub info_without_role: Option<ServerInfo>,
 
     /// The task's account on this server.
     pub account: Account,
@@ -83,6 +85,7 @@ impl Survey {
         let mut survey = Self {
             server: server.clone(),
             info,
+            info_without_role: None,
 
             account: Account::parse(&account.concat()),
 
@@ -151,6 +154,13 @@ impl Survey {
     }
 
     async fn read_clients(&mut self, link: &Link, topology: &Topology) -> Result<(), Failure> {
+        if self.info.is_mariadb()
+            && link.rows::<Option<String>>("read the role", "SELECT CURRENT_ROLE()").await? != [None]
+        {
+            let (other, _) = Link::open(&self.server).await?;
+            other.execute("deactivate the role", &["SET ROLE NONE".to_owned()]).await?;
+            self.info_without_role = Some(other.call("read the settings", ServerInfo::read).await?);
+        }
         let staying = self.read_staying(link, topology).await?;
         let objects = self
             .tables

@@ -84,8 +84,9 @@ pub async fn remove(steps: &Steps, side: Side) -> Result<String, Failure> {
             Err(failure) if failure.error.is(Code::ServerMoved) => return Err(failure),
             Err(failure) => failure.message_with_cause(),
         };
-        note +=
-            &format!(" Warning: triggers named raft_dm_* remain on {server}, and can be dropped ({reason}).");
+        note += &format!(
+            " Warning: triggers named raft_dm_* may remain on {server}, and can be dropped ({reason})."
+        );
     }
     Ok(note)
 }

@@ -54,10 +54,10 @@ async fn find_demotion(steps: &Steps, gate: &Gate, plan: &ServerPlan) -> Result<
         }
         Err(error) => return Err(error),
     }
-    // The operator's own way to stop the writes may be `read_only`.
-    let is_expected = server.side == Side::Old
-        && !steps.topology.options.stop_writes().is_enforced()
-        && !current.role().is_follower();
+    // The operator or a hook may set `read_only` to stop the writes, or to protect the idle side.
+    let may_be_closed_by_hand =
+        !steps.topology.options.stop_writes().is_enforced() || steps.topology.cutover.has_switched();
+    let is_expected = server.side == Side::Old && may_be_closed_by_hand && !current.role().is_follower();
     let message = format!("{server} has become {} during the switch", current.describe_role());
     Ok((plan.is_demoted(&current) && !is_expected)
         .then(|| Failure::new(Code::ServerNotPrimary, message).scope(server.scope()).workaround(advice)))

@@ -54,6 +54,15 @@ pub async fn close_target(steps: &mut Steps) -> StepResult {
     let topology = steps.topology.clone();
     let gate = steps.gate(TARGET)?;
     let target = &gate.main.server;
+    for channel in &topology.forward {
+        if read_applied(&gate.main, channel).await?.is_none() {
+            let message = format!(
+                "{target} responds, but lacks the task's checkpoint, so it is another server and stays open"
+            );
+            return Err(Failure::new(Code::CutoverFailed, message)
+                .workaround("End the cutover with `dmctl cutover --finish`."));
+        }
+    }
     let mut sources = BTreeMap::new();
     // Without a reverse task, the target's tables are derived from those of the sources.
     if topology.reverse.is_empty() {

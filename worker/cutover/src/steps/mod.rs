@@ -21,7 +21,10 @@ use std::{
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
-use dm_proto::worker::{AssignedCutover, CutoverRecord, CutoverStep};
+use dm_proto::{
+    error::Code,
+    worker::{AssignedCutover, CutoverRecord, CutoverStep},
+};
 use dm_worker_core::context::Process;
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::Trigger;
@@ -37,7 +40,7 @@ use super::{
     plan::{Plan, ServerPlan},
     protocol::{Databases, StepResult},
     statement_counts::StatementCounts,
-    topology::{Side, Topology},
+    topology::{Server, Side, Topology},
 };
 
 /// The connections and the knowledge of one coordinator. Its maps are by server key.
@@ -169,7 +172,17 @@ impl Steps {
     }
 }
 
-fn audit_entry(server: &super::topology::Server, statements: &[String]) -> Option<String> {
+async fn take_gate(topology: &Topology, plan: &Plan, server: &Server) -> Result<Gate, Failure> {
+    let gate = Gate::take(server, &topology.cutover.task).await?;
+    if plan.leads_to_other_side(topology, server, &gate.info) {
+        let message = format!("the address of {server} leads to the other side of the migration now");
+        return Err(Failure::new(Code::CutoverFailed, message)
+            .workaround("Let the task's addresses lead to their own servers."));
+    }
+    Ok(gate)
+}
+
+fn audit_entry(server: &Server, statements: &[String]) -> Option<String> {
     (!statements.is_empty()).then(|| format!("on {server}: {}", statements.join("; ")))
 }
 
@@ -197,11 +210,13 @@ impl Databases for Steps {
     }
 
     async fn take_gates(&mut self, side: Side) -> bool {
-        let (task, mut takeovers) = (&self.topology.cutover.task, Vec::new());
+        let topology = &*self.topology;
+        let plan = &self.plan;
+        let mut takeovers = Vec::new();
         for server in self.topology.servers_of(side) {
             if !self.gates.get_mut(&server.key).is_some_and(|gate| gate.as_mut().is_ok_and(Gate::is_intact)) {
                 self.gates.remove(&server.key);
-                takeovers.push(async move { (server.key.clone(), Gate::take(server, task).await) });
+                takeovers.push(async move { (server.key.clone(), take_gate(topology, plan, server).await) });
             }
         }
         let taken = join_all(takeovers).await;

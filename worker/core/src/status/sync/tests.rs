@@ -153,3 +153,24 @@ fn skipped_transaction_leaves_no_lag() {
     stats.set_drained(true);
     assert!(stats.lag_seconds() == 0 && stats.progress().synced);
 }
+
+#[test]
+fn lag_does_not_grow_while_the_subtask_keeps_up_with_a_busy_source() {
+    let stats = SyncStats::default();
+    let at = |pos| BinlogPosition::new("b.000001", pos);
+    let read_at = Instant::now();
+    let end = |pos| {
+        Arc::new(SourceEnd {
+            server: String::new(),
+            position: at(pos),
+            gtids: GtidSet::new(dm_binlog::Flavor::MySql),
+            read_at,
+        })
+    };
+    stats.set_end(end(10));
+    stats.set_end(end(20));
+    assert_eq!(stats.lock().caught_up_at, None);
+    stats.set_applied_position(at(25));
+    stats.set_end(end(30));
+    assert_eq!(stats.lock().caught_up_at, Some(read_at));
+}
