@@ -408,7 +408,8 @@ export const zh = {
   Passed: "通过",
   "Close the databases": "关闭数据库写入",
   "Clients keep their connections, and their writes fail with error 1290.": "客户端保持连接，但写入会失败并返回错误 1290。",
-  "The {from} has writes that the {to} lacks. Finishing discards their report.": "{from}上存在{to}没有的写入。结束后将丢弃这些写入的报告。",
+  "The {from} has writes that the {to} lacks. Finishing discards their report.":
+    "{from}上存在{to}没有的写入。结束后将丢弃这些写入的报告。",
   "Lock accounts": "锁定账号",
   "Run the hook": "运行钩子",
   "The worker's cutover-hook stops the application.": "由 worker 的 cutover-hook 停止应用。",

@@ -54,7 +54,8 @@ export function confirmSwitch(task, { options, servers, plan_digest }) {
       ),
       options.stop_writes === "STOP_WRITES_MANUAL" && h("strong", t("Stop the application before you switch.")),
       unprovenNotice(options),
-      options.stop_writes === "STOP_WRITES_ACCOUNTS" && h("p", t("Locked accounts lose their connections, and cannot read either.")),
+      options.stop_writes === "STOP_WRITES_ACCOUNTS" &&
+        h("p", t("Locked accounts lose their connections, and cannot read either.")),
       options.reverse
         ? h("p", t("Afterwards, the {to} is replicated to the {from}.", values))
         : h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
@@ -102,7 +103,8 @@ export function confirmFinish(cutover) {
     danger: true,
     body: () => [
       h("p", t("The {to} stays in charge. Replication ends, so you can no longer switch to the {from}.", names)),
-      allow.length > 0 && h("p.outdated", t("The {from} has writes that the {to} lacks. Finishing discards their report.", names)),
+      allow.length > 0 &&
+        h("p.outdated", t("The {from} has writes that the {to} lacks. Finishing discards their report.", names)),
       radioGroup("force", options, force, (value) => {
         force = value;
       }),

@@ -27,7 +27,11 @@ function checkItem({ name, state, message, advice, statements }) {
 function optionFields(options, change) {
   const methods = [
     ["STOP_WRITES_ACCOUNTS", t("Lock accounts"), t("Locked accounts lose their connections, and cannot read either.")],
-    ["STOP_WRITES_DATABASES", t("Close the databases"), t("Clients keep their connections, and their writes fail with error 1290.")],
+    [
+      "STOP_WRITES_DATABASES",
+      t("Close the databases"),
+      t("Clients keep their connections, and their writes fail with error 1290."),
+    ],
     ["STOP_WRITES_HOOK", t("Run the hook"), t("The worker's cutover-hook stops the application.")],
     ["STOP_WRITES_MANUAL", t("Manually"), t("Stop the application before you switch.")],
   ];

@@ -61,6 +61,14 @@ impl Link {
             // Reads and SHOW statements then include all that was committed on other nodes.
             link.execute("set up the session", &["SET SESSION wsrep_sync_wait = 9".to_owned()]).await?;
         }
+        if info.variable("binlog_format") == "MIXED" {
+            // This forces the row format. A replica would filter a statement on a meta table by the default database.
+            link.execute(
+                "set up the session",
+                &["SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED".to_owned()],
+            )
+            .await?;
+        }
         Ok((link, info))
     }
 

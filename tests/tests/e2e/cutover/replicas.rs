@@ -1,4 +1,6 @@
 //! Switches between servers that have replicas, and that fail over.
+use std::time::Instant;
+
 use anyhow::{Result, ensure};
 use dm_tests::{Database, FixtureOptions, Migration, Pair, Proxy, pairs, wait_until};
 
@@ -80,7 +82,7 @@ async fn new_side_must_have_the_checkpoint_and_be_a_primary() -> Result<()> {
 
         m.target.fail_over_to(&replica).await?;
         m.target.replicate_from(&replica).await?;
-        m.wait_for_status_with(TASK, "the target is a").await?;
+        let demoted_at = Instant::now(); m.wait_for_status_with(TASK, "the target is a").await?; println!("the demotion was reported after {:.1?}", demoted_at.elapsed());
         m.try_switch(&[]).await?.assert_check("servers", "blocker", "replica of")?;
         ensure!(value::<bool>(&m.target, "SELECT @@read_only").await? && is_writable(&m.source).await);
         Ok(())
@@ -156,16 +158,16 @@ mod extended {
     #[tokio::test]
     async fn filtered_replica_of_the_target_receives_everything() -> Result<()> {
         let mut options = with_replicas(pairs::MARIADB_TO_MARIADB);
-        options.target.1.extra.push("replicate-do-db=shop".to_owned());
+        options.target.1.extra.push("replicate-do-db=shop\nbinlog-format=MIXED".to_owned());
         with_migration(options, async |m| {
-            prepare(m).await?;
+            m.grant_everything().await?;
             m.source.run(&[ADD_INVOICES]).await?;
-            m.task.extra = vec!["objects: [triggers]".to_owned()];
+            m.task.extra = vec!["objects: [triggers, events]".to_owned()];
             m.target.run(&["CREATE USER owner", "GRANT ALL ON shop.* TO owner"]).await?;
             let replica = m.target.start_replica().await?;
             m.start_task().await?;
             m.source.run(&["ALTER TABLE shop.invoices ADD total INT", ADD_INVOICES]).await?;
-            m.switch(&["--reverse"]).await?;
+            m.switch(&[]).await?;
             m.target.run(&[ADD_INVOICES]).await?;
             replica.wait_for_row("SELECT COUNT(total) FROM shop.invoices HAVING COUNT(*) = 9").await?;
             replica.wait_for_row("SHOW TRIGGERS FROM shop").await
@@ -182,9 +184,11 @@ mod extended {
             m.start_task().await?;
             m.switch(&["--reverse"]).await?;
             m.source.fail_over_to(&replica).await?;
+            let moved_at = Instant::now();
             address.redirect(replica.port());
             m.target.run(&[ADD_INVOICES]).await?;
             replica.wait_for_row("SELECT 1 FROM shop.invoices").await?;
+            println!("the task followed the address after {:.1?}", moved_at.elapsed());
             replica.run(&["INSERT INTO shop.ticks VALUES ()"]).await?;
             let status = m.wait_status("a report", |status| !status["foreignWrites"][0].is_null()).await?;
             assert_eq!(status.json["foreignWrites"][0]["tables"][0], "`shop`.`ticks`");

@@ -165,9 +165,13 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         TargetError::NoTls { .. } => {
             "Check the `security` block of `target-database`, and that TLS is enabled on the target."
         }
+        // Group Replication and failover tools set this variable on the servers that must not be written.
+        TargetError::Sql { code: READ_ONLY, message, .. } if message.contains("super-read-only") => {
+            "If the target is a replica or a cluster's secondary, set `target-database` to its primary."
+        }
         TargetError::Sql { code: READ_ONLY, .. } => {
-            "If the target is a replica or a cluster's secondary, set `target-database` to its primary. If it is the \
-             primary, find out who has set `read_only` before you turn it off."
+            "If the target is a replica or a cluster's secondary, set `target-database` to its primary. Only if it is \
+             the primary, run \"SET GLOBAL read_only = OFF;\" on the target."
         }
         TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
         TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
