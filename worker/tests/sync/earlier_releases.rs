@@ -23,7 +23,7 @@ const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
 const MYSQL: Case = ("mysql", Flavor::MySql, true);
 const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
 
-const RELEASES: [&str; 2] = ["9d37e4f", "d56c9fa"];
+const RELEASES: [&str; 3] = ["9d37e4f", "d56c9fa", "91dfd19"];
 
 /// The term of the last leader that the saved worker accepted.
 const TERM: u64 = 3;
