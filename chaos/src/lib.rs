@@ -6,5 +6,6 @@ pub mod cutover;
 pub mod demo;
 pub mod deployment;
 pub mod diff;
+pub mod load;
 pub mod probe;
 pub mod run;

@@ -92,6 +92,11 @@ enum Command {
     /// Switches an application forward and back in a temporary cluster, and kills or freezes the leader, the worker
     /// or a database at one step of each switch. Needs a worker with test switches.
     Cutover(dm_chaos::cutover::Options),
+    /// Loads small tables in rounds of a few rows, under DDL, key updates, cascades, XA, purged binlogs, reloads and
+    /// kills. Needs a worker with test switches.
+    Load(dm_chaos::load::Options),
+    /// Measures what an application on the source notices: with no load, with raft-dm's, and with mydumper.
+    BenchImpact(bench::load::impact::Options),
     /// Measures for how long `dmctl cutover` pauses writes, and how soon they resume after a failed switch.
     BenchCutover(bench::cutover::Options),
     /// Measures failover times under write load, for a killed or frozen leader and a killed, frozen or
@@ -257,6 +262,8 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
+        Command::Load(options) => dm_chaos::load::run(&options).await.map(|()| true),
+        Command::BenchImpact(options) => bench::load::impact::run(&options).await.map(|()| true),
         Command::Cutover(options) => dm_chaos::cutover::run(&options).await.map(|()| true),
         Command::BenchCutover(options) => bench::cutover::run(options).await.map(|()| true),
         Command::BenchFailover { servers, kills, tps, distance } => {

@@ -77,3 +77,9 @@ async fn leader_and_worker_die_while_tables_are_copied() -> Result<()> {
     }
     ended.with_context(|| deployment.cluster.log_tails())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_in_rounds_survives_ddl_cascades_xa_purges_and_kills() -> Result<()> {
+    let servers = dm_chaos::deployment::Servers::default();
+    dm_chaos::load::run(&dm_chaos::load::Options { servers, seconds: 0, seed: 1, positions: false }).await
+}

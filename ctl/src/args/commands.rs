@@ -191,6 +191,19 @@ pub struct TaskArgs {
     pub batch_size: usize,
 }
 
+/// `reload`.
+#[derive(Debug, Args)]
+pub struct Reload {
+    /// Name of the task, or its file
+    pub task: String,
+    /// Comma-separated tables, by their source or target names; `DB.*` selects a database
+    #[arg(long, required = true, value_name = "DB.TABLE", value_delimiter = ',', value_parser = super::diff::parse_table)]
+    pub tables: Vec<String>,
+    /// Empty the tables without asking
+    #[arg(long)]
+    pub yes: bool,
+}
+
 /// `limit-load`.
 #[derive(Debug, Args)]
 pub struct LimitLoad {

@@ -37,7 +37,7 @@ pub struct DiffArgs {
     pub fix_sql: Option<PathBuf>,
 }
 
-fn parse_table(name: &str) -> Result<String, &'static str> {
+pub(super) fn parse_table(name: &str) -> Result<String, &'static str> {
     match name.split_once('.') {
         Some((database, table)) if !database.is_empty() && !table.is_empty() => Ok(name.to_owned()),
         _ => Err("expected DB.TABLE or DB.*"),

@@ -92,9 +92,18 @@ pub struct LoadLimitArgs {
     /// Pause while a trivial query on the target takes longer than this, such as `50ms`
     #[arg(long, value_name = "DURATION")]
     pub max_target_latency: Option<String>,
-    /// Open a new snapshot when the source's InnoDB history list exceeds this length
+    /// Pause while the source's InnoDB history list exceeds this length
     #[arg(long, value_name = "COUNT")]
     pub max_history_length: Option<u64>,
+    /// Pause while the source's `Threads_running` exceeds this; 0 means no limit
+    #[arg(long, value_name = "COUNT", default_value_t = 25)]
+    pub max_source_threads_running: u64,
+    /// Pause while a replica of the target lags by more than this; 0 means no limit
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    pub max_replica_lag: String,
+    /// The replicas for --max-replica-lag. By default, the target is asked for its replicas
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub target_replicas: Vec<String>,
 }
 
 /// The flags of `migrate` for the cutover.

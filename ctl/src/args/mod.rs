@@ -145,6 +145,8 @@ pub enum Command {
     ResumeTask(TaskArgs),
     /// Throttle the full load of a task; also applies to a running load
     LimitLoad(LimitLoad),
+    /// Copy tables again while the others keep replicating
+    Reload(Reload),
     /// Show the state of tasks
     QueryStatus(QueryStatus),
     /// Show a live view of the cluster: problems, lag, loads, workers, masters and failovers

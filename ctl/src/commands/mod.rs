@@ -101,6 +101,7 @@ async fn dispatch_command(
         Command::StopTask(args) => task::operate_task(context, TaskOp::Delete, args, sources).await,
         Command::PauseTask(args) => task::operate_task(context, TaskOp::Pause, args, sources).await,
         Command::ResumeTask(args) => task::operate_task(context, TaskOp::Resume, args, sources).await,
+        Command::Reload(args) => task::reload(context, args, sources).await,
         Command::LimitLoad(args) => task::limit_load(context, args, sources).await,
         Command::QueryStatus(args) => status::query_status(context, args, sources).await,
         Command::Audit(args) => audit::show_audit_log(context, args).await,

@@ -2,7 +2,7 @@
 
 use super::source_tasks;
 use crate::{
-    args::{CheckTask, LimitLoad, StartTask, TaskArgs},
+    args::{CheckTask, LimitLoad, Reload, StartTask, TaskArgs},
     client::CallOptions,
     context::Context,
     failure::Failure,
@@ -10,9 +10,15 @@ use crate::{
     jsonpb, table,
     terminal::Screen,
 };
-use dm_proto::config::{TaskConfig, parse_size};
-use dm_proto::pb::{
-    CheckTaskRequest, CheckTaskResponse, LimitLoadRequest, StartTaskRequest, StartTaskResponse, TaskOp,
+use dm_proto::{
+    config::{TaskConfig, parse_size},
+    pb::{ReloadRequest, ReloadResponse},
+};
+use dm_proto::{
+    error::Code,
+    pb::{
+        CheckTaskRequest, CheckTaskResponse, LimitLoadRequest, StartTaskRequest, StartTaskResponse, TaskOp,
+    },
 };
 
 use std::io::IsTerminal;
@@ -152,6 +158,37 @@ pub(super) async fn limit_load(
     let response =
         context.masters.call(request, CallOptions::default(), async |mut c, r| c.limit_load(r).await).await?;
     jsonpb::format_message(&response, "LimitLoadResponse")
+}
+
+/// Runs `reload`. Without `--yes`, it first lists the tables that would be emptied, and asks for confirmation.
+pub(super) async fn reload(
+    context: &mut Context,
+    args: Reload,
+    sources: Vec<String>,
+) -> Result<String, Failure> {
+    let request =
+        ReloadRequest { task: resolve_task_name(args.task), sources, tables: args.tables, dry_run: false };
+    if !args.yes {
+        let tables = send_reload(context, ReloadRequest { dry_run: true, ..request.clone() }).await?.tables;
+        let lines: String = tables.iter().map(|table| format!("  {}\n", table.escape_debug())).collect();
+        let question =
+            format!("These tables will be emptied on the target, and copied again:\n{lines}Continue?");
+        if context.confirm(&question).await? != Some(true) {
+            let error =
+                Code::ReloadRejected.error(format!("the reload of task {} was not confirmed", request.task));
+            return Err(error
+                .with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.")
+                .into());
+        }
+    }
+    jsonpb::format_message(&send_reload(context, request).await?, "ReloadResponse")
+}
+
+/// Sends a reload request. A refusal is a failure, so that a script does not continue as if the tables were repaired.
+async fn send_reload(context: &mut Context, request: ReloadRequest) -> Result<ReloadResponse, Failure> {
+    let response =
+        context.masters.call(request, CallOptions::default(), async |mut c, r| c.reload(r).await).await?;
+    if response.result { Ok(response) } else { Err(Failure::message(response.msg)) }
 }
 
 #[cfg(test)]

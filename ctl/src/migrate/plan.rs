@@ -133,6 +133,9 @@ impl Plan {
                 "max-bytes-per-second": limits.max_bytes_per_second.as_deref().unwrap_or("0"),
                 "max-target-latency": limits.max_target_latency.as_deref().unwrap_or("0s"),
                 "max-history-length": limits.max_history_length.unwrap_or(0),
+                "max-source-threads-running": limits.max_source_threads_running,
+                "max-replica-lag": limits.max_replica_lag,
+                "target-replicas": limits.target_replicas,
             }},
         });
         let routes = self.routes();

@@ -247,6 +247,12 @@ master! {
             Ok(Response::new(pb::LimitLoadResponse { result: true, msg: String::new(), sources }))
         }
 
+        async fn reload(&self, request: Request<pb::ReloadRequest>) -> Result<Response<pb::ReloadResponse>, Status> {
+            let r = request.into_inner();
+            self.record(format!("reload {} {:?} {:?} {}", r.task, r.sources, r.tables, r.dry_run)).await?;
+            Ok(Response::new(pb::ReloadResponse { result: true, msg: String::new(), tables: r.tables }))
+        }
+
         async fn show_ddl_locks(
             &self,
             request: Request<pb::ShowDdlLocksRequest>,

@@ -41,6 +41,7 @@ async fn requests_carry_the_arguments() {
             "limit t1 [\"s1\"] 500 2097152",
         ),
         (&["limit-load", "t1"], "limit t1 [] 0 0"),
+        (&["reload", "t1", "--tables", "a.b,c.*", "--yes"], r#"reload t1 [] ["a.b", "c.*"] false"#),
         (&["shard-ddl-lock"], "locks  []"),
         (&["shard-ddl-lock", "t1", "-s", "a"], "locks t1 [\"a\"]"),
         (&["show-ddl-locks", &task], "locks task1 []"),

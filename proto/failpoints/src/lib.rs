@@ -75,6 +75,8 @@ failpoints! {
     HalfPlan = "target::half_plan",
     /// The load plan is stored.
     AfterPlan = "target::after_plan",
+    /// The chunks into which the load has split a table are stored.
+    AfterSplit = "target::after_split",
     /// Rows of a chunk are about to be sent.
     BeforeChunk = "target::before_chunk",
     /// The rows are committed, together with the chunk's record.

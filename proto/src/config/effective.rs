@@ -32,7 +32,7 @@ const UNIT_DEFAULTS: [(&str, &str, &str); 3] = [
         "loaders",
         "loader",
         "{pool-size: 16, dir: ./dumped_data, import-mode: logical, on-duplicate-logical: error, max-rows-per-second: 0, \
-         max-bytes-per-second: '0', max-target-latency: 0s, max-history-length: 0}",
+         max-bytes-per-second: '0', max-target-latency: 0s, max-history-length: 0, max-source-threads-running: 0}",
     ),
     ("syncers", "syncer", "{worker-count: 16, batch: 100, safe-mode: false, strict: false}"),
 ];

@@ -45,8 +45,14 @@ pub struct LoaderConfig {
     pub max_bytes_per_second: u64,
     /// The load is throttled while a trivial query on the target takes longer than this.
     pub max_target_latency: Option<Duration>,
-    /// The source's InnoDB history list length above which the load opens a new snapshot, or 0 for no limit.
+    /// The source's InnoDB history list length above which the load is throttled, or 0 for no limit.
     pub max_history_length: u64,
+    /// The source's `Threads_running` above which the load is throttled, or 0 for no limit.
+    pub max_source_threads_running: u64,
+    /// The load is throttled while a replica of the target lags by more than this.
+    pub max_replica_lag: Option<Duration>,
+    /// The hosts and ports of the target's replicas. If the list is empty, they are discovered.
+    pub target_replicas: Vec<(String, u16)>,
     /// The directory for dump files, relative to the worker's working directory.
     pub dir: String,
     /// Whether `import-mode` requests a physical import, which only a stored task may do.
@@ -153,9 +159,18 @@ pub(crate) struct LoaderYaml {
     /// Throttle the load while a trivial query on the target takes longer than this, such as `50ms`; `0`
     /// disables the check. Default: `0`.
     max_target_latency: Option<String>,
-    /// Open a new snapshot when the source's InnoDB history list length exceeds this value; `0` means no
+    /// Throttle the load while the source's InnoDB history list length exceeds this value; `0` means no
     /// limit. Default: `0`.
     max_history_length: Option<u64>,
+    /// Throttle the load and the diff while the source's `Threads_running`, without the task's readers, exceeds this
+    /// value; `0` means no limit. Default: `0`.
+    max_source_threads_running: Option<u64>,
+    /// Throttle the load and the diff while a replica of the target lags by more than this, such as `10s`; `0`
+    /// disables the check. Default: `0`, or `10s` if `target-replicas` is set.
+    max_replica_lag: Option<String>,
+    /// The replicas for `max-replica-lag`, each as `host:port`. They must accept the target's account. Default: the
+    /// replicas that the target reports.
+    target_replicas: Option<Vec<String>>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
@@ -284,13 +299,9 @@ impl LoaderYaml {
                 .error(format!("`max-bytes-per-second: {}` is not a size", bytes.unwrap_or_default()))
                 .with_workaround("Specify a size such as `64MiB`, or remove the key.")
         })?;
-        let latency = non_empty(self.max_target_latency);
-        let max_target_latency =
-            latency.as_deref().map_or(Some(Duration::ZERO), parse_duration).ok_or_else(|| {
-                Code::ConfigYaml
-                    .error(format!("`max-target-latency: {}` is not a duration", latency.unwrap_or_default()))
-                    .with_workaround("Specify a duration with a unit, such as `200ms`, or remove the key.")
-            })?;
+        let replicas = self.target_replicas.unwrap_or_default();
+        let replica_lag =
+            non_empty(self.max_replica_lag).or_else(|| (!replicas.is_empty()).then(|| "10s".to_owned()));
         let pool_size =
             Some(legacy_threads).filter(|n| *n > 0).or(self.pool_size).filter(|n| *n > 0).unwrap_or(16);
         Ok(LoaderConfig {
@@ -300,9 +311,38 @@ impl LoaderYaml {
             requests_physical_import: matches!(import_mode.as_str(), "physical" | "import-into"),
             max_rows_per_second: self.max_rows_per_second.unwrap_or(0),
             max_bytes_per_second,
-            max_target_latency: Some(max_target_latency).filter(|d| !d.is_zero()),
+            max_target_latency: parse_time_limit("max-target-latency", non_empty(self.max_target_latency))?,
+            max_source_threads_running: self.max_source_threads_running.unwrap_or(0),
+            max_replica_lag: parse_time_limit("max-replica-lag", replica_lag)?,
+            target_replicas: replicas
+                .iter()
+                .map(|address| parse_replica(address))
+                .collect::<Result<_, _>>()?,
             max_history_length: self.max_history_length.unwrap_or(0),
         })
+    }
+}
+
+/// Parses the duration of `key`. Zero means no limit.
+fn parse_time_limit(key: &str, text: Option<String>) -> Result<Option<Duration>, Error> {
+    let Some(text) = text else { return Ok(None) };
+    let limit = parse_duration(&text).ok_or_else(|| {
+        Code::ConfigYaml
+            .error(format!("`{key}: {text}` is not a duration"))
+            .with_workaround("Specify a duration with a unit, such as `200ms`, or remove the key.")
+    })?;
+    Ok((!limit.is_zero()).then_some(limit))
+}
+
+fn parse_replica(address: &str) -> Result<(String, u16), Error> {
+    match address.trim().rsplit_once(':').map(|(host, port)| (host.trim_matches(['[', ']']), port.parse())) {
+        Some((host, Ok(port @ 1..))) if !host.is_empty() && !host.contains(['@', '/']) => {
+            Ok((host.to_owned(), port))
+        }
+        // The entry may be a URL with a password, so the message does not repeat it.
+        _ => Err(Code::ConfigYaml
+            .error("an entry of `target-replicas` is not a host with a port")
+            .with_workaround("Specify each replica as `host:port`, such as `db2.example.com:3306`.")),
     }
 }
 

@@ -602,4 +602,7 @@ codes! {
     ServerNotPrimary 51151 "database" Internal High NeedsPerson,
         "A source or a target is not the primary to which applications write.",
         "Make the configured address lead to the primary.";
+    ReloadRejected 51160 "load-unit" Internal High NeedsPerson,
+        "`dmctl reload` has not changed anything, because it cannot safely copy a table again.",
+        "To make the rows equal without emptying the table, run `dmctl diff --repair`.";
 }

@@ -3,7 +3,9 @@
 use dm_proto::{
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSchemaRequest, OperateSchemaResponse, SchemaOp},
-    worker::{DefinitionOp, DefinitionRequest, worker_session_client::WorkerSessionClient},
+    worker::{
+        DefinitionOp, DefinitionRequest, DefinitionResponse, worker_session_client::WorkerSessionClient,
+    },
 };
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -50,16 +52,45 @@ async fn operate_on_source(
     op: DefinitionOp,
     source: &str,
 ) -> CommonWorkerResponse {
-    let revision = ctx.state(|state| state.subtask(&request.task, source).map(|s| s.revision));
-    let Some(task_revision) = revision else {
-        let message = format!("task {} has no source {source}", request.task);
-        return source_failure(
-            Error::new(Code::TaskNotFound, message)
-                .with_workaround("Check the task and source names with `dmctl query-status`.")
-                .to_string(),
-            source,
-            "",
-        );
+    let worker_request = DefinitionRequest {
+        source_id: source.to_owned(),
+        task: request.task.clone(),
+        op: op.into(),
+        schema: request.database.clone(),
+        table: request.table.clone(),
+        create: request.schema.clone(),
+        from_source: request.from_source,
+        from_target: request.from_target,
+        ..DefinitionRequest::default()
+    };
+    let (worker, response) = match call_worker(ctx, "binlog-schema", worker_request).await {
+        Ok(answered) => answered,
+        Err(failure) => return failure,
+    };
+    if op != DefinitionOp::DefinitionShow {
+        let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
+        let (task, schema, table) = (&request.task, &request.database, &request.table);
+        let origin = match (request.from_source, request.from_target) {
+            (true, _) => " --from-source".to_owned(),
+            (_, true) => " --from-target".to_owned(),
+            _ => crate::audit::sql_suffix(std::slice::from_ref(&request.schema)),
+        };
+        ctx.record_audit(&format!("binlog-schema {word} {task} {schema} {table} on {source}{origin}")).await;
+    }
+    source_result(true, response.text, source, &worker)
+}
+
+/// Sends the request of `command` to the worker that runs the subtask. Returns the worker's name and its response.
+pub(super) async fn call_worker(
+    ctx: &LeaderContext,
+    command: &str,
+    request: DefinitionRequest,
+) -> Result<(String, DefinitionResponse), CommonWorkerResponse> {
+    let (task, source) = (&request.task.clone(), &request.source_id.clone());
+    let Some(task_revision) = ctx.state(|state| state.subtask(task, source).map(|s| s.revision)) else {
+        let error = Error::new(Code::TaskNotFound, format!("task {task} has no source {source}"))
+            .with_workaround("Check the task and source names with `dmctl query-status`.");
+        return Err(source_failure(error.to_string(), source, ""));
     };
     let binding = ctx.binding(source);
     let owner = binding
@@ -67,66 +98,31 @@ async fn operate_on_source(
         .and_then(|b| ctx.owner(b))
         .and_then(|observation| Some((observation.channel?, observation.sent_revision)));
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
-        return source_failure(format!("source {source} relevant worker-client not found"), source, "");
+        return Err(source_failure(format!("source {source} relevant worker-client not found"), source, ""));
     };
     // Use the revision of the last assignment. A higher one would make the worker reject the session's pings.
-    let authority = ctx.leader.authority(sent);
-    let worker_request = DefinitionRequest {
-        authority: Some(authority),
-        source_id: source.to_owned(),
-        task: request.task.clone(),
-        task_revision,
-        op: op.into(),
-        schema: request.database.clone(),
-        table: request.table.clone(),
-        create: request.schema.clone(),
-        from_source: request.from_source,
-        from_target: request.from_target,
-    };
+    let request = DefinitionRequest { authority: Some(ctx.leader.authority(sent)), task_revision, ..request };
     let mut client = WorkerSessionClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = &binding.worker;
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     let no_response = |cause: String| {
-        let message = format!(
-            "dm-worker {worker} did not respond to the binlog-schema request for task {}",
-            request.task
-        );
-        source_failure(
-            Error::new(Code::WorkerTimeout, message)
-                .with_workaround(
-                    "Check with `dmctl list-member --worker` that the worker is online, then retry. A \
-                     requested change may already have taken effect.",
-                )
-                .with_cause(cause)
-                .to_string(),
-            source,
-            worker,
-        )
+        let message = format!("dm-worker {worker} did not respond to the {command} request for task {task}");
+        Error::new(Code::WorkerTimeout, message)
+            .with_workaround(
+                "Check with `dmctl list-member --worker` that the worker is online, then retry. A \
+                 requested change may already have taken effect.",
+            )
+            .with_cause(cause)
     };
-    match timeout(rpc_timeout, client.definition(worker_request)).await {
-        Ok(Ok(response)) => {
-            let response = response.into_inner();
-            if response.error.is_none() && op != DefinitionOp::DefinitionShow {
-                let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
-                let (task, schema, table) = (&request.task, &request.database, &request.table);
-                let origin = match (request.from_source, request.from_target) {
-                    (true, _) => " --from-source".to_owned(),
-                    (_, true) => " --from-target".to_owned(),
-                    _ => crate::audit::sql_suffix(std::slice::from_ref(&request.schema)),
-                };
-                ctx.record_audit(&format!(
-                    "binlog-schema {word} {task} {schema} {table} on {source}{origin}"
-                ))
-                .await;
-            }
-            match response.error {
-                Some(error) => source_failure(Error::from(error).to_string(), source, worker),
-                None => source_result(true, response.text, source, worker),
-            }
-        }
+    let error = match timeout(rpc_timeout, client.definition(request)).await {
+        Ok(Ok(response)) => match response.into_inner() {
+            DefinitionResponse { error: Some(error), .. } => Error::from(error),
+            response => return Ok((worker.clone(), response)),
+        },
         Ok(Err(status)) => no_response(status.message().to_owned()),
         Err(_) => no_response(format!("timed out after {} s", rpc_timeout.as_secs())),
-    }
+    };
+    Err(source_failure(error.to_string(), source, worker))
 }

@@ -130,7 +130,9 @@ fn related_setting(item: &CheckItem) -> Vec<&str> {
         "start_time" | "dump_lock" => vec!["task-mode"],
         "online_ddl" => vec!["online-ddl"],
         "table_map" | "rules" | "table_schema" | "table_keys" | "table_engine" | "foreign_keys"
-        | "sequences" | "collations" | "added_tables" | "target_columns" => vec!["block-allow-list"],
+        | "sequences" | "collations" | "added_tables" | "target_columns" | "long_snapshot" => {
+            vec!["block-allow-list"]
+        }
         name if name.starts_with("target_") || scope == Some(Scope::Downstream) => vec!["target-database"],
         _ => vec!["mysql-instances"],
     }

@@ -32,6 +32,7 @@ mod query_status;
 mod quorum_loss;
 mod register;
 mod relay;
+pub(crate) mod reload;
 mod roles;
 mod service;
 mod shard_check;

@@ -9,6 +9,7 @@ use super::{
     forward::{Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_source, inspect_task, limit_load, list_member, offline_member,
     operate_document, operate_leader, operate_source, operate_task, overview, query_status, register, relay,
+    reload,
     roles::{self, authorize},
     show_locks, start_task, transfer_source, unlock_lock, update_task, validation,
 };
@@ -91,6 +92,7 @@ rpcs! {
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
+    reload(ReloadRequest) -> ReloadResponse, operator("reload"), reload::handle;
         handle_error(HandleErrorRequest) -> HandleErrorResponse, error_operator("binlog"), handle_error::handle;
         operate_schema(OperateSchemaRequest) -> OperateSchemaResponse, table_definition("binlog-schema"), binlog_schema::handle;
         operate_document(OperateDocumentRequest) -> OperateDocumentResponse, document("changing a template"), operate_document::handle;

@@ -48,6 +48,7 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         "UpdateTask" update_task,
         "OperateTask" operate_task,
         "LimitLoad" limit_load,
+        "Reload" reload,
         "HandleError" handle_error,
         "UnlockDDLLock" unlock_ddl_lock,
         "OperateSource" operate_source,

@@ -4,8 +4,8 @@ import { h } from "../dom.js";
 import { formatBytes, formatCount, formatDuration } from "../format.js";
 import { t } from "../i18n.js";
 import { hasRole, store } from "../store.js";
-import { andMore, definitionList, progressBar, table } from "./basics.js";
-import { performAction } from "./dialog.js";
+import { andMore, definitionList, field, progressBar, table } from "./basics.js";
+import { confirmAction, performAction } from "./dialog.js";
 
 /** The rows per second at each step of the slider; 0 means no limit. */
 const LIMITS = [100, 200, 500, 1e3, 2e3, 5e3, 1e4, 2e4, 5e4, 1e5, 2e5, 5e5, 1e6, 0];
@@ -60,7 +60,7 @@ function tableRow(status) {
 }
 
 export function loadProgress(subtask) {
-  const { tables, progress, finishedBytes } = subtask.load;
+  const { tables, progress, finishedBytes, snapshot } = subtask.load;
   const rank = (status) => (status.finished ? 2 : status.rowsDone ? 0 : 1);
   const shown = [...tables].sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
   return h(
@@ -72,9 +72,54 @@ export function loadProgress(subtask) {
       [t("Time left"), timeLeft(subtask)],
       [t("Tables"), `${formatCount(tables.filter((status) => status.finished).length)} / ${formatCount(tables.length)}`],
       [t("Copied"), formatBytes(finishedBytes)],
+      [t("Snapshot"), snapshot || "–"],
     ),
     subtask.state !== "Done" && rateLimitSlider(subtask),
     table([t("Table"), t("Progress"), `#${t("Rows")}`, `#${t("Time left")}`], shown.map(tableRow)),
     andMore(tables.length - shown.length),
   );
+}
+
+/** Asks for tables, and then shows all that a reload would empty, because foreign keys can add others. */
+export function chooseReload(task) {
+  let tables = [];
+  let emptied = [];
+  const oninput = (event) => {
+    const names = event.target.value.split(",");
+    tables = names.map((name) => name.trim()).filter(Boolean);
+    store.draw();
+  };
+  const title = t("Reload tables of {task}", { task });
+  const commands = () => [dmctlCommand("reload", task, "--tables", tables.join(","))];
+  confirmAction({
+    title,
+    body: () => [
+      h("p", t("Copies tables again while the others keep replicating.")),
+      field(t("Tables"), h("input", { placeholder: "db.table, db.*", spellcheck: "false", oninput })),
+    ],
+    commands,
+    confirm: t("Check the tables"),
+    done: t("The tables can be reloaded."),
+    async run() {
+      const preview = await call("Reload", { task, tables, dryRun: true });
+      emptied = preview.tables;
+      return preview;
+    },
+    after: () =>
+      confirmAction({
+        title,
+        danger: true,
+        body: () => [
+          h("p", t("These tables are emptied on the target, and are incomplete until they have been copied:")),
+          h(
+            "ul",
+            emptied.map((name) => h("li", h("code", name))),
+          ),
+        ],
+        commands,
+        confirm: t("Empty and reload"),
+        done: t("The reload has been requested."),
+        run: () => call("Reload", { task, tables }),
+      }),
+  });
 }

@@ -7,7 +7,7 @@ import { t } from "../i18n.js";
 import { button, cutoverHref, definitionList, diffHref, emptyState, heading, tabs, taskHref } from "../parts/basics.js";
 import { chart } from "../parts/chart.js";
 import { findingList } from "../parts/findings.js";
-import { loadProgress } from "../parts/load.js";
+import { chooseReload, loadProgress } from "../parts/load.js";
 import { formatLag, formatRate, shouldRun, stateBadge, subtaskList } from "../parts/state.js";
 import { confirmDeleteTask, pauseOrResumeTask } from "../parts/task_actions.js";
 import { confirmStartTask } from "../parts/task_start.js";
@@ -43,6 +43,7 @@ export function taskView(name) {
       h("a.button", { href: diffHref(name) }, t("Diff")),
       replicates(all[0].mode) && h("a.button", { href: cutoverHref(name) }, t("Cutover")),
       h("a.button", { href: `${taskHref(name)}/edit` }, hasRole("operator") ? t("Edit") : t("View configuration")),
+      replicates(all[0].mode) && button(t("Reload…"), () => chooseReload(name)),
       button(t("Delete…"), () => confirmDeleteTask(all[0])),
     ];
   }

@@ -29,6 +29,7 @@ mod operators;
 mod positions;
 mod recovery;
 mod relay;
+mod reload;
 mod replication_loops;
 mod reports;
 mod rules;

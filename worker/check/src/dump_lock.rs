@@ -27,6 +27,14 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
     let can_use = |lock: Consistency, names: &[&str]| {
         (kind == Consistency::Auto || kind == lock) && grants.has_anywhere(names)
     };
+    // A load in rounds needs a lock only for a busy table without a key, or on a server that hides its commits.
+    let shows_commits = identity.is_mysql_since([5, 7]) || identity.enforces_gtids();
+    if subtask.task_mode == TaskMode::All
+        && shows_commits
+        && matches!(kind, Consistency::Auto | Consistency::None)
+    {
+        return items.pass(ITEM);
+    }
     if can_use(Consistency::Flush, GLOBAL_LOCK_PRIVILEGES) {
         return items.pass(ITEM);
     }
@@ -90,7 +98,7 @@ mod tests {
     fn reports_the_snapshot_method() {
         let run_check = |gtids: &str, grant: &str, arguments: &str| {
             let file = format!(
-                "{{name: t, task-mode: all, target-database: {{host: h, port: 1, user: u}}, \
+                "{{name: t, task-mode: full, target-database: {{host: h, port: 1, user: u}}, \
                  mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
             );
             let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();

@@ -17,6 +17,7 @@ mod ignored;
 mod items;
 pub mod listing;
 mod load_privileges;
+mod long_snapshots;
 mod loops;
 mod other_objects;
 mod profile;
@@ -223,6 +224,17 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             items.add_warning(dm_worker_objects::ITEM, obstacle);
         }
         if !resumes {
+            if let Err(failure) = Box::pin(long_snapshots::check_long_snapshots(
+                &subtask,
+                &source_info,
+                &mut conn,
+                &cache,
+                items,
+            ))
+            .await
+            {
+                items.warn_about(long_snapshots::ITEM, &failure);
+            }
             let subtasks = (&subtask, others.as_deref().unwrap_or_default());
             Box::pin(definitions::report_shard_definitions(
                 subtasks,

@@ -7,9 +7,9 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_schema::{TableName, quote_string};
+use dm_schema::TableName;
 use dm_target::SealSql;
-use dm_worker_core::guards::MigratedTables;
+use dm_worker_core::{checkpoint::stored_format::checkpoint_tables_sql, guards::MigratedTables};
 use dm_worker_db::{
     catalog,
     connection::BatchQuery as _,
@@ -58,12 +58,7 @@ async fn find_seal(
     tables: &BTreeSet<TableName>,
     target: &mut Conn,
 ) -> mysql_async::Result<Option<String>> {
-    // Only raft-dm's own checkpoint tables have this column.
-    let listing = format!(
-        "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND COLUMN_NAME = 'position_proof'",
-        quote_string(&subtask.meta_schema)
-    );
-    for name in target.query_rows::<String>(listing).await? {
+    for name in target.query_rows::<String>(checkpoint_tables_sql(&subtask.meta_schema)).await? {
         let Some(task) = name.strip_suffix("_checkpoint") else { continue };
         let seals: Vec<String> = target.query_rows(SealSql::list_tables(&subtask.meta_schema, task)).await?;
         let sealed: BTreeSet<String> =

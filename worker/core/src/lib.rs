@@ -6,6 +6,7 @@ pub mod context;
 pub mod desired;
 pub mod guards;
 pub mod metrics;
+pub mod online_load;
 pub mod rules;
 pub mod scan;
 #[cfg(feature = "simulation")]

@@ -20,6 +20,7 @@ static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
 static WINDOWS_IGNORED: AtomicBool = AtomicBool::new(false);
+static TINY_ROUNDS: AtomicBool = AtomicBool::new(false);
 static SWITCH_UNCONFIRMED: AtomicBool = AtomicBool::new(false);
 static PARTIAL_REPLAYED: AtomicBool = AtomicBool::new(false);
 
@@ -35,7 +36,8 @@ pub fn install(worker: &str) -> anyhow::Result<()> {
 }
 
 /// Holds the calling task while the file `DIR/WORKER/POINT` exists, and announces that in a file with the extension
-/// `held`. Unlike at a failpoint, no thread is blocked, and the caller's timeouts keep running.
+/// `held`. Removing only that file lets the task pass once. Unlike at a failpoint, no thread is blocked, and the
+/// caller's timeouts keep running.
 pub async fn hold(point: &str) {
     let Some(file) = HOLD_DIR.get().map(|dir| dir.join(point)) else { return };
     if file.exists()
@@ -43,7 +45,7 @@ pub async fn hold(point: &str) {
     {
         tracing::warn!(%error, point, "cannot announce that the worker is held");
     }
-    while file.exists() {
+    while file.exists() && file.with_extension("held").exists() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
 }
@@ -58,8 +60,24 @@ pub(crate) fn ignores_source_reset() -> bool {
     RESET_UNSEEN.load(Ordering::Relaxed)
 }
 
-/// Returns whether a test switch makes a diff assume that no rows change between its two snapshots.
-pub fn ignores_diff_windows() -> bool {
+/// Lets rows change after a round has opened its snapshots, if a test asks for that. Returns whether it has waited.
+pub async fn widen_window(readers: usize) -> bool {
+    let widens = (uses_tiny_rounds() && readers > 1)
+        || HOLD_DIR.get().is_some_and(|dir| dir.join("load_window").exists());
+    if widens {
+        hold("load_window").await;
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+    }
+    widens
+}
+
+/// Returns whether a test switch makes each round of a load copy only a few rows, after a long window.
+pub fn uses_tiny_rounds() -> bool {
+    TINY_ROUNDS.load(Ordering::Relaxed)
+}
+
+/// Returns whether a test switch makes a diff or a load assume that no rows change while it opens its snapshots.
+pub fn ignores_windows() -> bool {
     WINDOWS_IGNORED.load(Ordering::Relaxed)
 }
 
@@ -91,6 +109,10 @@ fn parse_switches(names: &str) -> anyhow::Result<Broken> {
             }
             "windows_ignored" => {
                 WINDOWS_IGNORED.store(true, Ordering::Relaxed);
+                continue;
+            }
+            "tiny_rounds" => {
+                TINY_ROUNDS.store(true, Ordering::Relaxed);
                 continue;
             }
             "switch_unconfirmed" => {

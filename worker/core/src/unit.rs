@@ -14,6 +14,8 @@ use crate::context::SubtaskContext;
 pub enum UnitEnd {
     /// All work of the unit is done and recorded on the target, so the next unit may start.
     Finished,
+    /// The stream has switched from GTIDs to positions, and the unit must run again after a new takeover.
+    Restart,
     /// `context.drain` was cancelled. All submitted work is committed, the checkpoint is written, and the
     /// attachment is closed.
     Drained,

@@ -1,28 +1,25 @@
 //! Prevents the source from purging the binlog that replication will need after the load.
-use std::time::{Duration, Instant};
+use std::{convert::Infallible, time::Duration};
 
-use dm_dial::Query as _;
 use dm_proto::error::Scope;
 use dm_replication::{BinlogClient, StartAt};
 use dm_worker_core::{context::SubtaskContext, scan::QUERY_TIMEOUT, status::NeededBinlog};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
-    source::{self, ServerLocation, pin_binlog_file},
+    source::{self, ServerLocation, list_binlog_files, pin_binlog_file},
 };
-use mysql_async::{Conn, Row};
 use tracing::warn;
 
 /// How far before the needed file the hold starts. The source sends ahead of a reader by the size of the
 /// socket buffers.
 const SOCKET_BUFFER_BYTES: u64 = 8 << 20;
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A binlog connection that is never read. While the source is sending a file, it purges neither that file
 /// nor a later one.
+#[derive(Default)]
 pub struct BinlogHold {
     stream: Option<BinlogClient>,
-    /// When the source could purge the binlog from the start of the load if it were not held. `None` means
-    /// never.
-    pub expires: Option<Instant>,
 }
 
 impl BinlogHold {
@@ -30,7 +27,7 @@ impl BinlogHold {
     /// server or the task does not replicate. An error is only logged: if the binlog is then purged, the load
     /// detects that and stops.
     pub async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
-        let mut hold = Self { stream: None, expires: None };
+        let mut hold = Self::default();
         // A position of another server cannot be held, and a task without replication needs no binlog.
         if since.server != context.identity.unique_id() || !context.subtask.task_mode.syncs() {
             return hold;
@@ -46,18 +43,33 @@ impl BinlogHold {
         let message = "cannot list the binlog files on the source";
         let query = async {
             let mut conn = source::connect(&context.source).await?;
-            let found = read_start_file_and_retention(&mut conn, &since.at.position.file).await;
+            let found = list_binlog_files(&mut conn).await;
             // The connection only read, so an error on disconnect does not matter.
             drop(conn.disconnect().await);
             found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
         };
-        let (file, retention) = QUERY_TIMEOUT.run(message, query).await?;
-        self.expires = retention.and_then(|time| Instant::now().checked_add(time));
-        self.stream = Some(pin_binlog_file(&context.source, &context.identity, &file).await?);
+        let files = QUERY_TIMEOUT.run(message, query).await?;
+        let file = choose_start_file(&files, &since.at.position.file);
+        self.stream = Some(pin_binlog_file(&context.source, &context.identity, file).await?);
         // Replication after the load starts no earlier than this file.
-        let at = StartAt::beginning_of_file(&file);
+        let at = StartAt::beginning_of_file(file);
         context.status.set_needed_binlog(NeededBinlog::From { server: since.server.clone(), at });
         Ok(())
+    }
+
+    /// Replaces the connection periodically. A connection that is never read does not notice that it was killed.
+    pub async fn renew_periodically(
+        &mut self,
+        context: &SubtaskContext,
+        since: &ServerLocation,
+    ) -> Infallible {
+        loop {
+            tokio::time::sleep(RENEWAL_INTERVAL).await;
+            let renewed = Self::open(context, since).await;
+            if renewed.stream.is_some() {
+                std::mem::replace(self, renewed).close().await;
+            }
+        }
     }
 
     /// Releases the hold. Call this when replication is about to start, or when the binlog is no longer
@@ -67,24 +79,6 @@ impl BinlogHold {
             stream.close().await;
         }
     }
-}
-
-/// Returns the file at which to start the hold for the file `since`, and the source's binlog retention
-/// period.
-async fn read_start_file_and_retention(
-    conn: &mut Conn,
-    since: &str,
-) -> mysql_async::Result<(String, Option<Duration>)> {
-    let seconds: Option<f64> =
-        conn.query_first("SELECT @@GLOBAL.binlog_expire_logs_seconds").await.or_else(|e| {
-            // Older servers lack this variable, and set the retention in days.
-            if matches!(&e, mysql_async::Error::Server(e) if e.code == 1193) { Ok(None) } else { Err(e) }
-        })?;
-    let files: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
-    let files: Vec<(String, u64)> =
-        files.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect();
-    let retention = seconds.filter(|s| *s > 0.0).map(Duration::from_secs_f64);
-    Ok((choose_start_file(&files, since).to_owned(), retention))
 }
 
 /// Returns the latest file that starts at least [`SOCKET_BUFFER_BYTES`] before the file `since`, or else the

@@ -1,9 +1,6 @@
 //! Defers the secondary indexes of new tables until their rows are loaded. A sorted index build costs the
 //! target less than row-by-row maintenance, and far less if the table is larger than its memory.
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    iter,
-};
+use std::collections::BTreeSet;
 
 use dm_proto::error::Scope;
 use dm_schema::{Dialect, Key, TableModel, TableName, quote_identifier};
@@ -11,21 +8,24 @@ use dm_target::{Attachment, DdlClass, DdlStep, DdlTracking};
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    scan::{Progress, parse_definition},
+    scan::parse_definition,
+    tables::names::table_number,
     target_server::TargetCatalog,
     translation::{self, rename_definition},
 };
 use dm_worker_db::failure::Failure;
-use futures::FutureExt as _;
-use tokio::sync::mpsc::UnboundedReceiver;
+use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::{
     errors::{ddl_error, target_error},
-    manifest::{LoadManifest, ManifestTable},
+    manifest::ManifestTable,
     plan::LoadPlan,
 };
-use crate::create_tables::definition_session;
+use crate::{
+    create_tables::definition_session,
+    ledger::{Ledger, table::TableState},
+};
 
 /// For a smaller table, the `ALTER TABLE` costs more than it saves.
 const MIN_ROWS_TO_DEFER: u64 = 2000;
@@ -34,34 +34,26 @@ const MIN_ROWS_TO_DEFER: u64 = 2000;
 const MAX_BATCH_ROWS: u64 = 500_000;
 const MAX_BATCH_TABLES: usize = 20;
 
-/// A table whose rows have all been queued for the target.
-pub struct CopiedTable {
-    pub source: TableName,
-    /// The table's index in the progress, with which its batches are tagged.
-    pub progress_index: usize,
-    pub estimated_rows: u64,
-}
-
 /// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
 /// created by the load, has no other writer, and is not part of any foreign key.
 pub async fn choose_deferred_indexes(
     context: &SubtaskContext,
     plan: &LoadPlan,
-    manifest: &mut LoadManifest,
+    entries: &mut [ManifestTable],
 ) -> Result<(), Failure> {
     for (entry, table) in
-        manifest.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.created_by_load && t.may_empty)
+        entries.iter_mut().zip(&plan.tables).filter(|(t, _)| t.created_by_load && t.may_empty)
     {
         let (model, small) =
-            (table.model(), table.chunks.len() <= 1 && table.rows_estimate < MIN_ROWS_TO_DEFER);
+            (table.model(), table.is_small || (1..MIN_ROWS_TO_DEFER).contains(&table.rows_estimate));
         entry.defers_indexes =
             !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model));
     }
-    if !manifest.tables.iter().any(|t| t.defers_indexes) {
+    if !entries.iter().any(|t| t.defers_indexes) {
         return Ok(());
     }
     let mut parents = BTreeSet::new();
-    for entry in manifest.tables.iter().filter(|t| t.create.contains("FOREIGN KEY")) {
+    for entry in entries.iter().filter(|t| t.create.contains("FOREIGN KEY")) {
         for key in parse_definition(&entry.create, &entry.source())?.foreign_keys {
             parents
                 .insert(TableName::new(key.parent_schema.unwrap_or(entry.schema.clone()), key.parent_table));
@@ -71,7 +63,7 @@ pub async fn choose_deferred_indexes(
     let target_parents = TargetCatalog::new(context).foreign_keys().await?;
     let target_parents: BTreeSet<TableName> =
         target_parents.into_iter().map(|(_, parent, _)| parent).collect();
-    for entry in &mut manifest.tables {
+    for entry in entries {
         entry.defers_indexes &=
             !parents.contains(&entry.source()) && !target_parents.contains(&entry.target());
     }
@@ -115,70 +107,73 @@ pub struct IndexBuilder<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
-    pub progress: &'a Progress,
+    pub ledger: &'a Ledger<'a>,
+    /// Held during a build, so that no table is renamed or built twice meanwhile.
+    pub turn: tokio::sync::Mutex<()>,
 }
 
 impl IndexBuilder<'_> {
-    /// Adds the indexes of each table from `copied` as soon as its rows are committed. When the channel
-    /// closes, adds the indexes that an earlier attempt left missing.
-    pub async fn run(
-        &self,
-        manifest: &LoadManifest,
-        mut copied: UnboundedReceiver<CopiedTable>,
-    ) -> Result<(), Failure> {
-        let dialect = translation::binlog_dialect(self.context);
-        let deferred = manifest.tables.iter().filter(|t| t.defers_indexes && !t.dropped);
-        let mut pending: BTreeMap<TableName, &ManifestTable> = deferred.map(|t| (t.source(), t)).collect();
-        let mut definitions = TargetCatalog::new(self.context);
-        // A TiDB DDL job can be found again only if its statement has its own record.
-        let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
-        let mut waiting = VecDeque::new();
+    /// Adds the indexes of each table as soon as it is complete. After `stop` is cancelled, returns once no complete table
+    /// lacks indexes.
+    pub async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
         loop {
-            let first = match waiting.pop_front() {
-                Some(first) => first,
-                None => match copied.recv().await {
-                    Some(first) => first,
-                    None => break,
-                },
-            };
-            if !pending.contains_key(&first.source) {
-                continue;
+            let is_last = stop.is_cancelled();
+            self.build(|table| table.ranges.is_complete()).await?;
+            if is_last {
+                return Ok(());
             }
-            self.attachment
-                .drain_tables(&[first.progress_index as u64])
-                .await
-                .map_err(|e| target_error(self.context, &e))?;
-            waiting
-                .extend(iter::from_fn(|| copied.try_recv().ok()).filter(|t| pending.contains_key(&t.source)));
-            let mut ready = vec![first];
-            while let Some(next) = waiting.front() {
-                let rows = next.estimated_rows + ready.iter().map(|t| t.estimated_rows).sum::<u64>();
-                let is_committed = matches!(
-                    self.attachment.drain_tables(&[next.progress_index as u64]).now_or_never(),
-                    Some(Ok(()))
-                );
-                if !is_committed || rows > MAX_BATCH_ROWS || ready.len() >= max_tables {
-                    break;
-                }
-                ready.extend(waiting.pop_front());
-            }
-            let tables: Vec<&ManifestTable> =
-                ready.iter().filter_map(|t| pending.remove(&t.source)).collect();
-            for tables in Vec::from_iter(tables.chunk_by(|a, b| a.target().schema == b.target().schema)) {
-                self.add_indexes(tables, &dialect, &mut definitions).await?;
-            }
-            ready.iter().for_each(|table| self.progress.mark_indexes_built(table.progress_index));
+            stop.run_until_cancelled(self.ledger.table_completed.notified()).await;
         }
-        for entry in pending.into_values() {
-            self.add_indexes(&[entry], &dialect, &mut definitions).await?;
+    }
+
+    /// Adds the missing indexes of the tables that are `selected`.
+    pub async fn build(&self, selected: impl Fn(&TableState) -> bool) -> Result<(), Failure> {
+        let dialect = translation::binlog_dialect(self.context);
+        while !self.next_batch(&selected).is_empty() {
+            let _turn = self.turn.lock().await;
+            let tables = self.next_batch(&selected);
+            let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
+            self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
+            self.add_indexes(&tables, &dialect, &mut TargetCatalog::new(self.context)).await?;
+            let mut state = self.ledger.lock();
+            for entry in tables {
+                let table = state.table_mut(&entry.source())?;
+                table.lacks_indexes = false;
+                self.ledger.progress.mark_indexes_built(table.progress_index);
+            }
         }
         Ok(())
+    }
+
+    /// Returns `selected` tables of one database that lack indexes, as many as one DDL record should have.
+    fn next_batch(&self, selected: impl Fn(&TableState) -> bool) -> Vec<ManifestTable> {
+        // A TiDB DDL job can be found again only if its statement has its own record.
+        let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
+        let mut batch: Vec<ManifestTable> = Vec::new();
+        let mut rows = 0;
+        for table in self
+            .ledger
+            .lock()
+            .tables
+            .values()
+            .filter(|table| table.lacks_indexes && selected(table))
+            .take(max_tables)
+        {
+            rows += table.ranges.rows;
+            if batch.first().is_some_and(|first| {
+                rows > MAX_BATCH_ROWS || first.target_schema != table.entry.target_schema
+            }) {
+                break;
+            }
+            batch.push(table.entry.clone());
+        }
+        batch
     }
 
     /// Adds the missing deferred indexes of `tables`, which share a database, with one `ALTER TABLE` per table.
     async fn add_indexes(
         &self,
-        tables: &[&ManifestTable],
+        tables: &[ManifestTable],
         dialect: &Dialect,
         definitions: &mut TargetCatalog,
     ) -> Result<(), Failure> {
@@ -186,9 +181,9 @@ impl IndexBuilder<'_> {
         definitions.prefetch_definitions(targets.iter().collect()).await?;
         let (mut names, mut statements) = (Vec::new(), Vec::new());
         for (entry, target) in tables.iter().zip(&targets) {
-            let existing =
-                definitions.read_model(target).await?.map(|existing| existing.keys).unwrap_or_default();
-            let mut changes = missing_index_clauses(entry, &existing, self.rules, dialect)?;
+            // A table that was dropped on the target is reported by the first statement that needs it.
+            let Some(existing) = definitions.read_model(target).await? else { continue };
+            let mut changes = missing_index_clauses(entry, &existing.keys, self.rules, dialect)?;
             if changes.is_empty() {
                 continue;
             }
@@ -200,7 +195,7 @@ impl IndexBuilder<'_> {
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
-        self.progress.set_indexing_tables(Some(names.join(", ")));
+        self.ledger.progress.set_indexing_tables(Some(names.join(", ")));
         let step = DdlStep {
             txn: None,
             ordinal: 0,
@@ -217,7 +212,7 @@ impl IndexBuilder<'_> {
             let message = format!("cannot add the secondary indexes of table {name} on the target");
             ddl_error(self.context, &e, message).scope(Scope::Downstream)
         })?;
-        self.progress.set_indexing_tables(None);
+        self.ledger.progress.set_indexing_tables(None);
         Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! Implements `on-duplicate-logical: ignore`, and the advice for a duplicate key.
 use dm_proto::config::OnDuplicate;
+use dm_schema::TableName;
 use dm_target::TargetError;
 use dm_worker_core::{
     context::SubtaskContext,
@@ -7,8 +8,6 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::Failure;
 use tracing::warn;
-
-use super::plan::LoadPlan;
 
 /// MySQL's `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
@@ -22,11 +21,11 @@ pub fn keeps_target_rows(context: &SubtaskContext) -> bool {
 
 /// Records that the tables which keep their rows need a diff. The record precedes the first row, so that it survives
 /// a crash.
-pub async fn report_keeping_tables(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
+pub async fn report_keeping_tables(context: &SubtaskContext, targets: Vec<TableName>) -> Result<(), Failure> {
     let mut risks = Vec::new();
-    for table in plan.tables.iter().filter(|table| table.keeps_rows && !table.chunks.is_empty()) {
-        warn!(table = %table.target, "keeping the target's rows that have the key of a source row");
-        risks.push(TableEvent::Risk(table.target.clone(), KEPT_ROWS_REASON.to_owned()));
+    for target in targets {
+        warn!(table = %target, "keeping the target's rows that have the key of a source row");
+        risks.push(TableEvent::Risk(target, KEPT_ROWS_REASON.to_owned()));
     }
     if !risks.is_empty() {
         verification::begin_events(context, &risks).await?;

@@ -5,12 +5,13 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::{TableName, WriteError};
 use dm_target::TargetError;
 use dm_worker_core::{
-    checkpoint::reload_advice::reload_instructions, context::SubtaskContext,
+    checkpoint::reload_advice::reload_instructions, context::SubtaskContext, scan::CONCURRENT_DDL_WORKAROUND,
     target_server::errors::target_failure,
 };
-use dm_worker_db::failure::{Failure, TableDefect};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect};
 
 use super::plan::LoadTable;
+use crate::manifest::ManifestTable;
 
 /// Converts an error of the target attachment into a failure of this subtask.
 pub fn target_error(context: &SubtaskContext, error: &TargetError) -> Failure {
@@ -81,4 +82,37 @@ pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
             .with_source_definition(table.model()),
         _ => failure,
     }
+}
+
+/// Returns the failure for a table whose progress cannot be read.
+pub fn missing_chunks_error(table: &TableName) -> Failure {
+    let message =
+        format!("chunk records for the load of table {table} are missing from the target's meta schema");
+    Failure::new(Code::CheckpointBroken, message).reload_workaround(reload_instructions())
+}
+
+/// Returns the failure for a table that would have to be emptied, but may contain rows of another origin.
+pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reason: &str) -> Failure {
+    let (task, source) = (&context.task, &context.source_id);
+    let message = format!(
+        "cannot continue the load of task {task} from source {source}: {} must be copied again because {reason}, and \
+         target table {} cannot be emptied or overwritten, because it had rows before the load or another table or \
+         source of the task may write to it",
+        entry.source(),
+        entry.target()
+    );
+    Failure::new(Code::LoadNotRestartable, message)
+}
+
+/// Returns the failure for a snapshot that cannot be renewed, and that has exceeded `max-history-length`.
+pub fn history_too_long_error() -> Failure {
+    Failure::new(Code::LoadFailed, "the source's InnoDB history list is longer than `max-history-length`, so the load has closed its snapshot")
+.scope(Scope::Upstream).retry_policy(RetryPolicy::Manual)
+.workaround("A table that needs a single snapshot takes longer to read than the limit allows, so raise `max-history-length`. Then run `resume-task`.")
+}
+
+/// Returns the failure of a copy that needs a single snapshot, and has closed it for a waiting statement.
+pub fn gave_way_error() -> Failure {
+    Failure::new(Code::LoadFailed, "the copy has closed its snapshot, because a statement on the source was waiting for its metadata locks")
+.scope(Scope::Upstream).retry_policy(RetryPolicy::Retry).workaround(CONCURRENT_DDL_WORKAROUND)
 }

@@ -1,14 +1,16 @@
-//! The load unit: copies the source's tables to the target from a consistent snapshot.
+//! The load unit: copies the source's tables to the target, in rounds between which the binlog stream catches up.
 //!
-//! | phase | what it does |
+//! | module | job |
 //! |---|---|
-//! | `prepare` | opens the snapshot, and stores the plan and the manifest of a new or resumed load |
-//! | `create_tables` | creates the missing databases and tables |
-//! | `copy` | reads the chunks; each batch commits together with its chunk record, under the fence |
+//! | `prepare` | reads the definitions, stores the manifest, creates the tables and starts their stream |
+//! | `rounds` | opens short snapshots at the stream's position, and filters the stream by the copied ranges |
+//! | `copy` | reads the chunks; each batch commits together with its last key, under the fence |
+//! | `ledger` | records the tables and their copied ranges |
 //! | `deferred_indexes` | adds a table's secondary indexes after its rows are committed |
-//! | `finish` | atomically marks the load as finished and stores the position at which replication starts |
 //!
-//! The three middle phases overlap. `restore` loads dump files instead of a snapshot.
+//! A first load, a resumed load, added tables and a `reload` differ only in what the ledger lists. `one_snapshot`
+//! copies without a stream, and `restore` loads dump files.
+mod attempt;
 mod binlog_hold;
 mod copy;
 mod create_tables;
@@ -17,42 +19,65 @@ mod dump;
 mod dump_files;
 mod duplicates;
 mod errors;
-mod finish;
+mod ledger;
 mod manifest;
+mod one_snapshot;
 mod overwrite;
 mod plan;
 mod prepare;
+mod reload;
 mod restore;
+mod rounds;
 mod start_location;
+mod switches;
+mod window;
 
 use std::{convert::Infallible, time::Duration};
 
-use dm_proto::config::OnDuplicate;
 use dm_target::{Attachment, Feature, ResumeState, TargetError};
 use dm_worker_core::{
     checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
+    online_load::StreamRunner,
     rules::{Rules, stored::parse_rules_text},
-    scan::{Progress, Throttle, apply_rate_limit},
+    scan::{Progress, apply_rate_limit},
     unit::{Unit, UnitEnd},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
-use dm_worker_objects::{copy_objects, refresh_statistics};
-use tokio::sync::{mpsc::unbounded_channel, watch};
-use tracing::warn;
+use dm_worker_objects::refresh_statistics;
+use tracing::{info, warn};
 
-pub use self::dump::dump;
-pub use self::start_location::report_finished_load;
 use self::{
-    copy::Copier,
-    create_tables::create_tables,
-    deferred_indexes::IndexBuilder,
-    duplicates::{keeps_target_rows, with_duplicate_advice},
+    attempt::Load,
+    duplicates::with_duplicate_advice,
     errors::target_error,
-    finish::finish_load,
-    prepare::{PreparedLoad, Preparer},
+    ledger::Ledger,
+    manifest::LoadManifest,
+    one_snapshot::copy_from_one_snapshot,
+    prepare::{
+        create_planned_tables, definitions::read_definitions, new_load::add_tables, open_ledger,
+        selected_manifest, stream_start::start_stream,
+    },
     restore::Restore,
+    rounds::Rounds,
+    start_location::report_start_location,
 };
+
+pub use self::{
+    dump::dump, prepare::has_unfinished_load, reload::Reload, start_location::report_finished_load,
+};
+
+/// The pure parts of the rounds, which the simulation drives.
+pub mod protocol {
+    pub use crate::{
+        ledger::{ranges::Ranges, table::ReadMethod},
+        rounds::{
+            order::{Candidate, ready_groups},
+            row_filter::ChangedKeys,
+        },
+        window::TableWindow,
+    };
+}
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// A report lists every table, so at a fixed interval the reports' total cost would grow quadratically.
@@ -60,8 +85,9 @@ const TABLES_PER_PROGRESS_INTERVAL: usize = 1000;
 
 /// The unit that does the work of both DM's dump unit and its load unit.
 pub struct LoadUnit {
-    /// Set if the load copies only tables that were added to an existing task.
+    /// Set if the task's rules add tables to an existing stream.
     pub added: Option<BaseStream>,
+    pub run_stream: StreamRunner,
 }
 
 #[tonic::async_trait]
@@ -74,110 +100,111 @@ impl Unit for LoadUnit {
         self: Box<Self>,
         context: &SubtaskContext,
         attachment: Attachment,
-        resume: ResumeState,
+        mut resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
-        let replace_configured = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
-        let load = Load {
-            context,
-            attachment: &attachment,
-            progress: Progress::new(),
-            throttle: Throttle::new(context),
-            replaces: replace_configured || (resume.meta_was_removed && !keeps_target_rows(context)),
-            added: self.added,
-        };
+        let rules = Rules::for_attempt(context)?;
+        let progress = Progress::new();
+        let ledger = Ledger::new(context, &attachment, &progress);
+        let load = Load::new(&ledger, &rules, &resume, self.added);
         let end = tokio::select! {
             biased;
-            () = context.drain.cancelled() => Ok(UnitEnd::Drained),
-            error = attachment.failed() => Err(target_error(context, &error)),
-            result = load.run(&resume) => result.map(|()| UnitEnd::Finished),
+            end = load.run(&mut resume, self.run_stream) => end,
             never = load.report_periodically() => match never {},
         };
         load.publish_progress();
-        let closed = attachment.close().await.map_err(|e| target_error(context, &e));
-        let end = end.map_err(|failure| {
-            load.retry_with_fallback(with_duplicate_advice(context, failure, attachment.failure().as_ref()))
-        })?;
-        closed?;
-        Ok(end)
+        match end {
+            // A drain cancels the load's own statements, which the next attempt repeats.
+            Err(failure) if context.drain.is_cancelled() && failure.retry_policy != RetryPolicy::Manual => {
+                info!(%failure, "the load was interrupted");
+                Ok(UnitEnd::Drained)
+            }
+            // The stream's own errors have their advice.
+            Err(failure) if failure.stop_point.is_none() && attachment.rejected_transactions().is_empty() => {
+                Err(load.retry_with_fallback(with_duplicate_advice(
+                    context,
+                    failure,
+                    attachment.failure().as_ref(),
+                )))
+            }
+            end => end,
+        }
     }
 }
 
-/// One attempt to run the load.
-struct Load<'a> {
-    context: &'a SubtaskContext,
-    attachment: &'a Attachment,
-    progress: Progress,
-    throttle: Throttle,
-    /// Whether loaded rows may replace target rows that have the same key. The operator has either configured this, or
-    /// deleted the checkpoint of the previous run that wrote those rows.
-    replaces: bool,
-    added: Option<BaseStream>,
-}
-
 impl Load<'_> {
-    /// Runs the load to its end, from the source or from dump files.
-    async fn run(&self, resume: &ResumeState) -> Result<(), Failure> {
-        let Self { context, attachment, ref progress, ref throttle, replaces, .. } = *self;
+    /// Runs the load to its end, and closes the attachment.
+    async fn run(&self, resume: &mut ResumeState, run_stream: StreamRunner) -> Result<UnitEnd, Failure> {
+        let Self { context, attachment, .. } = *self;
+        // The guards must not take the position of an earlier attempt as proof that the new tables exist.
+        context.status.sync.restart(context.identity.unique_id());
+        let end = tokio::select! {
+            biased;
+            () = context.drain.cancelled() => Ok(Some(UnitEnd::Drained)),
+            error = attachment.failed() => Err(target_error(context, &error)),
+            end = Box::pin(self.run_without_stream(resume)) => end,
+        };
+        let Some(end) = end.transpose() else {
+            resume.load = None;
+            return run_stream(context, attachment, resume, Some(&Rounds::new(self))).await;
+        };
+        let closed = attachment.close().await.map_err(|e| target_error(context, &e));
+        end.and_then(|end| closed.map(|()| end))
+    }
+
+    /// Runs the part of the load that needs no binlog stream. Returns `None` if rounds must follow.
+    async fn run_without_stream(&self, resume: &mut ResumeState) -> Result<Option<UnitEnd>, Failure> {
+        let Self { context, attachment, ledger, replaces, .. } = *self;
         let mut rules = Rules::for_attempt(context)?;
         if let Some(added) = &self.added {
             rules = rules.loading_only_added_tables(parse_rules_text(&added.rules)?);
         }
-        if let Some(record) = &resume.unfinished_ddl {
+        if let Some(record) = resume.unfinished_ddl.take_if(|record| record.txn.is_none()) {
             // The statement is the load's own, and the load checks again which tables and indexes are missing.
-            attachment.forget_ddl(record).await.map_err(|e| target_error(context, &e))?;
+            attachment.forget_ddl(&record).await.map_err(|e| target_error(context, &e))?;
         }
-        if context.subtask.task_mode.reads_files() {
-            let restore = Restore { context, attachment, progress, throttle, rules: &rules, replaces };
+        let has_stream = resume.checkpoint.is_some();
+        if !has_stream && context.subtask.task_mode.reads_files() {
+            let restore = Restore {
+                context,
+                attachment,
+                progress: ledger.progress,
+                throttle: &self.throttle,
+                rules: &rules,
+                replaces,
+            };
             Box::pin(restore.run(resume)).await?;
             refresh_statistics(context, &rules).await;
-            Ok(())
-        } else {
-            Box::pin(self.load_from_source(&rules, resume)).await
+            return Ok(Some(UnitEnd::Finished));
         }
-    }
-
-    /// Runs all phases of a load from a snapshot of the source.
-    async fn load_from_source(&self, rules: &Rules, resume: &ResumeState) -> Result<(), Failure> {
-        let Self { context, attachment, ref progress, ref throttle, replaces, .. } = *self;
-        let added = self.added.as_ref();
-
-        let preparer = Preparer { context, attachment, rules, progress, throttle, replaces, added };
-        let PreparedLoad { snapshot, plan, manifest, read_lock, binlog_hold } =
-            Box::pin(preparer.run(resume)).await?;
-        start_location::report_start_location(context, &manifest);
-
-        // A table is copied as soon as it is created, and indexed as soon as it is copied.
-        let (created_sender, created_receiver) = watch::channel(0);
-        let (copied_sender, copied_receiver) = unbounded_channel();
-        let copier = Copier {
+        let mut is_planned = Box::pin(open_ledger(self, &rules, resume)).await?;
+        if !has_stream && !context.subtask.task_mode.syncs() {
+            let is_finished = tokio::select! {
+                is_finished = Box::pin(copy_from_one_snapshot(self)) => is_finished?,
+                failure = self.watch_servers() => return Err(failure),
+            };
+            if is_finished {
+                return Ok(Some(UnitEnd::Finished));
+            }
+            is_planned = !ledger.lock().header.snapshots.is_empty();
+        }
+        if !is_planned {
+            let (start, plan, writers) = Box::pin(read_definitions(context, &rules)).await?;
+            add_tables(self, &rules, &plan, &writers, &start).await?;
+            ledger.store().await?;
+        }
+        let manifest = selected_manifest(ledger, &rules);
+        report_start_location(
             context,
-            attachment,
-            progress,
-            throttle,
-            rules,
-            max_packet: resume.max_allowed_packet,
-            is_resumed: resume.load.as_ref().is_some_and(|load| !load.finished),
-            lock: &read_lock,
-            created_tables: created_receiver,
-            copied_tables: copied_sender,
-        };
-        let copy = copier.run(snapshot, &plan, &manifest);
-        let ddl = async {
-            let on_created = |count| _ = created_sender.send_replace(count);
-            create_tables(context, attachment, &plan, rules, on_created).await?;
-            // Indexes wait until all tables exist: an index may take hours, and there is only one DDL connection.
-            IndexBuilder { context, attachment, rules, progress }.run(&manifest, copied_receiver).await
-        };
-        let (copy_end, (), ()) = tokio::try_join!(copy, Box::pin(ddl), read_lock.hold())?;
-
-        // No later attempt would repeat these steps for a load that is marked as finished.
-        refresh_statistics(context, rules).await;
-        if !context.subtask.task_mode.syncs() {
-            copy_objects(context).await?;
+            &LoadManifest { snapshots: manifest.snapshots.clone(), ..LoadManifest::default() },
+        );
+        if !has_stream || self.added.is_some() {
+            Box::pin(create_planned_tables(self, &rules, &manifest)).await?;
+            start_stream(context, attachment, &manifest, resume).await?;
         }
-        finish_load(context, attachment, added, manifest, copy_end, resume.checkpoint.as_ref()).await?;
-        binlog_hold.close().await;
-        Ok(())
+        // The stream may begin by repeating a statement that the rows of a reloaded table have made fail.
+        ledger.empty_tables().await?;
+        self.report_keeping_tables().await?;
+        Ok(None)
     }
 
     /// Makes a failure retryable if the next attempt can use another method, and records that method.
@@ -191,7 +218,7 @@ impl Load<'_> {
         let can_copy = !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
         if rejected
             && can_copy
-            && self.progress.is_building_indexes()
+            && self.ledger.progress.is_building_indexes()
             && self.context.retry_hints.switch_indexes_to_table_copy()
         {
             warn!(%failure, "the target could not build the secondary indexes in place; retrying with ALGORITHM=COPY");
@@ -209,14 +236,14 @@ impl Load<'_> {
     async fn report_periodically(&self) -> Infallible {
         loop {
             self.publish_progress();
-            let intervals = (self.progress.table_count() / TABLES_PER_PROGRESS_INTERVAL).clamp(1, 10);
+            let intervals = (self.ledger.progress.table_count() / TABLES_PER_PROGRESS_INTERVAL).clamp(1, 10);
             tokio::time::sleep(PROGRESS_INTERVAL * intervals as u32).await;
         }
     }
 
     /// Updates the subtask's status with the current progress and remaining time.
     fn publish_progress(&self) {
-        let report = self.progress.report(self.attachment.stats().rows);
+        let report = self.ledger.progress.report(self.attachment.stats().loaded_rows);
         let (limit, pause) = self.throttle.limit_and_delay();
         self.context.status.set_load(apply_rate_limit(report, &limit, pause));
     }

@@ -1,10 +1,10 @@
 //! The load manifest, which is stored on the target with the chunk records so that an interrupted load can
 //! resume.
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
-use dm_target::{ChunkState, LoadState};
+use dm_target::ChunkState;
 use dm_worker_core::{
     checkpoint::{
         applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable},
@@ -12,8 +12,9 @@ use dm_worker_core::{
         rule_history::BaseStream,
     },
     context::SubtaskContext,
+    scan::DatabaseList,
 };
-use dm_worker_db::{failure::Failure, source::ServerLocation};
+use dm_worker_db::{catalog::TableSize, failure::Failure, source::ServerLocation};
 use serde::{Deserialize, Serialize};
 
 use super::errors::invalid_manifest_error;
@@ -21,7 +22,10 @@ use super::errors::invalid_manifest_error;
 /// The snapshots and tables of a load. The serialised field names are part of the stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct LoadManifest {
-    /// The snapshots in chronological order. Each contains all transactions of the previous one.
+    /// Whether the chunks record key ranges. Earlier releases recorded conditions, see [`crate::prepare`].
+    #[serde(default)]
+    pub has_ranges: bool,
+    /// The position at which the tables had their definitions, followed by those of later snapshots.
     pub snapshots: Vec<SnapshotPoint>,
     pub tables: Vec<ManifestTable>,
     /// The rules that selected and routed the tables, see [`dm_worker_core::rules::stored::load_rules_text`]. Earlier
@@ -38,7 +42,31 @@ pub struct LoadManifest {
     /// Set if the tables are being added to an existing task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added: Option<BaseStream>,
+    /// Whether an earlier load has finished, so that users rely on the replication of the other tables.
+    #[serde(default)]
+    pub is_live: bool,
+    #[serde(default)]
+    pub databases: DatabaseList,
+    /// The highest [`ManifestTable::copy_id`] so far.
+    #[serde(default)]
+    pub last_copy_id: u64,
+    /// The target tables of earlier loads that may hold rows of another origin.
+    #[serde(default)]
+    pub shared_targets: BTreeSet<String>,
+    #[serde(default)]
+    pub pending: Option<PendingMoves>,
 }
+
+/// The effect of a DDL statement on the names of the tables. It is valid only if the transaction is in the executed set.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
+pub struct PendingMoves {
+    pub transaction: String,
+    /// The name of each table before and after the statement. A dropped table has no name afterwards.
+    pub names: Vec<(StoredName, Option<StoredName>)>,
+}
+
+/// A database and a table.
+pub type StoredName = (String, String);
 
 /// The position of a snapshot from which chunks were read.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
@@ -72,10 +100,21 @@ pub struct ManifestTable {
     pub target_table: String,
     /// The table's definition as of `first_snapshot`.
     pub create: String,
-    /// The table's chunks have the IDs `first_chunk..end_chunk`.
-    #[serde(rename = "first")]
+    /// Identifies the current copy of the table. A reset assigns a new ID, which invalidates all chunk records at once.
+    #[serde(default)]
+    pub copy_id: u64,
+    /// How often the load has discarded copied rows because of a row change.
+    #[serde(default)]
+    pub resets: u32,
+    /// The source's estimates of the number of rows and of their length.
+    #[serde(default)]
+    pub rows: u64,
+    #[serde(default)]
+    pub row_bytes: u64,
+    /// In the manifest of an earlier release, the table's chunks have the IDs `first_chunk..end_chunk`.
+    #[serde(default, rename = "first", skip_serializing)]
     pub first_chunk: u64,
-    #[serde(rename = "end")]
+    #[serde(default, rename = "end", skip_serializing)]
     pub end_chunk: u64,
     /// The table's rows on the target come from the snapshots `first_snapshot..=last_snapshot`.
     #[serde(rename = "from")]
@@ -94,7 +133,7 @@ pub struct ManifestTable {
     #[serde(default)]
     pub replaces: bool,
     /// Whether the load keeps the target table's rows, and only this source table writes to the table. A chunk can
-    /// then be written again. Earlier releases ignore the field, and so refuse to resume the table.
+    /// then be written again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_rows: bool,
     #[serde(rename = "made")]
@@ -112,6 +151,19 @@ pub struct ManifestTable {
 }
 
 impl ManifestTable {
+    pub fn new(source: &TableName, target: &TableName) -> Self {
+        let mut entry = Self::default();
+        entry.set_names(source, target);
+        entry
+    }
+
+    pub fn set_names(&mut self, source: &TableName, target: &TableName) {
+        self.schema.clone_from(&source.schema);
+        self.table.clone_from(&source.table);
+        self.target_schema.clone_from(&target.schema);
+        self.target_table.clone_from(&target.table);
+    }
+
     pub fn source(&self) -> TableName {
         TableName::new(&self.schema, &self.table)
     }
@@ -121,7 +173,10 @@ impl ManifestTable {
     }
 
     pub fn chunk_ids(&self) -> Range<u64> {
-        self.first_chunk..self.end_chunk
+        match self.copy_id {
+            0 => self.first_chunk..self.end_chunk,
+            id => id << u32::BITS..(id + 1) << u32::BITS,
+        }
     }
 
     /// Returns whether rows may be written again, because they can only overwrite this table's own rows or
@@ -130,14 +185,25 @@ impl ManifestTable {
         self.may_empty || self.replaces || self.keeps_rows
     }
 
-    /// Returns whether all rows of the table are on the target.
-    pub fn is_complete(&self, state: &LoadState) -> bool {
-        let own = |chunk: &&ChunkState| self.chunk_ids().contains(&chunk.chunk.id);
-        !self.must_empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
+    /// Returns the table's part of `chunks`, which are sorted by ID.
+    pub fn own_chunks<'c>(&self, chunks: &'c [ChunkState]) -> &'c [ChunkState] {
+        let ids = self.chunk_ids();
+        let before = |id: u64| chunks.partition_point(|state| state.chunk.id < id);
+        &chunks[before(ids.start)..before(ids.end)]
+    }
+
+    pub fn size(&self) -> TableSize {
+        TableSize { name: self.source(), rows: self.rows, row_bytes: self.row_bytes }
     }
 }
 
 impl LoadManifest {
+    /// Returns the quoted target tables of this load and of earlier loads that may hold rows of another origin.
+    pub fn all_shared_targets(&self) -> BTreeSet<String> {
+        let own = self.tables.iter().filter(|entry| !entry.may_empty).map(|entry| entry.target().quoted());
+        own.chain(self.shared_targets.iter().cloned()).collect()
+    }
+
     /// Decodes a stored manifest, which may be compressed.
     pub fn parse(bytes: &[u8]) -> Result<Self, Failure> {
         let text = decompress_if_needed(bytes).map_err(invalid_manifest_error)?;
@@ -216,7 +282,9 @@ mod tests {
         let manifest = LoadManifest::parse(golden).unwrap();
         assert_eq!((manifest.tables[0].chunk_ids(), manifest.tables[0].must_empty), (0..3, false));
         assert_eq!((&manifest.rules, manifest.removed_sources.len()), (&None, 0));
-        assert_eq!(LoadManifest::parse(&manifest.encode(1 << 20).unwrap()).unwrap(), manifest);
+        assert!(!manifest.has_ranges);
+        let stored = LoadManifest::parse(&manifest.encode(1 << 20).unwrap()).unwrap();
+        assert_eq!(stored.tables, [ManifestTable { end_chunk: 0, ..manifest.tables[0].clone() }]);
         assert!(manifest.applied_before_text().contains(r#""may":1"#), "{}", manifest.applied_before_text());
         assert!(LoadManifest::parse(br#"{"snapshot":"an older form"}"#).is_err());
     }

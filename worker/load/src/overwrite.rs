@@ -2,13 +2,10 @@
 //! contains nothing but the rows of one source table.
 use std::{collections::HashMap, time::Duration};
 
-use dm_proto::error::{Code, Scope};
+use dm_proto::error::Code;
 use dm_schema::{Dialect, Difference, Key, KeyPart, TableModel, TableName};
 use dm_worker_core::{
-    context::{SubtaskContext, foreign_key_checks},
-    rules::Rules,
-    scan::{GRANT_LOCK_WORKAROUND, parse_definition},
-    target_server::TargetCatalog,
+    context::SubtaskContext, rules::Rules, scan::parse_definition, target_server::TargetCatalog,
     translation::target_definition,
 };
 use dm_worker_db::{
@@ -16,21 +13,14 @@ use dm_worker_db::{
     connection::{BatchQuery as _, QueryTimeout},
     failure::Failure,
 };
-use mysql_async::Conn;
 
-use super::{manifest::ManifestTable, plan::LoadTable};
+use super::plan::LoadTable;
 
 const TARGET_QUERY_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
 /// The timeout for a query about all tables of the load on the target.
 pub const TARGET_SCAN_TIMEOUT: QueryTimeout =
     QueryTimeout::target(Duration::from_secs(600)).with_code(Code::LoadFailed);
-
-/// Checks whether a target table exists and contains rows.
-pub async fn target_occupancy(conn: &mut Conn, table: &TableName) -> Result<Occupancy, Failure> {
-    let message = format!("cannot check whether table {table} is empty on the target");
-    TARGET_QUERY_TIMEOUT.query(&message, catalog::table_occupancy(conn, &table.quoted())).await
-}
 
 /// Checks for each target table whether it exists and contains rows. The results are in the order of `tables`.
 pub async fn target_occupancies(
@@ -151,63 +141,6 @@ impl<'a> ExistingRows<'a> {
         )?;
         Ok(is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false))
     }
-}
-
-/// Fails unless binlog changes can be replayed over the table's copied rows, which a snapshot with an inexact
-/// position requires.
-pub fn check_replayable(
-    context: &SubtaskContext,
-    rules: &Rules,
-    table: &LoadTable,
-    entry: &ManifestTable,
-    target: Option<&TableModel>,
-    full_row_images: bool,
-) -> Result<(), Failure> {
-    let (source, source_table) = (&table.source, (&table.source, table.model()));
-    let at_target = (entry.may_overwrite(), entry.created_by_load);
-    let Some(reason) = replay_obstacle(context, rules, source_table, at_target, target, full_row_images)
-    else {
-        return Ok(());
-    };
-    Err(Failure::new(
-        Code::DumpLockRefused,
-        format!(
-            "cannot copy table {source} without a lock on the source: it needs a snapshot with an exact \
-             position because {reason}"
-        ),
-    )
-    .scope(Scope::Upstream)
-    .workaround(GRANT_LOCK_WORKAROUND))
-}
-
-/// Returns the reason why a table's binlog changes cannot be replayed over rows that may already contain
-/// them, or `None` if they can.
-///
-/// `exclusive` means that the target table contains only this table's rows. `target` is `None` if the target
-/// table does not exist yet.
-pub fn replay_obstacle(
-    context: &SubtaskContext,
-    rules: &Rules,
-    (source, model): (&TableName, &TableModel),
-    (exclusive, created_by_load): (bool, bool),
-    target: Option<&TableModel>,
-    full_row_images: bool,
-) -> Option<&'static str> {
-    let created_by_load = created_by_load || target.is_none();
-    let cascades_are_logged = context.identity.logs_cascades() && !foreign_key_checks(&context.subtask);
-    Some(if !full_row_images {
-        "binlog_row_image or binlog_row_value_options omits parts of rows"
-    } else if model.identity_key().is_none() {
-        "it has no key that identifies its rows"
-    } else if !exclusive || !rules.keeps_all_rows(source) {
-        "the target table may contain other rows, or only some rows are migrated"
-    } else if !is_replace_safe(model, target.unwrap_or(model), created_by_load) {
-        "its keys differ on the target"
-    } else if !cascades_are_logged && !model.foreign_keys.is_empty() {
-        "foreign keys link it to other tables"
-    } else {
-        return None;
-    })
 }
 
 #[cfg(test)]

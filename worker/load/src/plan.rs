@@ -1,22 +1,32 @@
 //! The plan of a load: its tables, their target names and their chunks.
 use std::collections::{HashMap, VecDeque};
 
-use dm_binlog::Flavor;
 use dm_schema::{ExtractedColumn, TableModel, TableName};
 use dm_target::LoadChunk;
 use dm_worker_core::{
     rules::Rules,
     scan::{
-        CHUNK_BYTES, ChunkPlan, DatabaseList, MIN_CHUNK_ROWS, Snapshot, TableDefinition, TableFingerprints,
-        join_readers, list_tables, lock_and_probe_size, table_changed_error,
+        CHUNK_BYTES, ChunkPlan, DatabaseList, KeyBound, MIN_CHUNK_ROWS, Snapshot, SplitKey, TableDefinition,
+        TableFingerprints, join_readers, lock_and_probe_size,
     },
 };
 use dm_worker_db::{catalog::TableSize, failure::Failure};
+use futures::future::join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
+use crate::{
+    copy::chunk_reader::BufferedRows,
+    duplicates::keeps_target_rows,
+    errors::target_error,
+    ledger::{Ledger, ranges::UncopiedChunk, table::TableState},
+    window::ChunkWindow,
+};
+
 /// Up to this many open tables do not slow down a connection.
 const SHARE_ALL_TABLES_LIMIT: usize = 100;
+/// A table with this many unfinished chunks has enough for another round.
+const CHUNKS_PER_ROUND: usize = 256;
 const TINY_TABLE_ROWS: u64 = 100;
 /// The maximum number of tiny tables that one request writes.
 pub const GROUP_TABLES: usize = 25;
@@ -24,48 +34,23 @@ const LONG_ROW_BYTES: u64 = 1024;
 /// The number of target table definitions that are read in one round trip.
 pub const PREFETCH_TABLES: usize = 100;
 
-/// The databases and tables that this attempt copies, in order.
+/// The databases and tables that are created or copied together, in order.
 #[derive(Default)]
 pub struct LoadPlan {
     pub databases: DatabaseList,
     pub tables: Vec<LoadTable>,
-    /// Every migrated table of the source, with its target name.
-    pub routed_tables: Vec<(TableName, TableName)>,
-    /// The tables that earlier attempts have copied completely, with their row counts.
-    pub completed_tables: Vec<(TableName, u64)>,
 }
 
 impl LoadPlan {
-    /// Lists the tables in the snapshot, and concurrently reads their definitions and splits them into
-    /// chunks.
+    /// Locks the tables of `copied`, each with its target name, and reads their definitions in the snapshot.
     pub async fn from_snapshot(
         snapshot: &mut Snapshot,
-        flavor: Flavor,
         rules: &Rules,
+        copied: &[(TableSize, TableName)],
     ) -> Result<Self, Failure> {
-        let mut plan = Self::default();
-        let all = list_tables(&mut snapshot.conn).await?;
-        snapshot.fingerprints.verify_none_dropped(&all)?;
-        if let Some(name) =
-            rules.set_loaded_lookalikes(rules.find_lookalikes(all.iter().map(|listed| &listed.name)))
-        {
-            return Err(table_changed_error(&name));
-        }
-        plan.routed_tables = rules.routed_tables(all.iter().map(|listed| &listed.name))?;
-        let mut copied = Vec::new();
-        for listed in all {
-            copied.extend(rules.load_target_of(&listed.name)?.map(|target| (listed, target)));
-        }
-        for table in read_tables(snapshot, rules, &copied).await? {
-            plan.add_table(&mut snapshot.conn, table).await?;
-        }
-        // Lock the definitions on all connections before splitting, which may take minutes.
+        let mut plan = Self { tables: read_tables(snapshot, rules, copied).await?, ..Self::default() };
         plan.share_tables(snapshot, |table| table.rows_estimate > ChunkPlan::rows_per_chunk(table.row_bytes))
             .await?;
-        plan.split_tables(snapshot, flavor).await?;
-        // The statistics may have underestimated a table.
-        plan.share_tables(snapshot, |table| table.chunks.len() > 1).await?;
-        plan.databases.read_remaining(&mut snapshot.conn, |schema| rules.databases_to_create(schema)).await?;
         Ok(plan)
     }
 
@@ -73,7 +58,7 @@ impl LoadPlan {
     ///
     /// Any other table stays with the connection that opened it, because for each statement the server
     /// searches all tables that the connection holds.
-    pub async fn share_tables(
+    async fn share_tables(
         &mut self,
         snapshot: &mut Snapshot,
         is_large: impl Fn(&LoadTable) -> bool,
@@ -88,27 +73,51 @@ impl LoadPlan {
         snapshot.lock_definitions(&shared).await
     }
 
-    /// Splits all tables into chunks concurrently, and numbers the chunks in plan order.
-    async fn split_tables(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
-        let (tables, threads) = (&self.tables, snapshot.threads);
-        let queue = Mutex::new(TableQueue::new(tables));
-        let splitting = snapshot.conns().enumerate().map(async |(reader, conn)| {
-            let mut ranges = Vec::new();
+    /// Concurrently splits the uncopied end of each large table into chunks until the `deadline`, and stores them.
+    pub async fn split_tables(
+        &mut self,
+        snapshot: &mut Snapshot,
+        ledger: &Ledger<'_>,
+        deadline: Option<tokio::time::Instant>,
+    ) -> Result<(), Failure> {
+        let queue = Mutex::new(TableQueue::new(&self.tables));
+        let splitting = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
             loop {
                 let next = queue.lock().pop(reader);
-                let Some(index) = next else { return Ok::<_, Failure>(ranges) };
-                let chunks = match tables[index].is_small {
-                    true => ChunkPlan::single_chunk(),
-                    false => tables[index].plan_chunks(conn, flavor).await?,
-                };
-                ranges.push((index, chunks));
+                let Some(index) = next else { return Ok::<_, Failure>(()) };
+                self.tables[index].split(conn, ledger, deadline).await?;
             }
         });
-        let mut ranges: Vec<_> = join_readers(splitting, threads).await?.into_iter().flatten().collect();
-        ranges.sort_by_key(|(index, _)| *index);
-        let mut next = 0;
-        for (table, (_, ranges)) in self.tables.iter_mut().zip(ranges) {
-            table.set_chunks(ranges, &mut next);
+        // An interrupted write of chunk records would fail the attachment, so every reader runs to its end.
+        join_all(splitting).await.into_iter().collect::<Result<(), _>>()?;
+        self.assign_chunks(ledger)?;
+        // The statistics may have underestimated a table.
+        self.share_tables(snapshot, |table| table.chunks.len() > 1).await
+    }
+
+    /// Gives each table its unfinished chunks, and the way in which its rows are written.
+    pub fn assign_chunks(&mut self, ledger: &Ledger<'_>) -> Result<(), Failure> {
+        let mut state = ledger.lock();
+        for table in &mut self.tables {
+            let TableState { entry, ranges, progress_index, .. } = &*state.table_mut(&table.source)?;
+            table.progress_index = *progress_index;
+            table.defers_indexes = entry.defers_indexes;
+            table.changes_during_read = entry.changes_during_read;
+            // If unique values change during the read, a row may be read twice or conflict with an earlier row.
+            table.replaces =
+                entry.replaces || (entry.changes_during_read && table.model().unique_keys().count() > 1);
+            // The tables that cannot have rows of another origin keep the faster `LOAD DATA`.
+            table.keeps_rows = keeps_target_rows(ledger.context) && !entry.may_empty;
+            table.is_shared = !entry.may_overwrite();
+            table.order = ranges.key.as_ref().map(|key| key.key.clone()).filter(|key| key.is_ordered);
+            let chunk = |chunk: &UncopiedChunk| Chunk {
+                id: chunk.id,
+                condition: ranges.key_range(chunk).map(|range| range.where_clause()).unwrap_or_default(),
+                upper: chunk.upper.clone(),
+                committed_batches: chunk.batches,
+                ..Chunk::default()
+            };
+            table.chunks = ranges.chunks.iter().map(chunk).collect();
         }
         Ok(())
     }
@@ -116,19 +125,6 @@ impl LoadPlan {
     /// Returns the tables' target names, in plan order.
     pub fn targets(&self) -> Vec<&TableName> {
         self.tables.iter().map(|t| &t.target).collect()
-    }
-
-    /// Returns the number of rows that earlier attempts have copied and that are not copied again.
-    pub fn previous_rows(&self) -> u64 {
-        let completed = self.completed_tables.iter().map(|(_, rows)| rows);
-        completed.chain(self.tables.iter().map(|t| &t.previous_rows)).sum()
-    }
-
-    /// Appends a table, and reads the definition of its database if the plan does not have it yet.
-    pub async fn add_table(&mut self, conn: &mut Conn, table: LoadTable) -> Result<(), Failure> {
-        self.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
-        self.tables.push(table);
-        Ok(())
     }
 }
 
@@ -140,12 +136,11 @@ async fn read_tables(
     rules: &Rules,
     copied: &[(TableSize, TableName)],
 ) -> Result<Vec<LoadTable>, Failure> {
-    let (fingerprints, readers) =
-        (&std::mem::take(&mut snapshot.fingerprints), 1 + snapshot.extra_conns.len());
+    let (fingerprints, readers) = (&std::mem::take(&mut snapshot.fingerprints), snapshot.conns.len());
     let threads = snapshot.threads;
     // Tables are created in plan order. Among many connections, only consecutive tables can fill a group.
     let run = if readers > threads { GROUP_TABLES } else { 1 };
-    let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
+    let reading = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
         let mut read = Vec::new();
         for (listed, target) in copied.chunks(run).skip(reader).step_by(readers).flatten().collect::<Vec<_>>()
         {
@@ -159,17 +154,18 @@ async fn read_tables(
 }
 
 /// A key range or dump file that remains to be read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Default)]
 pub struct Chunk {
     /// An ID that is unique within the source.
     pub id: u64,
     /// The ` WHERE ...` clause of the key range, or the name of the dump file.
     pub condition: String,
-    /// The number of batches that earlier attempts have committed. A key range is nevertheless read from its
-    /// start.
+    pub upper: Option<KeyBound>,
+    /// The number of batches that earlier rounds or attempts have committed.
     pub committed_batches: u32,
-    /// Whether the target may already contain these rows, or other rows with the same keys.
-    pub replace: bool,
+    pub window: ChunkWindow,
+    /// The rows of a non-transactional table, if they have been read in advance.
+    pub buffered: Mutex<Option<BufferedRows>>,
 }
 
 /// One source table of the load.
@@ -197,6 +193,13 @@ pub struct LoadTable {
     pub keeps_rows: bool,
     /// The only snapshot connection that has opened the table, or `None` if all connections have.
     pub reader: Option<usize>,
+    /// Whether other tables may write to the target table concurrently.
+    pub is_shared: bool,
+    /// The key in whose order the rows are read, so that the copy can stop after any batch.
+    pub order: Option<SplitKey>,
+    /// Whether the table is copied completely even if its round should end.
+    pub must_finish: bool,
+    pub progress_index: usize,
 }
 
 impl LoadTable {
@@ -217,6 +220,10 @@ impl LoadTable {
             replaces: false,
             keeps_rows: false,
             reader: None,
+            is_shared: false,
+            order: None,
+            must_finish: false,
+            progress_index: 0,
         }
     }
 
@@ -267,26 +274,51 @@ impl LoadTable {
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
-    /// Splits the table into new chunks, numbers them from `next_id`, and advances `next_id`.
-    pub async fn split(&mut self, conn: &mut Conn, flavor: Flavor, next_id: &mut u64) -> Result<(), Failure> {
-        let ranges = self.plan_chunks(conn, flavor).await?;
-        self.set_chunks(ranges, next_id);
-        Ok(())
-    }
-
-    async fn plan_chunks(&self, conn: &mut Conn, flavor: Flavor) -> Result<ChunkPlan, Failure> {
+    /// Splits the table's last chunk. With a `deadline`, it provides only the chunks for one round.
+    async fn split(
+        &self,
+        conn: &mut Conn,
+        ledger: &Ledger<'_>,
+        deadline: Option<tokio::time::Instant>,
+    ) -> Result<(), Failure> {
         let chunk_rows = ChunkPlan::rows_per_chunk(self.row_bytes);
-        ChunkPlan::split(conn, flavor, &self.source.quoted(), self.model(), self.rows_estimate, chunk_rows)
-            .await
-    }
-
-    /// Replaces the table's chunks with `ranges`, numbers them from `next_id`, and advances `next_id`.
-    pub fn set_chunks(&mut self, ranges: ChunkPlan, next_id: &mut u64) {
-        self.chunks = (*next_id..)
-            .zip(ranges.conditions)
-            .map(|(id, condition)| Chunk { id, condition, committed_batches: 0, replace: false })
-            .collect();
-        *next_id += self.chunks.len() as u64;
+        let mut is_complete = self.is_small;
+        while !is_complete {
+            let ranges = ledger.lock().table_mut(&self.source)?.ranges.clone();
+            let tail = ranges
+                .chunks
+                .last()
+                .filter(|chunk| chunk.upper.is_none())
+                .and_then(|chunk| ranges.key_range(chunk));
+            let Some(tail) = tail.filter(|_| deadline.is_none() || ranges.chunks.len() < CHUNKS_PER_ROUND)
+            else {
+                break;
+            };
+            let rows = self
+                .rows_estimate
+                .saturating_sub(ranges.rows + (ranges.chunks.len() as u64 - 1) * chunk_rows);
+            let plan = ChunkPlan::split(
+                conn,
+                ledger.context.identity.flavor,
+                &self.source.quoted(),
+                tail,
+                rows,
+                chunk_rows,
+                deadline,
+            )
+            .await?;
+            if plan.bounds.is_empty() {
+                break;
+            }
+            is_complete = plan.is_complete;
+            let records = ledger.lock().table_mut(&self.source)?.ranges.split_tail(&self.source, plan.bounds);
+            ledger
+                .attachment
+                .change_load(&records, &[], None)
+                .await
+                .map_err(|e| target_error(ledger.context, &e))?;
+        }
+        Ok(())
     }
 
     /// Returns the chunk records to store on the target.
@@ -319,6 +351,10 @@ impl TableQueue {
         };
         let owner = std::cmp::min_by_key(None, Some(reader), first);
         self.0.entry(owner).or_default()
+    }
+
+    pub fn retain(&mut self, keeps: impl Fn(&usize) -> bool) {
+        self.0.values_mut().for_each(|queue| queue.retain(&keeps));
     }
 
     /// Removes and returns the plan index of the first table that this reader may read.

@@ -155,8 +155,10 @@ impl WorkerSession for SessionService {
             )),
         };
         Ok(Response::new(match answered {
-            Ok(text) => DefinitionResponse { text, error: None },
-            Err(failure) => DefinitionResponse { text: String::new(), error: Some((&failure.error).into()) },
+            Ok(response) => response,
+            Err(failure) => {
+                DefinitionResponse { error: Some((&failure.error).into()), ..DefinitionResponse::default() }
+            }
         }))
     }
 }

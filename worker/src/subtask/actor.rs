@@ -6,8 +6,8 @@ use std::{
 
 use dm_proto::{
     UnitKind,
-    error::Code,
-    worker::{DrainRequest, Stage},
+    error::{Code, with_subtask},
+    worker::{DefinitionOp, DefinitionRequest, DefinitionResponse, DrainRequest, Stage},
 };
 use dm_worker_core::{
     context::{ApplyGate, Process, RetryHints},
@@ -250,7 +250,7 @@ impl SubtaskActor {
                 _ = self.desired.changed() => {}
                 drain = wait_until_applied(&self.status, drain) => self.fulfil_drain(drain).await,
                 () = shutdown.cancelled() => {}
-                Some(call) = self.calls.recv() => call.reject_not_paused(),
+                Some(call) = self.calls.recv() => self.handle_call(call).await,
                 ended = &mut running.handle => {
                     let ended = ended.unwrap_or_else(|e| Err(Failure::new(Code::Internal, format!("internal error: the subtask ended unexpectedly: {e}"))));
                     self.on_attempt_ended(ended);
@@ -280,15 +280,59 @@ impl SubtaskActor {
             }
         };
         if let Some(call) = call {
-            self.handle_definition_call(call).await;
+            self.handle_call(call).await;
         }
+    }
+
+    async fn handle_call(&mut self, call: DefinitionCall) {
+        let request = call.request.clone();
+        let desired = self.desired.borrow().clone();
+        match (request.op(), desired) {
+            (DefinitionOp::DefinitionPreviewReload | DefinitionOp::DefinitionReload, Some(desired)) => {
+                let (task, source) = (&request.task, &request.source_id);
+                let complete =
+                    |failure: Failure| failure.edit_workaround(|advice| with_subtask(advice, task, source));
+                call.respond_with(Box::pin(async {
+                    self.reload(&request, &desired).await.map_err(complete)
+                }))
+                .await;
+            }
+            _ => self.handle_definition_call(call).await,
+        }
+    }
+
+    /// Lists the tables of a reload. Unless the request is a preview, ends the running attempt and records the reload.
+    async fn reload(
+        &mut self,
+        request: &DefinitionRequest,
+        desired: &DesiredSubtask,
+    ) -> Result<DefinitionResponse, Failure> {
+        let attempt = self.new_attempt(desired, CancellationToken::new());
+        let (context, reload) = attempt.plan_reload(&request.tables).await?;
+        if request.op() == DefinitionOp::DefinitionPreviewReload {
+            return Ok(reload.to_response());
+        }
+        let advice = match self.status.stage() {
+            Stage::Paused => "The tables are copied after `resume-task`.",
+            _ => "The tables are being copied, as `query-status` shows.",
+        };
+        if matches!(self.state, State::Attempting(_)) {
+            self.stop_attempt(Some(desired)).await;
+        }
+        attempt.record_reload(&context, &reload).await?;
+        Ok(DefinitionResponse {
+            text: with_subtask(advice, &self.task, &self.source_id),
+            ..reload.to_response()
+        })
     }
 
     /// Shows or changes a table definition. Rejects the request unless the subtask is paused, when nothing
     /// else writes its checkpoint.
     async fn handle_definition_call(&self, call: DefinitionCall) {
         let desired = self.desired.borrow().clone();
-        let Some(desired) = desired.filter(|_| self.status.stage() == Stage::Paused) else {
+        let Some(desired) = desired
+            .filter(|_| self.status.stage() == Stage::Paused && !matches!(self.state, State::Attempting(_)))
+        else {
             return call.reject_not_paused();
         };
         let attempt = self.new_attempt(&desired, CancellationToken::new());
@@ -316,7 +360,7 @@ impl SubtaskActor {
                 self.status.set_stage(Stage::Finished);
                 self.state = State::Finished { desired: Box::new(plan.desired), paused: false };
             }
-            Ok(UnitEnd::Drained) => {}
+            Ok(UnitEnd::Drained | UnitEnd::Restart) => {}
             Err(failure) => self.on_attempt_failed(plan, &failure, started.elapsed()),
         }
         self.status.set_released(self.takeovers.unsettled().is_none());

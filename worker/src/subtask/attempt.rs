@@ -7,11 +7,11 @@ use std::sync::Arc;
 use dm_proto::{
     UnitKind,
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
-    worker::{DefinitionRequest, MetaStage, Stage},
+    worker::{DefinitionRequest, DefinitionResponse, MetaStage, Stage},
 };
 use dm_target::{Attachment, Profile, ResumeState, TargetAddress, TargetError, probe};
 use dm_worker_core::{
-    checkpoint::reload_advice::append_tables_to_reload,
+    checkpoint::{reload_advice::append_tables_to_reload, rule_history::BaseStream},
     context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
     desired::DesiredSubtask,
     guards::roles::ensure_target_not_demoted,
@@ -27,8 +27,8 @@ use dm_worker_db::{
     source::{self, check_start_time_allowed},
 };
 use dm_worker_diff::LoadedSubtask;
-use dm_worker_load::{LoadUnit, dump};
-use dm_worker_sync::{SyncUnit, edit_definition};
+use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load};
+use dm_worker_sync::{SyncUnit, edit_definition, run_stream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -63,8 +63,8 @@ struct SelectedUnit {
 }
 
 impl SelectedUnit {
-    fn load(unit: LoadUnit) -> Self {
-        Self { kind: UnitKind::Load, unit: Box::new(unit) }
+    fn load(added: Option<BaseStream>) -> Self {
+        Self { kind: UnitKind::Load, unit: Box::new(LoadUnit { added, run_stream }) }
     }
 
     fn sync(unit: Box<dyn Unit>) -> Self {
@@ -85,6 +85,7 @@ impl Attempt {
     }
 
     async fn run_units(&self) -> Result<UnitEnd, Failure> {
+        self.status.set_unit(Some(UnitKind::Check));
         let Some(mut context) = self.until_drained(self.build_context()).await? else {
             return Ok(UnitEnd::Drained);
         };
@@ -97,13 +98,18 @@ impl Attempt {
         // A finished load-only task is not repeated by later attempts.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
         let mut end = self.run_unit(&context, unit, attachment, resume).await?;
-        // A sync unit follows a load, and also a sync unit that has switched from GTIDs to positions.
-        while end == UnitEnd::Finished && context.subtask.task_mode.syncs() {
+        // A sync unit follows a load. A unit that has switched from GTIDs to positions runs again.
+        while end == UnitEnd::Restart || (end == UnitEnd::Finished && context.subtask.task_mode.syncs()) {
             let Some((attachment, resume)) = self.until_drained(self.take_over_main_stream(&context)).await?
             else {
                 return Ok(UnitEnd::Drained);
             };
-            end = self.run_unit(&context, SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume).await?;
+            let unit = if has_unfinished_load(&resume) {
+                SelectedUnit::load(None)
+            } else {
+                SelectedUnit::sync(Box::new(SyncUnit))
+            };
+            end = self.run_unit(&context, unit, attachment, resume).await?;
         }
         if end == UnitEnd::Finished {
             verification::start_reporting(&context);
@@ -152,7 +158,6 @@ impl Attempt {
 
     /// Builds the context from the configuration, the source's identity and the target's profile.
     async fn build_context(&self) -> Result<SubtaskContext, Failure> {
-        self.status.set_unit(Some(UnitKind::Check));
         let (source, task, subtask) = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
         let is_after_switch = self.desired.start_position.is_some();
@@ -214,16 +219,35 @@ impl Attempt {
     }
 
     /// Takes over the target to show or change a stored table definition. No unit may be running.
-    pub async fn handle_definition_request(self, request: DefinitionRequest) -> Result<String, Failure> {
-        let unit = self.status.unit();
-        let context = self.build_context().await;
-        self.status.set_unit(unit);
-        let context = context?;
+    pub async fn handle_definition_request(
+        self,
+        request: DefinitionRequest,
+    ) -> Result<DefinitionResponse, Failure> {
+        let context = self.build_context().await?;
         let (attachment, resume) = self.take_over_main_stream(&context).await?;
         let edited = edit_definition(&context, &attachment, &resume, &request).await;
         let closed = attachment.close().await.map_err(|e| self.target_error(&e));
         let text = edited?;
-        closed.map(|()| text)
+        closed.map(|()| DefinitionResponse { text, ..DefinitionResponse::default() })
+    }
+
+    /// Finds the tables that a reload would empty. It only reads, so a unit may be running.
+    pub async fn plan_reload(&self, entries: &[String]) -> Result<(SubtaskContext, Reload), Failure> {
+        let context = self.build_context().await?;
+        let reload = Reload::plan(&context, entries).await?;
+        Ok((context, reload))
+    }
+
+    /// Takes over the target to record a reload, which the next attempt executes. No unit may be running.
+    pub async fn record_reload(&self, context: &SubtaskContext, reload: &Reload) -> Result<(), Failure> {
+        let (attachment, resume) = self.take_over_main_stream(context).await?;
+        let recorded = reload.record(context, &attachment, &resume).await;
+        if recorded.is_ok() {
+            // A paused subtask must not look synced either.
+            self.status.set_unit(Some(UnitKind::Load));
+            self.set_loaded(context, false);
+        }
+        recorded.and(attachment.close().await.map_err(|e| self.target_error(&e)))
     }
 
     /// Reports the subtask as running, and runs `unit` under the guards until it ends.
@@ -240,7 +264,10 @@ impl Attempt {
         );
         self.status.set_unit(Some(kind));
         self.set_loaded(context, kind == UnitKind::Sync);
-        let watch = match self.until_drained(Box::pin(start_watch(context, kind == UnitKind::Sync))).await {
+        let streams = kind == UnitKind::Sync
+            || resume.checkpoint.is_some()
+            || context.subtask.task_mode == TaskMode::All;
+        let watch = match self.until_drained(Box::pin(start_watch(context, streams))).await {
             Ok(watch) => watch.flatten(),
             Err(failure) => {
                 if let Err(error) = attachment.close().await {

@@ -1,6 +1,7 @@
 //! Runs a unit while the guards watch for hazards.
 use std::{convert::Infallible, future::pending, time::Duration};
 
+use dm_proto::UnitKind;
 use dm_worker_core::{
     context::SubtaskContext,
     guards::{GuardWatch, roles::RoleWatch},
@@ -35,9 +36,8 @@ pub async fn run_with_guards(
     mut watch: GuardWatch<'_>,
     mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
 ) -> Result<UnitEnd, Failure> {
-    let streams = watch.streams();
     let objects = async {
-        if streams {
+        if context.status.unit() == Some(UnitKind::Sync) {
             context.drain.run_until_cancelled(keep_objects_current(context)).await;
         }
         pending::<Infallible>().await
@@ -68,7 +68,7 @@ pub async fn run_with_guards(
     let end = end?;
     let finishing = Box::pin(watch.finish());
     match end {
-        UnitEnd::Finished => finishing.await?,
+        UnitEnd::Finished | UnitEnd::Restart => finishing.await?,
         // After a timeout the end of the binlog stays unchecked, and the task does not report `synced`.
         UnitEnd::Drained => tokio::time::timeout(FINAL_CHECK_TIMEOUT, finishing).await.unwrap_or(Ok(()))?,
     }

@@ -51,6 +51,10 @@ impl<'a> HoldPoint<'a> {
         }
     }
 
+    pub fn idle_position(&self) -> &BinlogPosition {
+        &self.idle_position
+    }
+
     /// Confirms a hold while no event is ready, if the stream has reached the requested snapshot. `position` is the
     /// stream's position, unless it is within a transaction.
     pub async fn confirm_while_idle(

@@ -20,4 +20,4 @@ mod unit;
 mod validate;
 
 pub use operators::binlog_schema::edit_definition;
-pub use unit::SyncUnit;
+pub use unit::{SyncUnit, run_stream};

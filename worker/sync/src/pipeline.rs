@@ -10,6 +10,7 @@
 //! | `OperatorExecutor` | transactions for which a binlog operator is set |
 mod dispatch;
 mod heartbeats;
+mod load_stream;
 mod mariadb_gtids;
 
 use std::{sync::Arc, time::Duration};
@@ -22,6 +23,7 @@ use dm_target::{ExecutedSet, ResumeState};
 use dm_worker_core::{
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
+    online_load::{OnlineLoad, Until},
     rules::Rules,
     stream::{BinlogReader, LastEvent},
     tables::registry::TableRegistry,
@@ -93,6 +95,10 @@ pub struct Pipeline<'a> {
     heartbeats: u32,
     /// The event after which a lost stream resumes. It is tracked only while a concurrent DDL statement runs.
     last_event: LastEvent,
+    /// The transaction that waits for the end of a round of the load, with the offset and the hash of its last event.
+    blocked: Option<Box<(Transaction, (u64, u64))>>,
+    /// Whether the current binlog file belongs to the attempt's server. A relay log may begin with another server's.
+    reads_own_file: bool,
 }
 
 impl<'a> Pipeline<'a> {
@@ -144,12 +150,19 @@ impl<'a> Pipeline<'a> {
             hold: HoldPoint::new(context),
             heartbeats: 0,
             last_event: LastEvent::default(),
+            blocked: None,
+            reads_own_file: false,
         })
     }
 
     /// Applies the binlog until an error occurs, `context.drain` is cancelled or a GTID is out of order. Submits
     /// all earlier transactions to the target before it returns.
-    pub async fn run(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
+    pub async fn run(
+        &mut self,
+        reader: &mut BinlogReader,
+        load: Option<&'a dyn OnlineLoad>,
+    ) -> Result<(), Failure> {
+        self.rows.load = load;
         if reader.started_from_relay {
             self.allow_events_before_start();
         }
@@ -162,7 +175,10 @@ impl<'a> Pipeline<'a> {
             self.checkpoint.write().await?;
         }
         let mut result = match register_shards(self.context, &mut self.state).await {
-            Ok(()) => Box::pin(self.event_loop(reader)).await,
+            Ok(()) => match load {
+                Some(load) => self.run_load(reader, load).await,
+                None => Box::pin(self.event_loop(reader, None)).await,
+            },
             failed => failed,
         };
         if result.is_ok() && self.state.catalog().merges_shards {
@@ -203,12 +219,23 @@ impl<'a> Pipeline<'a> {
         self.state.into_tables()
     }
 
-    /// Handles events until the subtask is stopped. Flushes the open batch whenever no event is ready and a
+    /// Handles events until the subtask is stopped, or a load needs control. Flushes the open batch whenever no event is ready and a
     /// lane is idle.
-    async fn event_loop(&mut self, reader: &mut BinlogReader) -> Result<(), Failure> {
+    async fn event_loop(
+        &mut self,
+        reader: &mut BinlogReader,
+        until: Option<Until<'_>>,
+    ) -> Result<(), Failure> {
+        let interrupt = match until {
+            Some(Until::Cancelled(token)) => token,
+            _ => &self.context.drain,
+        };
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
             tokio::task::consume_budget().await;
+            if until.is_some_and(|until| self.has_reached(until)) {
+                return self.state.flush().await;
+            }
             let event = match reader.try_next() {
                 Some(event) => event,
                 None if !self.state.has_open_batch() => {
@@ -225,6 +252,7 @@ impl<'a> Pipeline<'a> {
                             continue;
                         }
                         () = self.hold.changed() => continue,
+                        () = interrupt.cancelled() => return Ok(()),
                         () = self.context.drain.cancelled() => return Ok(()),
                     }
                 }
@@ -254,7 +282,7 @@ impl<'a> Pipeline<'a> {
             self.handle_event(&event).await?;
             // A stop can interrupt a transaction, such as DDL that waits for other shards. Another round would
             // report the stream as drained, and so that transaction as applied.
-            if self.position_switch.is_some() || self.context.drain.is_cancelled() {
+            if self.must_stop() {
                 return self.state.flush().await;
             }
             match self.state.has_concurrent_ddl() {
@@ -303,6 +331,10 @@ impl<'a> Pipeline<'a> {
         {
             order.record_gtid_list(&list.gtids);
         }
+        if matches!(event, Event::Format(_)) {
+            self.reads_own_file =
+                header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
+        }
         if let Event::Heartbeat(file) = &event {
             return self.handle_heartbeat(file, header.log_pos.into()).await;
         }
@@ -341,6 +373,12 @@ impl<'a> Pipeline<'a> {
     /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
     /// of its last event.
     async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
+        if let Some(load) = self.rows.load
+            && load.blocks(&transaction)?
+        {
+            self.blocked = Some(Box::new((transaction, end)));
+            return Ok(());
+        }
         self.context.status.sync.begin_transaction(transaction.timestamp);
         self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;
         if self.gtid_order.is_some() && transaction.gtid.is_none() && transaction.start == self.begin {

@@ -16,6 +16,7 @@ use dm_worker_core::{
     },
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
+    online_load::OnlineLoad,
     status::NeededBinlog,
     stream::{BinlogFeed, BinlogReader},
     target_server::errors::target_failure,
@@ -27,6 +28,7 @@ use dm_worker_db::{
     failure::{Failure, RetryPolicy},
     source::binlog_failure,
 };
+use futures::future::BoxFuture;
 use tracing::{info, warn};
 
 use super::{
@@ -47,8 +49,7 @@ const CLOSE_AFTER_ERROR_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping unit waits for its submitted batches. Closing the attachment has its own timeout.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The unit that replicates the binlog. It finishes only when it has switched from GTIDs to positions, and
-/// another sync unit must then follow.
+/// The unit that replicates the binlog.
 pub struct SyncUnit;
 
 /// The pipeline and its failure. They must outlive [`replicate`], which is cancelled when the attachment fails.
@@ -56,6 +57,7 @@ pub struct SyncUnit;
 struct PipelineSlot<'a> {
     pipeline: Option<Box<Pipeline<'a>>>,
     failure: Option<Failure>,
+    load: Option<&'a dyn OnlineLoad>,
 }
 
 #[tonic::async_trait]
@@ -70,28 +72,42 @@ impl Unit for SyncUnit {
         attachment: Attachment,
         resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
+        run_stream(context, &attachment, &resume, None).await
+    }
+}
+
+/// Replicates the binlog, and closes the attachment. With a `load`, it finishes when the load does.
+pub fn run_stream<'a>(
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
+    resume: &'a ResumeState,
+    load: Option<&'a dyn OnlineLoad>,
+) -> BoxFuture<'a, Result<UnitEnd, Failure>> {
+    Box::pin(async move {
         context.status.sync.restart(context.identity.unique_id());
         let metrics = context.process.metrics.sync.for_subtask(&context.task, &context.source_id);
         let target = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
-        let checkpoint = CheckpointWriter::new(SyncTarget::new(&attachment, context));
+        let checkpoint = CheckpointWriter::new(SyncTarget::new(attachment, context));
         let counted = AtomicU64::new(0);
         let recent = RecentTransactions::default();
-        let mut slot = PipelineSlot::default();
-        let validation = ValidationTask::start(context, Arc::clone(&checkpoint.validation));
+        let mut slot = PipelineSlot { load, ..PipelineSlot::default() };
+        // The validator would report the rows that are not copied yet.
+        let validation =
+            load.is_none().then(|| ValidationTask::start(context, Arc::clone(&checkpoint.validation)));
         let report_on_request = async {
             loop {
                 context.status.sync.progress_requested().await;
-                report_progress(context, &attachment, &checkpoint, &metrics, &counted);
+                report_progress(context, attachment, &checkpoint, &metrics, &counted);
             }
         };
         let end = tokio::select! {
             biased;
             never = report_on_request => never,
             error = attachment.failed() => Err(target(error)),
-            error = checkpoint.run(&metrics.flush_interval, || report_progress(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
+            error = checkpoint.run(&metrics.flush_interval, || report_progress(context, attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
-                    Box::pin(replicate(context, &attachment, &resume, &checkpoint, &metrics, &recent, &mut slot)).await;
+                    Box::pin(replicate(context, attachment, resume, &checkpoint, &metrics, &recent, &mut slot)).await;
                 slot.failure = end.as_ref().err().cloned();
                 drop(checkpoint.pause().await);
                 end
@@ -99,7 +115,9 @@ impl Unit for SyncUnit {
         };
         let switch = slot.pipeline.as_mut().and_then(|pipeline| pipeline.take_position_switch());
         let tables = slot.pipeline.take().map(|pipeline| pipeline.into_tables());
-        validation.stop().await;
+        if let Some(validation) = validation {
+            validation.stop().await;
+        }
         match end {
             Ok(()) => {
                 // The DM-compatible checkpoint can record a clean stop only after everything is applied.
@@ -115,8 +133,12 @@ impl Unit for SyncUnit {
                 }
                 attachment.close().await.map_err(target)?;
                 verification::flush(context).await;
-                report_progress(context, &attachment, &checkpoint, &metrics, &counted);
-                Ok(if switch.is_some() { UnitEnd::Finished } else { UnitEnd::Drained })
+                report_progress(context, attachment, &checkpoint, &metrics, &counted);
+                Ok(match switch {
+                    Some(_) => UnitEnd::Restart,
+                    None if context.drain.is_cancelled() => UnitEnd::Drained,
+                    None => UnitEnd::Finished,
+                })
             }
             Err(failure) => {
                 if let Ok(Err(error)) =
@@ -135,18 +157,18 @@ impl Unit for SyncUnit {
                 let failure = locate_rejected_transaction(
                     slot.failure.take().unwrap_or(failure),
                     context,
-                    &attachment,
+                    attachment,
                     &recent,
                 );
                 let failure =
-                    Box::pin(describe_failed_transaction(context, &attachment, tables, failure)).await;
+                    Box::pin(describe_failed_transaction(context, attachment, tables, failure)).await;
                 if failure.retry_policy == RetryPolicy::Manual {
                     context.status.yield_shard_ddl_turn(&failure.error.message);
                 }
                 Err(failure)
             }
         }
-    }
+    })
 }
 
 /// Returns the failure with the position of the transaction that the target has rejected. If the rejected
@@ -280,7 +302,9 @@ async fn replicate<'a>(
         start.fingerprint.clone().filter(|fingerprint| fingerprint.server == context.identity.unique_id()),
     );
     checkpoint.validation.set_origin(validation_origin(&start));
-    if start.dm_table {
+    if slot.load.is_some() {
+        // DM would take its checkpoint as proof of a finished load.
+    } else if start.dm_table {
         // On the first start, nothing after the start position has been applied.
         let until = match start.fresh {
             true => None,
@@ -305,7 +329,7 @@ async fn replicate<'a>(
     }
     let target = SyncTarget::new(attachment, context);
     let result = match Pipeline::new(context, metrics, target, checkpoint, recent, start, resume) {
-        Ok(pipeline) => slot.pipeline.insert(Box::new(pipeline)).run(&mut reader).await,
+        Ok(pipeline) => slot.pipeline.insert(Box::new(pipeline)).run(&mut reader, slot.load).await,
         Err(failure) => Err(failure),
     };
     // The caller may notice a failed attachment and cancel this future while the reader stops. Save the error

@@ -128,6 +128,8 @@ pub struct Batch {
     pub rows: u64,
     /// Set if the batch belongs to a load chunk. `txns` is then empty.
     pub chunk: Option<ChunkMark>,
+    /// Replaces the chunk's stored bounds, in the same transaction as the rows.
+    pub remaining_bounds: Option<Vec<u8>>,
     /// The chunks from [`Batch::append_chunk`], each with the index of its first statement.
     pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
@@ -183,14 +185,35 @@ impl Batch {
         debug_assert!(
             self.is_appendable_chunk() && other.is_appendable_chunk() && other.appended_chunks.is_empty()
         );
+        self.appended_chunks.extend(other.chunk.clone().map(|mark| (self.statements.len(), mark)));
+        self.tables.extend(&other.tables);
+        self.append_rows(other);
+    }
+
+    /// Makes the batch run without foreign key checks in a session that has them enabled.
+    pub fn suspend_foreign_key_checks(&mut self) {
+        let rows = Self {
+            sql: std::mem::take(&mut self.sql),
+            statements: std::mem::take(&mut self.statements),
+            checks: std::mem::take(&mut self.checks),
+            ..Self::default()
+        };
+        self.check_foreign_keys(false);
+        self.append_rows(rows);
+        self.check_foreign_keys(true);
+        self.appended_chunks.iter_mut().for_each(|(first, _)| *first += 1);
+    }
+
+    /// Appends the statements of `other`, which must not need an input for `LOAD DATA`.
+    pub fn append_rows(&mut self, other: Self) {
         let (first, offset) = (self.statements.len(), self.sql.len());
         self.sql.extend(other.sql);
         self.statements.extend(other.statements.into_iter().map(|s| Statement { end: offset + s.end, ..s }));
         self.checks.extend(other.checks.into_iter().map(|c| Check { statement: first + c.statement, ..c }));
-        self.appended_chunks.extend(other.chunk.map(|mark| (first, mark)));
+
         self.changes_session |= other.changes_session;
         self.changes_time_zone |= other.changes_time_zone;
-        self.tables.extend(other.tables);
+
         self.rows += other.rows;
     }
 

@@ -231,6 +231,9 @@ impl Lane {
         state.stats.requests += 1;
         state.stats.transactions += transactions;
         state.stats.rows += work.batch.rows;
+        if work.batch.chunk.is_some() {
+            state.stats.loaded_rows += work.batch.rows;
+        }
         state.stats.rows_missed += missed;
         state.stats.warnings += warnings;
         let remaining = state.in_flight.saturating_sub(1);

@@ -1,9 +1,9 @@
 //! The format of a lane row's `done` column.
 
-use crate::batch::PartMark;
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
 use crate::txn::{TxnId, TxnIdMode};
+use crate::{batch::PartMark, format::LOADING_STAMP};
 
 /// Contents of a `done` column: `set[|part ORDINAL CHECKSUM TXN][|lanes STREAM:COUNT,...]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,16 +15,21 @@ pub(crate) struct LaneProgress {
     /// On the control lane only: the number of lane rows that each stream must have. A deleted row must be
     /// detected, because the transactions in its `done` column would be applied twice.
     pub(crate) roster: Vec<(u32, u32)>,
+    /// On the control lane only: whether the text begins with [`LOADING_STAMP`].
+    pub(crate) is_loading: bool,
 }
 
 impl LaneProgress {
     pub(crate) fn empty(mode: TxnIdMode, generation: u64) -> Self {
-        Self { set: ExecutedSet::empty(mode, generation), part: None, roster: Vec::new() }
+        Self { set: ExecutedSet::empty(mode, generation), part: None, roster: Vec::new(), is_loading: false }
     }
 
     /// Formats the value of the `done` column.
     pub(crate) fn text(&self) -> String {
         let mut out = if self.set.is_empty() { String::new() } else { self.set.to_string() };
+        if self.is_loading {
+            out.insert_str(0, LOADING_STAMP);
+        }
         if let Some(part) = &self.part {
             out.push_str(&format!("|part {} {:016x} {}", part.ordinal, part.checksum, part.txn));
         }
@@ -41,7 +46,8 @@ impl LaneProgress {
             message: reason.to_owned(),
         };
         let mut done = Self::empty(mode, generation);
-        let mut sections = text.split('|');
+        done.is_loading = text.starts_with(LOADING_STAMP);
+        let mut sections = text.trim_start_matches(LOADING_STAMP).split('|');
         match sections.next() {
             None | Some("") => {}
             Some(set) => done.set = ExecutedSet::parse(set)?,

@@ -33,7 +33,7 @@ pub struct LoadState {
     pub manifest: Vec<u8>,
     /// Whether the plan was stored completely. No row is loaded before that.
     pub planned: bool,
-    /// The main stream has started.
+    /// Whether all tables are completely loaded.
     pub finished: bool,
     /// All chunks, by id.
     pub chunks: Vec<ChunkState>,

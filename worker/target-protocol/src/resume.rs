@@ -89,7 +89,7 @@ pub struct StartPoint {
     pub extra_statements: Vec<String>,
 }
 
-/// The changes to the checkpoint after added tables have been loaded.
+/// The changes to the checkpoint that add tables to a stream.
 #[derive(Debug, Clone)]
 pub struct AddedTables {
     /// All table schemas.
@@ -128,6 +128,8 @@ pub struct TargetStats {
     pub transactions: u64,
     /// Row changes committed.
     pub rows: u64,
+    /// The part of `rows` that belongs to load chunks.
+    pub loaded_rows: u64,
     /// Row changes that matched no row, or too many.
     pub rows_missed: u64,
     /// The same count by quoted table name, for a limited number of tables.
@@ -138,4 +140,33 @@ pub struct TargetStats {
     pub retries: u64,
     /// Unacknowledged batches, plus one if a concurrent DDL is running.
     pub in_flight: u64,
+}
+
+impl ResumeState {
+    /// Updates the state after [`crate::Attachment::begin`] has started `generation`, which saves another takeover.
+    pub fn record_start(&mut self, start: StartPoint, generation: u64) {
+        self.executed = start.executed.with_generation(generation);
+        self.resume_point = self.executed.resume_point();
+        self.generation = generation;
+        self.rules = start.rules;
+        self.checkpoint = Some(CheckpointRow {
+            executed: self.executed.clone(),
+            generation,
+            source_identity: start.source_identity,
+            source_fingerprint: start.source_fingerprint,
+            schemas: start.schemas,
+            definitions: Some(Vec::new()),
+            windows: start.windows,
+        });
+    }
+
+    /// Updates the state after [`crate::Attachment::add_tables`].
+    pub fn record_added_tables(&mut self, added: AddedTables) {
+        self.rules = added.rules;
+        if let Some(checkpoint) = &mut self.checkpoint {
+            checkpoint.schemas = added.schemas;
+            checkpoint.definitions = Some(Vec::new());
+            checkpoint.windows = added.windows;
+        }
+    }
 }

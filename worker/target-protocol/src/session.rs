@@ -2,7 +2,7 @@
 
 use dm_proto::config::EXCLUDED_SQL_MODES;
 
-use crate::spec::{LOAD_STREAM, TargetAddress, TargetSpec};
+use crate::spec::{TargetAddress, TargetSpec};
 
 /// The SQL modes of every session, regardless of the user's `session` settings.
 const REQUIRED_SQL_MODES: [&str; 4] =
@@ -39,7 +39,7 @@ pub fn writer_mark(task: &str) -> u64 {
 
 /// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn writer_settings(spec: &TargetSpec) -> Vec<String> {
-    let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
+    let of_load = spec.profile.load_settings.iter().filter(|_| spec.loads);
     // The load's settings only save time, so the user's variables override them.
     let session = session_statements(&spec.address, spec.foreign_key_checks);
     let mark = format!("SET {WRITER_VARIABLE} = {}", writer_mark(&spec.task));

@@ -22,7 +22,7 @@ use crate::{
     request::Request,
     resume::TargetStats,
     round_trip::RoundTripTime,
-    spec::{LOAD_STREAM, TargetSpec},
+    spec::TargetSpec,
     throughput::Throughput,
     times::ExecutionTimes,
     tracker::AckTracker,
@@ -135,7 +135,7 @@ impl Shared {
         ddl: Link,
     ) -> Self {
         // Such a load writes entire chunks as batches, and four of them must fit into the queue.
-        let has_large_batches = spec.stream == LOAD_STREAM && spec.profile.writeset_history.is_some();
+        let has_large_batches = spec.loads && spec.profile.writeset_history.is_some();
         let factor = round_trip_time.size_factor().max(if has_large_batches { 2 } else { 1 });
         let queue_bytes = spec.limits.queue_bytes.saturating_mul(factor);
         let queue_bytes = queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));

@@ -10,7 +10,7 @@ use crate::txn::TxnIdMode;
 
 /// The stream id of binlog replication.
 pub const MAIN_STREAM: u32 = 0;
-/// The stream id of the full load. It has one lane per writer, and records its progress in the `_load` table.
+/// The stream id of a load from dump files. It has one lane per writer, and records its progress in the `_load` table.
 pub const LOAD_STREAM: u32 = 1;
 /// The `stream` value of the extra checkpoint row that holds the main stream's rules.
 pub const RULES_ROW: u32 = 1000;
@@ -61,6 +61,8 @@ pub struct TargetSpec {
     pub source_id: String,
     /// [`MAIN_STREAM`] or [`LOAD_STREAM`].
     pub stream: u32,
+    /// Whether the lanes write the rows of a load, for which their sessions and their queue are tuned.
+    pub loads: bool,
     /// Id of our cluster.
     pub cluster_id: String,
     /// The clusters that this one was recovered from. Their rows count as this cluster's.
@@ -111,6 +113,7 @@ impl TargetSpec {
             task: task.to_owned(),
             source_id: source_id.to_owned(),
             stream: MAIN_STREAM,
+            loads: false,
             cluster_id: cluster_id.to_owned(),
             former_clusters: Vec::new(),
             epoch,

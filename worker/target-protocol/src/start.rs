@@ -95,6 +95,7 @@ impl Shared {
         let executed = executed.with_generation(generation);
         let mut roster = LaneProgress::empty(mode, generation);
         roster.roster.clone_from(&self.state().control_done.roster);
+        roster.is_loading = self.state().control_done.is_loading && !finish;
         if finish {
             roster.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
         }
@@ -136,8 +137,7 @@ impl Shared {
         Ok(generation)
     }
 
-    /// Finishes the load of added tables and stores their definitions and rules for the main stream, in one
-    /// transaction.
+    /// Stores the definitions and rules of added tables for the main stream, in one transaction.
     pub(crate) async fn add_tables_to_main_stream(
         &self,
         control: &mut ControlLane,
@@ -151,18 +151,24 @@ impl Shared {
         moved.extend_from_slice(
             format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
         );
-        self.set_roster(LOAD_STREAM, 0);
+
         hold(Failpoint::BeforeBegin);
         self.send_control_request(control, &[], |request| {
             request.record_exactly(&moved, 1);
             request.record(&meta_rows::extra_row_sql(spec, names, RULES_ROW, &added.rules));
             definitions::write_all(request, spec, names, &added.schemas, &added.windows);
-            self.end_load(request);
         })
         .await?;
         hold(Failpoint::AfterBegin);
-        self.state().load_finished = true;
+        self.state().windows = added.windows;
         Ok(())
+    }
+
+    /// Marks the load of a running main stream as finished, and removes the format's stamp.
+    pub(crate) async fn end_online_load(&self, control: &mut ControlLane) -> Result<(), TargetError> {
+        self.set_roster(LOAD_STREAM, 0);
+        self.state().control_done.is_loading = false;
+        self.send_control_request(control, &[], |request| self.end_load(request)).await
     }
 
     /// Adds the statements that mark the load as finished and delete its lane rows. They abort the request

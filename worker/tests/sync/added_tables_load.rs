@@ -11,7 +11,7 @@ use crate::{
     leader::Leader,
 };
 
-/// Asserts that the pre-check warns about `table`, then restarts the task and waits until it has caught up.
+/// Asserts that the pre-check names `table`, then restarts the task and waits until it has caught up.
 async fn assert_table_is_loaded(
     fixture: &WorkerFixture,
     leader: &Leader,
@@ -19,7 +19,7 @@ async fn assert_table_is_loaded(
     table: &str,
 ) -> Result<()> {
     let check = added_tables_check(fixture).await?;
-    assert!(check.state == "warning" && check.message.contains(table), "{check:?}");
+    assert!(check.state == "success" && check.message.contains(table), "{check:?}");
     leader.assign(fixture.bound_sources(epoch, MetaStage::MetaCreated)).await?;
     fixture.wait_caught_up().await
 }
@@ -94,14 +94,14 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     fixture.start_worker()?;
     let tables = ["shop.t", "shop.keyless", "late.t", "late.keyless"];
     for (epoch, failpoint) in
-        (3..).zip(["half_plan", "after_plan", "after_intent", "before_begin", "after_begin"])
+        (3..).zip(["half_plan", "after_plan", "after_intent", "before_begin", "after_begin", "after_chunk"])
     {
         fixture.hold(failpoint)?;
         let leader = fixture.leader(epoch).await?;
         leader.assign(fixture.bound_sources(epoch, MetaStage::MetaCreated)).await?;
         fixture.kill_at(failpoint).await?;
         if failpoint == "before_begin" {
-            // All chunks of this table are recorded as done.
+            // The load has created this table.
             fixture.target.run(&["DROP TABLE late.t"]).await?;
         }
         for table in tables {
@@ -163,17 +163,20 @@ async fn a_new_shard_is_loaded_only_after_pending_ddl_on_its_target_table() -> R
     .await
 }
 
-/// The target would delete the copied child row when the stream reaches an earlier DELETE of its parent.
+/// The child would miss the cascades of the parent rows that are not copied yet.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cascading_foreign_key_to_a_replicated_table_is_rejected() -> Result<()> {
+async fn the_cascading_parent_of_a_replicated_table_is_rejected() -> Result<()> {
     let (mut fixture, leader) = start_paused_task(Flavor::MariaDb, true).await?;
     fixture
         .source
-        .run(&["ALTER TABLE late.t ADD FOREIGN KEY (id) REFERENCES shop.t (id) ON DELETE CASCADE"])
+        .run(&[
+            "SET foreign_key_checks = 0",
+            "ALTER TABLE shop.t ADD FOREIGN KEY (id) REFERENCES late.t (id) ON DELETE CASCADE",
+        ])
         .await?;
     select_databases(&mut fixture, "shop, late", "");
     let error = assert_rules_rejected(&fixture, &leader, 2).await?;
-    assert!(error.contains("foreign key of `late`.`t` to `shop`.`t`"), "{error}");
+    assert!(error.contains("foreign key of `shop`.`t` to `late`.`t`"), "{error}");
     assert!(
         query_rows(&fixture.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(),
         "the target was changed"
@@ -199,7 +202,6 @@ async fn settings_that_would_lose_or_duplicate_copied_rows_are_rejected() -> Res
     fixture.target.run(&["ALTER TABLE shop.t DROP PRIMARY KEY"]).await?;
     for (epoch, setting, words) in [
         (2, "    mydumper: {extra-args: '-B shop'}\n", "`extra-args` excludes `late`.`t` from the copy"),
-        (3, "    syncer: {safe-mode: true}\n", "in safe mode"),
         (4, "", "may contain an earlier copy of `late`.`t`"),
     ] {
         select_databases(&mut fixture, "shop, late", "{schema-pattern: late, target-schema: shop}");

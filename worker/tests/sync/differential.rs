@@ -4,6 +4,7 @@
 //! | variable | effect |
 //! |---|---|
 //! | `RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000` | runs these seeds instead of the fixed ones |
+//! | `RAFT_DM_DIFFERENTIAL_LOAD=1` | makes the changes during the load, which copies two rows per round |
 //! | `RAFT_DM_DIFFERENTIAL_GRAMMAR=FILE` | uses another grammar, without a rebuild |
 //! | `RAFT_DM_DIFFERENTIAL_SCRIPTS=FILE` | replays the cases in a file, in the form in which they are printed |
 //!
@@ -51,6 +52,10 @@ type Setup = (Pair, bool);
 enum Input {
     Seed(u64),
     Script(String),
+}
+
+fn changes_during_load() -> bool {
+    std::env::var_os("RAFT_DM_DIFFERENTIAL_LOAD").is_some()
 }
 
 fn setup_for_seed(seed: u64) -> Setup {
@@ -106,6 +111,15 @@ async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> 
     for _ in 0..generator.random.random_range(1..=3) {
         apply_rule(case, &mut generator, "populated_table").await?;
         apply_rule(case, &mut generator, "change").await?;
+    }
+    if changes_during_load() {
+        case.run_step("start-slowly").await?;
+        for _ in 0..STREAM_ROUNDS {
+            apply_rule(case, &mut generator, "change").await?;
+            apply_rule(case, &mut generator, "change").await?;
+            case.run_step("round").await?;
+        }
+        return Ok(());
     }
     case.run_step("start").await?;
     for _ in 0..STREAM_ROUNDS {

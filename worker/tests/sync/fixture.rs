@@ -267,7 +267,7 @@ impl WorkerFixture {
             .start()
     }
 
-    fn hold_file(&self, name: &str) -> Result<PathBuf> {
+    pub fn hold_file(&self, name: &str) -> Result<PathBuf> {
         let dir = self.scratch.path().join("holds").join("w1");
         std::fs::create_dir_all(&dir)?;
         Ok(dir.join(name))

@@ -46,10 +46,10 @@ async fn read_meta_rows(fixture: &WorkerFixture) -> Result<Vec<Vec<String>>> {
     futures::future::try_join_all(META_QUERIES.map(|sql| query_rows(&fixture.target, sql))).await
 }
 
-/// Marks the meta rows of `source` as written in format 3.
+/// Marks the meta rows of `source` as written in format 4.
 async fn stamp_later_format(fixture: &WorkerFixture, source: &str) -> Result<()> {
     let stamp = format!(
-        "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 3 was {LATER_VERSION_TEXT}|', done) \
+        "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 4 was {LATER_VERSION_TEXT}|', done) \
          WHERE source_id = '{source}' AND lane = -1"
     );
     fixture.target.run(&[&stamp]).await
@@ -66,7 +66,7 @@ async fn assert_checkpoint_rejected(program: PathBuf) -> Result<(WorkerFixture, 
     let leader = restart_and_assign(&mut fixture, 2, MetaStage::MetaCreated).await?;
     let error = wait_for_error(&leader).await?;
     assert!(
-        format_error(&error).contains(LATER_VERSION_TEXT) && format_error(&error).contains("format 3"),
+        format_error(&error).contains(LATER_VERSION_TEXT) && format_error(&error).contains("format 4"),
         "{error:?}"
     );
     assert_eq!(read_meta_rows(&fixture).await?, before);
@@ -93,9 +93,9 @@ async fn a_later_checkpoint_is_kept_until_remove_meta() -> Result<()> {
 
     // Without a format stamp, an unknown state is corruption. Treating the chunk as unfinished would copy its
     // rows twice.
-    fixture.target.run(&["UPDATE dm_meta.t1_load SET state = 'checked' WHERE chunk = 0"]).await?;
+    fixture.target.run(&["UPDATE dm_meta.t1_load SET state = 'checked' WHERE chunk >= 0 LIMIT 1"]).await?;
     let error = wait_for_error(&restart_and_assign(&mut fixture, 4, MetaStage::MetaCreated).await?).await?;
-    assert!(error.code == 24002 && error.raw_cause.contains("chunk 0"), "{error:?}");
+    assert!(error.code == 24002 && error.raw_cause.contains("chunk 4294967296"), "{error:?}");
     Ok(())
 }
 

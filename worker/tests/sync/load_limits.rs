@@ -53,7 +53,7 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
             (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
         fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         wait_until(TIMEOUT, "the snapshot to be closed", || async {
-            Ok(std::fs::read_to_string(fixture.log_path())?.contains("more than `max-history-length`"))
+            Ok(std::fs::read_to_string(fixture.log_path())?.contains("is above max-history-length"))
         })
         .await?;
         leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
@@ -83,7 +83,7 @@ async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
     let writing = async {
         loop {
             let log = std::fs::read_to_string(fixture.log_path())?;
-            let open = log.rfind("snapshot opened") > log.rfind("more than `max-history-length`");
+            let open = log.rfind("snapshot opened") > log.rfind("is above max-history-length");
             // The server needs a few transactions to purge its history.
             fixture.source.run(if open { &updates } else { &updates[..1] }).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -98,10 +98,8 @@ async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
         failed = writing => failed,
     };
     asked?;
-    // The first snapshot copies the small table, unless the machine is slow. Two snapshots without progress
-    // follow.
     let snapshots = std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count();
-    assert!((2..=3).contains(&snapshots), "{snapshots} snapshots");
+    assert_eq!(snapshots, 1, "another snapshot would not last longer");
     Ok(())
 }
 
@@ -119,16 +117,14 @@ async fn a_slow_target_throttles_the_load() -> Result<()> {
         async move {
             wait_until(TIMEOUT, "the load to react to the target's latency", || async {
                 let text = std::fs::read_to_string(&log)?;
-                Ok(text.lines().any(|l| {
-                    l.contains("the target's latency crossed `max-target-latency`") && l.contains(slow)
-                }))
+                Ok(text.lines().any(|l| l.contains("the throttle has changed") && l.contains(slow)))
             })
             .await
         }
     };
-    logged("[slow=true]").await?;
+    logged("[throttled=true]").await?;
     fixture.target.thaw()?;
-    logged("[slow=false]").await?;
+    logged("[throttled=false]").await?;
     leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
     wait_for_sync_unit(&leader).await?;
     assert_same_rows(&fixture, KEYED, KEYED).await?;
@@ -176,7 +172,7 @@ mod smoke {
         leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
         wait_for_sync_unit(&leader).await?;
         let log = std::fs::read_to_string(fixture.log_path())?;
-        assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
+        assert_eq!(log.matches("subtask starts").count(), 1, "the load restarted");
         assert_same_rows(&fixture, KEYED, KEYED).await?;
         assert_same_rows(&fixture, KEYLESS, KEYLESS).await
     }

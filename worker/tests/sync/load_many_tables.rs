@@ -1,18 +1,19 @@
 //! Loads of many small tables. Each table has one reader, and rows are copied while later tables are created.
 use anyhow::Result;
+use dm_proto::worker::Stage;
 use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
     fixture::{WorkerFixture, query_rows},
     leader::Leader,
-    load_resume::{TIMEOUT, assign_task, wait_for_sync_unit},
+    load_resume::{TIMEOUT, assign_task},
 };
 
 const SMALL_TABLE_COUNT: usize = 150;
 const PARENT: &str = "CREATE TABLE shop.t120_a (id INT PRIMARY KEY)";
 
-/// Starts a load and waits until the first tables have their rows. The returned connection blocks the
+/// Starts a `full` task and waits until the first tables have their rows. The returned connection blocks the
 /// creation of the later tables.
 async fn block_load_during_table_creation() -> Result<(WorkerFixture, Leader, Conn)> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
@@ -44,40 +45,22 @@ async fn block_load_during_table_creation() -> Result<(WorkerFixture, Leader, Co
     // this transaction also locks the database.
     let mut blocker = fixture.target.conn().await?;
     blocker.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
-    fixture.load_first();
+    fixture.load_only();
     let leader = assign_task(&fixture, 1).await?;
     let copied = async || Ok(query_rows(&fixture.target, "SELECT * FROM shop.t090").await?.len() == 1);
     wait_until(TIMEOUT, "rows of the first tables", copied).await?;
     Ok((fixture, leader, blocker))
 }
 
-/// Starts an ALTER TABLE on the source and waits until the load blocks it.
-async fn start_blocked_alter(
-    fixture: &WorkerFixture,
-    table: &str,
-) -> Result<tokio::task::JoinHandle<mysql_async::Result<()>>> {
-    let (mut conn, sql) =
-        (fixture.source.conn().await?, format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7"));
-    let waits = format!(
-        "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata%' AND INFO = '{sql}'"
-    );
-    let altering = tokio::spawn(async move { conn.query_drop(sql).await });
-    wait_until(TIMEOUT, "the ALTER to wait", async || {
-        Ok(!query_rows(&fixture.source, &waits).await?.is_empty())
-    })
-    .await?;
-    Ok(altering)
-}
-
-async fn assert_eventually_equal(fixture: &WorkerFixture) -> Result<()> {
-    fixture.wait_caught_up().await?;
+async fn assert_eventually_equal(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+    leader.wait_for_stage(Stage::Finished).await?;
     let diff = fixture.compare(&["shop"]).await?;
     assert!(diff.is_equal() && diff.tables_compared == SMALL_TABLE_COUNT + 3, "{diff}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_table_is_locked_by_one_connection_and_altering_it_blocks_no_reader() -> Result<()> {
+async fn a_small_table_is_locked_by_one_connection_and_gives_way_to_ddl() -> Result<()> {
     let (fixture, leader, blocker) = block_load_during_table_creation().await?;
     let holders = |table: &str| {
         format!(
@@ -86,20 +69,11 @@ async fn a_small_table_is_locked_by_one_connection_and_altering_it_blocks_no_rea
     };
     assert_eq!(query_rows(&fixture.source, &holders("t141")).await?.len(), 1);
     assert_eq!(query_rows(&fixture.source, &holders("wrong")).await?.len(), 4, "the table has two chunks");
-    let altering = [
-        start_blocked_alter(&fixture, "t141").await?,
-        start_blocked_alter(&fixture, "t142").await?,
-        start_blocked_alter(&fixture, "wrong").await?,
-    ];
-    blocker.disconnect().await?;
-    wait_for_sync_unit(&leader).await?;
-    for alter in altering {
-        tokio::time::timeout(TIMEOUT, alter).await???;
+    for table in ["t001", "t141", "wrong"] {
+        fixture.source.run(&[&format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7")]).await?;
     }
-    assert_eventually_equal(&fixture).await?;
-    let log = std::fs::read_to_string(fixture.log_path())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
-    Ok(())
+    blocker.disconnect().await?;
+    assert_eventually_equal(&fixture, &leader).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -111,32 +85,37 @@ async fn a_load_killed_while_creating_tables_keeps_the_copied_rows() -> Result<(
     blocker.disconnect().await?;
     fixture.start_worker()?;
     let leader = assign_task(&fixture, 2).await?;
-    wait_for_sync_unit(&leader).await?;
-    assert_eventually_equal(&fixture).await?;
+
+    assert_eventually_equal(&fixture, &leader).await?;
     let log = std::fs::read_to_string(fixture.log_path())?;
-    let again = |table: &str| {
-        log.lines().any(|line| line.contains("resuming the load of a table") && line.contains(table))
-    };
-    assert_eq!((again("t090"), again("t141")), (false, true));
+    assert!(!log.contains("copying a table again"), "{log}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_wait_on_the_target_is_logged() -> Result<()> {
     let (fixture, leader, mut blocker) = block_load_during_table_creation().await?;
-    let warned = async |waiting: &str| {
-        let log = std::fs::read_to_string(fixture.log_path())?;
-        Ok(log
-            .lines()
-            .any(|line| line.contains("waiting for a lock on the target") && line.contains(waiting)))
-    };
-    wait_until(TIMEOUT, "a warning about the table", async || warned("`shop`.`t120_child`").await).await?;
+
+    wait_until(TIMEOUT, "a warning about the table", async || has_warned(&fixture, "`shop`.`t120_child`"))
+        .await?;
+    assert!(!has_warned(&fixture, "a batch of rows")?);
     blocker.query_drop("COMMIT").await?;
-    wait_for_sync_unit(&leader).await?;
-    assert!(!warned("a batch of rows").await?);
-    blocker.query_drop("BEGIN; SELECT * FROM shop.t090 FOR UPDATE").await?;
-    fixture.source.run(&["UPDATE shop.t090 SET id = -1"]).await?;
-    wait_until(TIMEOUT, "a warning about the rows", async || warned("a batch of rows").await).await?;
+    assert_eventually_equal(&fixture, &leader).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_wait_of_replicated_rows_is_logged() -> Result<()> {
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let _leader = fixture.replicate_keyless_table().await?;
+    let mut blocker = fixture.target.conn().await?;
+    blocker.query_drop("BEGIN; SELECT * FROM shop.n FOR UPDATE").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (7)"]).await?;
+    wait_until(TIMEOUT, "a warning about the rows", async || has_warned(&fixture, "a batch of rows")).await?;
     blocker.disconnect().await?;
-    assert_eventually_equal(&fixture).await
+    fixture.wait_caught_up().await
+}
+
+fn has_warned(fixture: &WorkerFixture, waiting: &str) -> Result<bool> {
+    let log = std::fs::read_to_string(fixture.log_path())?;
+    Ok(log.lines().any(|line| line.contains("waiting for a lock on the target") && line.contains(waiting)))
 }

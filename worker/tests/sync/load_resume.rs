@@ -110,7 +110,7 @@ pub async fn load_fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) 
     load_fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
 }
 
-async fn load_fixture_between(
+pub async fn load_fixture_between(
     (source, target): Pair,
     gtid: bool,
     keyed: u32,
@@ -149,13 +149,13 @@ async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
         "before_plan",
         "half_plan",
         "after_plan",
+        "before_begin",
+        "after_begin",
         "after_chunk",
         "half_plan",
         "before_chunk",
         "after_plan",
         "after_chunk",
-        "before_begin",
-        "after_begin",
     ];
     for (epoch, step) in (1..).zip(steps) {
         fixture.hold_all(step)?;
@@ -181,7 +181,7 @@ pub struct BlockedLoad {
     leader: Leader,
     /// Holds a lock on the first chunk's record.
     pub lock: mysql_async::Conn,
-    /// The WHERE clause of the finished chunk.
+    /// The WHERE clause for the rows up to the end of the finished chunk.
     condition: String,
 }
 
@@ -193,9 +193,9 @@ pub async fn start_blocked_load(fixture: &WorkerFixture) -> Result<BlockedLoad> 
 /// Starts a load, blocks the first chunk of `shop.k` and all chunks of `table`, and waits until another chunk
 /// has finished.
 async fn start_load_blocking_table(fixture: &WorkerFixture, table: &str) -> Result<BlockedLoad> {
-    fixture.hold("after_plan")?;
+    fixture.hold("after_split")?;
     let leader = assign_task(fixture, 1).await?;
-    fixture.wait_until_held("after_plan").await?;
+    fixture.wait_until_held("after_split").await?;
     let mut lock = fixture.target.conn().await?;
     lock.query_drop("BEGIN").await?;
     let first: Option<u64> =
@@ -211,10 +211,11 @@ async fn start_load_blocking_table(fixture: &WorkerFixture, table: &str) -> Resu
         ))
         .await?;
     }
-    fixture.release("after_plan")?;
+    fixture.release("after_split")?;
     let condition = wait_until_value(TIMEOUT, "a chunk that is done", || async {
         let mut conn = fixture.target.conn().await?;
-        let sql = "SELECT CONVERT(bounds USING utf8mb4) FROM dm_meta.t1_load WHERE table_name = 'k' AND state = 'done'";
+        let sql = "SELECT CONCAT(' WHERE id <= ', IFNULL(JSON_VALUE(CONVERT(bounds USING utf8mb4), '$.upper[0]'), 66000)) \
+                   FROM dm_meta.t1_load WHERE table_name = 'k' AND state = 'done'";
         let found: Option<String> = conn.query_first(sql).await?;
         conn.disconnect().await?;
         Ok(found)
@@ -380,7 +381,7 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
         }
         let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
         assert_same_rows(&fixture, names, names).await?;
-        // The skipped online schema change leaves no state behind.
+        // The online schema change leaves no state behind.
         fixture.source.run(&["DROP TABLE shop.k"]).await?;
         fixture.wait_caught_up().await?;
         assert_same_rows(&fixture, names, names).await?;
@@ -389,10 +390,9 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
     Ok(())
 }
 
-/// Injecting a statement before a DDL whose effect the load has already copied must not execute that DDL
-/// again.
+/// Binlog operators apply while the load is unfinished.
 #[tokio::test(flavor = "multi_thread")]
-async fn injecting_before_a_copied_ddl_executes_only_the_injected_statement() -> Result<()> {
+async fn a_statement_is_injected_during_the_load() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     interrupt_load_before_table(&mut fixture, "n").await?;
     let (file, pos) = fixture.binlog_end().await?;
@@ -411,10 +411,9 @@ async fn injecting_before_a_copied_ddl_executes_only_the_injected_statement() ->
     assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
-/// Changes with partial row images cannot be replayed, so the table is copied from scratch at the second
-/// snapshot.
+/// A partial row image cannot supply a row that enters a copied range.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_table_is_recopied_without_full_row_images() -> Result<()> {
+async fn an_interrupted_load_resumes_without_full_row_images() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     fixture.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let writer = Writer::start(&fixture);

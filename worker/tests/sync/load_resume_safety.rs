@@ -1,11 +1,11 @@
 //! Resuming an interrupted load never deletes or overwrites rows of other writers, and never omits data.
 use anyhow::Result;
-use dm_tests::{Flavor, wait_until};
+use dm_tests::Flavor;
 
 use crate::{
     fixture::{WorkerFixture, assert_same_rows, query_rows},
     load_resume::{
-        KEYED, KEYLESS, TIMEOUT, assign_task, interrupt_load, interrupt_load_before_table, load_fixture,
+        KEYED, TIMEOUT, assign_task, interrupt_load, interrupt_load_before_table, load_fixture,
         start_blocked_load, wait_for_sync_unit,
     },
 };
@@ -25,46 +25,43 @@ async fn expect_resume_error(fixture: &mut WorkerFixture, epoch: u64, code: u32)
 
 /// Covers rules that change the set of tables, and a new source that may write to the same tables.
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_rules_and_new_sources_stop_an_interrupted_load() -> Result<()> {
-    const ANY: (&str, &str) = ("  - source-id: s2\n", "");
-    const APART: (&str, &str) = (
-        "  - source-id: s2\n    block-allow-list: theirs\n",
-        "block-allow-list:\n  theirs:\n    do-dbs: [other]\n",
-    );
+async fn an_interrupted_load_follows_changed_rules_and_protects_the_rows_of_new_sources() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    fixture
+        .source
+        .run(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY) SELECT 1 AS id"])
+        .await?;
+    let select = |databases: &str| format!("block-allow-list: {{b: {{do-dbs: [marker, {databases}]}}}}\n");
+    fixture.set_rules("    block-allow-list: b\n", &select("shop"));
     interrupt_load(&mut fixture).await?;
-    fixture.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
     let before = query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len();
     assert!(before > 0, "nothing was copied");
 
-    fixture.set_rules("    block-allow-list: b\n", "block-allow-list:\n  b:\n    do-dbs: [shop, more]\n");
+    fixture.set_rules("    block-allow-list: b\n    mydumper: {where: 'TRUE'}\n", &select("shop"));
     let text = expect_resume_error(&mut fixture, 2, 51007).await?;
-    assert!(text.contains("block-allow-list") && text.contains("--remove-meta"), "{text}");
-    fixture.set_rules(ANY.0, ANY.1);
+    assert!(text.contains("previous rules") && text.contains("--remove-meta"), "{text}");
+
+    // The new key resets the table, to which another source may now write.
+    fixture.source.run(&["ALTER TABLE shop.k MODIFY id DECIMAL(12)"]).await?;
+    fixture.set_rules("    block-allow-list: b\n  - source-id: s2\n", &select("shop"));
     let text = expect_resume_error(&mut fixture, 3, 51007).await?;
     assert!(text.contains("`shop`.`k`") && text.contains("may write to it"), "{text}");
     assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), before);
 
-    // A source whose rules exclude the tables is accepted.
-    fixture.set_rules(APART.0, APART.1);
-    fixture.hold("after_begin")?;
+    fixture.target.run(&["TRUNCATE shop.k"]).await?;
+    fixture.set_rules("    block-allow-list: b\n", &select("shop, more"));
+    resume_and_compare(&mut fixture, 4).await?;
+    assert_same_rows(&fixture, "SELECT * FROM more.t", "SELECT * FROM more.t").await
+}
+
+async fn resume_and_compare(fixture: &mut WorkerFixture, epoch: u64) -> Result<()> {
     fixture.start_worker()?;
-    let leader = assign_task(&fixture, 4).await?;
-    fixture.wait_until_held("after_begin").await?;
-    fixture.worker().kill9()?;
-    fixture.release("after_begin")?;
-    drop(leader);
-    // The sync would still overwrite rows of the table.
-    fixture.set_rules(ANY.0, ANY.1);
-    let text = expect_resume_error(&mut fixture, 5, 51023).await?;
-    assert!(text.contains("`shop`.`k`") && text.contains("other sources"), "{text}");
-    fixture.set_rules(APART.0, APART.1);
-    fixture.start_worker()?;
-    let leader = assign_task(&fixture, 6).await?;
+    let leader = assign_task(fixture, epoch).await?;
     wait_for_sync_unit(&leader).await?;
     fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, KEYED, KEYED).await?;
-    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
+    let diff = fixture.compare(&["shop"]).await?;
+    assert!(diff.is_equal(), "{diff}");
+    Ok(())
 }
 
 /// All remaining chunk records of the table are marked as done.
@@ -93,8 +90,13 @@ async fn preexisting_rows_are_never_replaced() -> Result<()> {
     interrupt_load(&mut fixture).await?;
     // With REPLACE, this change would delete the pre-existing row.
     fixture.source.run(&["UPDATE shop.k SET u = -1 WHERE id = 2"]).await?;
-    let text = expect_resume_error(&mut fixture, 2, 51007).await?;
-    assert!(text.contains("`shop`.`k`") && text.contains("--remove-meta"), "{text}");
+    fixture.start_worker()?;
+    let leader = assign_task(&fixture, 2).await?;
+    leader
+        .wait_for_subtask("the duplicate key", TIMEOUT, |s| {
+            s.errors.iter().any(|e| e.raw_cause.contains("Duplicate entry '-1'"))
+        })
+        .await?;
     assert_eq!(query_rows(&fixture.target, foreign).await?.len(), 1, "the pre-existing row");
     Ok(())
 }
@@ -121,20 +123,19 @@ async fn replaceable_rows_do_not_stop_an_interrupted_load() -> Result<()> {
     assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
-/// The sync skips the ALTER because it precedes the copy, and the load only recreates tables that it has
-/// created itself.
+/// The stream alters a target table that the load has not created.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 100).await?;
     fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT, v VARCHAR(600))"]).await?;
     interrupt_load_before_table(&mut fixture, "n").await?;
     fixture.source.run(&["ALTER TABLE shop.n ADD KEY by_a (a)"]).await?;
-    let text = expect_resume_error(&mut fixture, 2, 51007).await?;
-    assert!(text.contains("`shop`.`n`") && text.contains("KEY `by_a` (`a`)"), "{text}");
+    resume_and_compare(&mut fixture, 2).await?;
+    assert_eq!(query_rows(&fixture.target, "SHOW INDEX FROM shop.n WHERE Key_name = 'by_a'").await?.len(), 1);
     Ok(())
 }
 
-/// The child table is copied completely before its parent. Cascaded deletes are not in the binlog, and the
+/// The child table waits for its parent. Cascaded deletes are not in the binlog, and the
 /// target cannot repeat them without the parent row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cascade_between_two_snapshots_is_not_lost() -> Result<()> {
@@ -148,10 +149,7 @@ async fn a_cascade_between_two_snapshots_is_not_lost() -> Result<()> {
         ])
         .await?;
     let half = start_blocked_load(&fixture).await?;
-    wait_until(TIMEOUT, "the child's rows", || async {
-        Ok(query_rows(&fixture.target, child).await.is_ok_and(|r| r.len() == 3))
-    })
-    .await?;
+    assert!(query_rows(&fixture.target, child).await?.is_empty());
     fixture.worker().kill9()?;
     half.lock.disconnect().await?;
     fixture.source.run(&["DELETE FROM shop.k WHERE id = 2"]).await?;

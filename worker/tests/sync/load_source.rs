@@ -5,7 +5,7 @@ use std::sync::{
 };
 
 use anyhow::{Context, Result};
-use dm_proto::worker::Stage;
+use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use tokio::task::JoinSet;
@@ -13,12 +13,13 @@ use tokio::task::JoinSet;
 use crate::{
     fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
     load_resume::{KEYED, KEYLESS, TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
+    load_rounds::{finish_and_compare, start_slow_load},
 };
 
 const WRITERS: u32 = 4;
 
 /// Switches to a source account that can read and replicate, but cannot take locks.
-async fn use_account_without_reload(fixture: &mut WorkerFixture) -> Result<()> {
+pub async fn use_account_without_reload(fixture: &mut WorkerFixture) -> Result<()> {
     let user = format!("CREATE USER few IDENTIFIED BY '{}'", fixture.source.password());
     fixture.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
     fixture.source_user = "few";
@@ -44,7 +45,7 @@ async fn write_until_stopped(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> 
     Ok(n)
 }
 
-/// The sync replays the transactions that commit while the snapshot is being opened.
+/// The binlog supplies the rows of the transactions that commit while the snapshot is being opened.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MySql, true, 20_000, 1).await?;
@@ -62,12 +63,12 @@ async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
         assert!(written?? > 0);
     }
     let log = std::fs::read_to_string(fixture.log_path())?;
-    assert!(log.contains("no lock, "), "the account could lock the source");
+    assert!(log.contains("snapshot, no lock"), "the account could lock the source");
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
-/// Without GTIDs and RELOAD, the load briefly locks the migrated tables. Clients keep writing to these and to
+/// Without GTIDs and RELOAD, a `full` task briefly locks the migrated tables. Clients keep writing to these and to
 /// other tables.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
@@ -82,6 +83,7 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         .await?;
     use_account_without_reload(&mut fixture).await?;
     fixture.add_rules("    block-allow-list: own\n", "block-allow-list: {own: {do-dbs: [shop, marker]}}\n");
+    fixture.load_only();
     // The statement that the pre-check advises must fix the failure.
     let lock = async || -> Result<_> {
         let items = run_pre_check(&fixture).await?.items;
@@ -122,6 +124,9 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         Ok(n)
     });
     let leader = assign_task(&fixture, 1).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
+    fixture.load_first();
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
     wait_for_sync_unit(&leader).await?;
     stop.store(true, Ordering::Relaxed);
     while let Some(written) = tokio::time::timeout(TIMEOUT, writers.join_next()).await? {
@@ -150,64 +155,37 @@ async fn a_quiet_mysql_needs_no_lock() -> Result<()> {
     assert_same_rows(&fixture, KEYLESS, KEYLESS).await
 }
 
-/// Asserts that the binlog in which the sync will start cannot be purged during the load.
-async fn binlogs_are_kept(source: Flavor) -> Result<()> {
-    let fixture = load_fixture(source, true, 40_000, 10).await?;
-    fixture.hold("before_chunk")?;
-    let leader = assign_task(&fixture, 1).await?;
-    fixture.wait_until_held("before_chunk").await?;
-    fixture.source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-    let binlog_count = || async { anyhow::Ok(query_rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
-    assert_eq!(binlog_count().await?, 2, "the source has purged what the stream needs");
-    fixture.release("before_chunk")?;
-    wait_for_sync_unit(&leader).await?;
-    fixture.wait_caught_up().await?;
+/// Asserts that the source can purge the binlog in which the load has started, and that the load still resumes.
+async fn binlogs_are_released(source: Flavor) -> Result<()> {
+    let mut fixture = load_fixture(source, source == Flavor::MariaDb, 6000, 0).await?;
+    let leader = start_slow_load(&fixture).await?;
+    fixture
+        .source
+        .run(&["FLUSH BINARY LOGS", "UPDATE shop.k SET v = 'changed' WHERE id IN (2, 12000)"])
+        .await?;
+    fixture
+        .target
+        .wait_for_row("SELECT 1 FROM dm_meta.t1_checkpoint WHERE position_proof LIKE '%binlog.000002%'")
+        .await?;
     wait_until(TIMEOUT, "the binlog to be released", || async {
         fixture.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-        Ok(binlog_count().await? == 1)
-    })
-    .await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_keeps_its_binlogs_while_a_load_runs() -> Result<()> {
-    binlogs_are_kept(Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_keeps_its_binlogs_while_a_load_runs() -> Result<()> {
-    binlogs_are_kept(Flavor::MySql).await
-}
-
-/// After an instant ALTER, MariaDB would silently return wrong rows to an older snapshot. The blocked ALTER
-/// must not block the readers.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_instant_alter_waits_for_the_load() -> Result<()> {
-    let fixture = load_fixture(Flavor::MariaDb, true, 20_000, 5000).await?;
-    fixture.hold("before_chunk")?;
-    let leader = assign_task(&fixture, 1).await?;
-    fixture.wait_until_held("before_chunk").await?;
-    let alter = "ALTER TABLE shop.k ADD COLUMN more INT DEFAULT 7 AFTER id, ALGORITHM=INSTANT";
-    let mut conn = fixture.source.conn().await?;
-    conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
-    let refused = conn.query_drop(alter).await;
-    assert!(matches!(&refused, Err(mysql_async::Error::Server(e)) if e.code == 1205), "{refused:?}");
-    conn.query_drop("SET SESSION lock_wait_timeout = 120").await?;
-    let waiting = tokio::spawn(async move { conn.query_drop(alter).await });
-    wait_until(TIMEOUT, "the ALTER to wait", || async {
-        let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
-        Ok(!query_rows(&fixture.source, waits).await?.is_empty())
+        Ok(query_rows(&fixture.source, "SHOW BINARY LOGS").await?.len() == 1)
     })
     .await?;
-    fixture.release("before_chunk")?;
-    wait_for_sync_unit(&leader).await?;
-    tokio::time::timeout(TIMEOUT, waiting).await???;
-    fixture.wait_caught_up().await?;
-    let log = std::fs::read_to_string(fixture.log_path())?;
-    assert_eq!(log.matches("snapshot opened").count(), 1, "the load restarted");
-    let altered = "SELECT id, more, u, v FROM shop.k";
-    assert_same_rows(&fixture, altered, altered).await?;
-    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
+    fixture.worker().kill9()?;
+    drop(leader);
+    fixture.start_worker()?;
+    finish_and_compare(&fixture, &assign_task(&fixture, 2).await?).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_purges_its_binlogs_while_a_load_runs() -> Result<()> {
+    binlogs_are_released(Flavor::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_purges_its_binlogs_while_a_load_runs() -> Result<()> {
+    binlogs_are_released(Flavor::MySql).await
 }
 
 /// `LOAD DATA` alone does not identify the row.

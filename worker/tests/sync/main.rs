@@ -51,6 +51,7 @@ mod load_limits;
 mod load_many_tables;
 mod load_resume;
 mod load_resume_safety;
+mod load_rounds;
 mod load_source;
 mod merged_tables;
 mod missing_rows;

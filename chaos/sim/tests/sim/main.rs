@@ -14,6 +14,7 @@
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
 mod hosts;
+mod load_rounds;
 mod machine;
 mod net;
 mod oracle;

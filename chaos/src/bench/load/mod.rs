@@ -1,11 +1,15 @@
 //! Compares the full load with other tools on the same data. Every copy goes into a new server.
+pub mod impact;
 mod rivals;
 pub(super) mod shape;
 
-use std::time::{Duration, Instant};
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Cluster, Database, Scratch, SourceFile, TaskFile, compare_databases, within};
+use dm_tests::{Cluster, ClusterOptions, Database, Scratch, SourceFile, TaskFile, compare_databases, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 pub use self::{rivals::Rival, shape::Shape};
@@ -42,6 +46,12 @@ pub struct Options {
     /// The tools to compare with. Pass the flag without a value to compare with none.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "mydumper,mariadb-dump,prepared-files")]
     pub rivals: Vec<Rival>,
+    /// Also measure the programs in this directory, such as those of an earlier release, and print the speed ratio.
+    #[arg(long, value_name = "DIR")]
+    pub baseline: Option<PathBuf>,
+    /// With --baseline, alternate between both versions this often, and compare their medians.
+    #[arg(long, default_value_t = 1)]
+    pub repeat: usize,
     #[command(flatten)]
     pub setting: Setting,
 }
@@ -57,6 +67,8 @@ impl Options {
             servers: Servers::default(),
             connections: vec![4],
             rivals: vec![Rival::Mydumper],
+            baseline: None,
+            repeat: 1,
             setting: Setting::default(),
         }
     }
@@ -93,7 +105,10 @@ pub async fn run(options: &Options) -> Result<LoadResults> {
     let mut figures = LoadResults::default();
     for &connections in &options.connections {
         for distance in options.setting.distances() {
-            figures.ours.push(bench.measure_raft_dm(connections, distance).await?);
+            figures.ours.push(match &options.baseline {
+                Some(programs) => bench.compare_versions(connections, distance, programs).await?,
+                None => bench.measure_raft_dm(connections, distance, None).await?,
+            });
         }
         for &rival in &options.rivals {
             figures.rivals.extend(bench.measure_rival(rival, connections).await?);
@@ -117,9 +132,46 @@ impl Bench<'_> {
         Ok(target)
     }
 
-    async fn measure_raft_dm(&self, connections: u32, distance: Option<u64>) -> Result<LoadMeasurement> {
+    /// Measures this version and the `baseline` alternately, and returns this version's median.
+    async fn compare_versions(
+        &self,
+        connections: u32,
+        distance: Option<u64>,
+        baseline: &Path,
+    ) -> Result<LoadMeasurement> {
+        let mut runs = [Vec::new(), Vec::new()];
+        for _ in 0..self.options.repeat.max(1) {
+            runs[0].push(self.measure_raft_dm(connections, distance, None).await?);
+            print!("  baseline:");
+            runs[1].push(self.measure_raft_dm(connections, distance, Some(baseline.to_owned())).await?);
+        }
+        let [ours, theirs] = runs.map(|mut runs| {
+            runs.sort_by_key(|run| run.time);
+            runs[runs.len() / 2]
+        });
+        println!(
+            "  {:.2?} against {:.2?}: {:.0}% of the baseline's speed",
+            ours.time,
+            theirs.time,
+            100.0 * theirs.time.div_duration_f64(ours.time)
+        );
+        Ok(ours)
+    }
+
+    async fn measure_raft_dm(
+        &self,
+        connections: u32,
+        distance: Option<u64>,
+        programs: Option<PathBuf>,
+    ) -> Result<LoadMeasurement> {
         let target = self.start_target().await?;
-        let cluster = Cluster::start(1, 1).await?;
+        let cluster = Cluster::start_with(ClusterOptions {
+            masters: 1,
+            workers: 1,
+            programs,
+            ..ClusterOptions::default()
+        })
+        .await?;
         let copied = self.copy(&cluster, &target, connections, distance).await;
         if copied.is_err() {
             cluster.keep();

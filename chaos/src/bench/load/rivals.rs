@@ -107,21 +107,7 @@ impl RivalCopy<'_> {
 
     async fn mydumper(&self, schema: &str) -> Result<()> {
         let out = self.dir.join(schema);
-        let login = |program: &str, database: &Database, port: u16| {
-            let mut command = Command::new(program);
-            command.args([
-                "-h",
-                "127.0.0.1",
-                "-P",
-                &port.to_string(),
-                "-u",
-                "root",
-                "-p",
-                database.password(),
-            ]);
-            command.args(["-t", &self.connections.to_string()]);
-            command
-        };
+        let login = |program, database, port| mydumper_command(program, database, port, self.connections);
         let mut dumper = login("mydumper", self.source, self.source.port());
         dumper.args(["-B", schema, "-o"]).arg(&out);
         if self.tables.len() < self.connections as usize {
@@ -136,6 +122,14 @@ impl RivalCopy<'_> {
     }
 }
 
+/// Returns the command line with which mydumper or myloader connects.
+pub fn mydumper_command(program: &str, database: &Database, port: u16, threads: u32) -> Command {
+    let mut command = Command::new(program);
+    command.args(["-h", "127.0.0.1", "-P", &port.to_string(), "-u", "root", "-p", database.password()]);
+    command.args(["-t", &threads.to_string()]);
+    command
+}
+
 fn mariadb_client(database: &Database, port: u16) -> Command {
     let mut command = Command::new("mariadb");
     command.args(["--protocol=tcp", "-h127.0.0.1", "-uroot"]).arg(format!("-P{port}"));
@@ -144,7 +138,7 @@ fn mariadb_client(database: &Database, port: u16) -> Command {
 }
 
 /// Runs `command` to completion. A failure includes `description` and the command's stderr.
-async fn run_command(mut command: Command, description: &str) -> Result<()> {
+pub async fn run_command(mut command: Command, description: &str) -> Result<()> {
     let running = command
         .kill_on_drop(true)
         .stderr(std::process::Stdio::piped())

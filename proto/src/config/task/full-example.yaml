@@ -101,6 +101,9 @@ loaders:
     max-bytes-per-second: "1m"
     max-target-latency: "50ms"
     max-history-length: 100000
+    max-source-threads-running: 25
+    max-replica-lag: "10s"
+    target-replicas: ["127.0.0.1:3307"]
 syncers:
   follows:
     meta-file: "x"

@@ -62,6 +62,7 @@ fn http_status(code: Option<Code>) -> StatusCode {
             | Code::WorkerAnsweredError
             | Code::DocumentExists
             | Code::DiffRejected
+            | Code::ReloadRejected
             | Code::CutoverRejected
             | Code::CutoverBlocked
             | Code::TaskSwitched

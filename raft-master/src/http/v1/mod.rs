@@ -9,6 +9,7 @@ mod diff;
 mod docs_page;
 mod operations;
 mod parameters;
+mod reload;
 mod schema;
 mod sources;
 mod strict;
@@ -41,6 +42,7 @@ fn all_operations() -> Operations {
     sources::register(&mut operations);
     tasks::register(&mut operations);
     diff::register(&mut operations);
+    reload::register(&mut operations);
     cutover::register(&mut operations);
     templates::register(&mut operations);
     tables::register(&mut operations);

@@ -8,6 +8,7 @@ mod cutover;
 mod diff;
 mod incidents;
 mod on_call;
+mod reload;
 mod task_lifecycle;
 mod translations;
 mod without_tls;

@@ -138,7 +138,7 @@ impl RuleChangeCheck<'_> {
                 .map_or(RuleChangeDecision::Continue, RuleChangeDecision::Reject));
         }
         if obstacle.is_none() {
-            obstacle = candidates.setting_obstacle(self.subtask, &names)?;
+            obstacle = candidates.setting_obstacle();
         }
         if obstacle.is_none() {
             obstacle = candidates.foreign_key_obstacle(source, &identity, self.subtask).await?;

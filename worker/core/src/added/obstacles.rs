@@ -92,40 +92,16 @@ impl<'a> LoadCandidates<'a> {
         Some(Obstacle { reason, remedy: Remedy::Other(CATCH_UP_WORKAROUND.to_owned()) })
     }
 
-    /// Returns an obstacle if a task setting would exclude an added table from the load, or would let
-    /// replication overwrite its copied rows.
-    pub fn setting_obstacle(
-        &self,
-        subtask: &SubtaskConfig,
-        source_tables: &[TableName],
-    ) -> Result<Option<Obstacle>, Failure> {
-        if let Some(name) = self.targets.keys().find(|name| !self.rules.newer.selects_for_load(name)) {
-            let remedy = Remedy::Other(
-                "Also list the added tables in `extra-args` of the `mydumpers` block.".to_owned(),
-            );
-            return Ok(Some(Obstacle {
-                reason: format!("`extra-args` excludes {name} from the copy"),
-                remedy,
-            }));
-        }
-        let routed =
-            self.rules.previous.routed_tables(source_tables.iter().filter(|_| subtask.syncer.safe_mode))?;
-        Ok(self
-            .targets
-            .values()
-            .find(|to| routed.iter().any(|(_, routed)| may_be_same_table(routed, to)))
-            .map(|to| Obstacle {
-                reason: format!(
-                    "in safe mode, earlier changes from another shard could replace copied rows of {to}"
-                ),
-                remedy: Remedy::Other(
-                    "Remove `safe-mode` from the task until it is `synced` with the added tables.".to_owned(),
-                ),
-            }))
+    /// Returns an obstacle if a task setting would exclude an added table from the load.
+    pub fn setting_obstacle(&self) -> Option<Obstacle> {
+        let name = self.targets.keys().find(|name| !self.rules.newer.selects_for_load(name))?;
+        let remedy =
+            Remedy::Other("Also list the added tables in `extra-args` of the `mydumpers` block.".to_owned());
+        Some(Obstacle { reason: format!("`extra-args` excludes {name} from the copy"), remedy })
     }
 
-    /// Returns an obstacle if the target enforces a foreign key between an added and a previously migrated
-    /// table. An earlier change of one table would then be applied against later rows of the other.
+    /// Returns an obstacle if the target enforces a foreign key of a previously migrated table to an added table. The child
+    /// would miss the actions of the parent rows that are not copied yet.
     pub async fn foreign_key_obstacle(
         &self,
         source: &mut Conn,
@@ -141,9 +117,8 @@ impl<'a> LoadCandidates<'a> {
             .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys from the source"))?;
         let joins = |added, other| self.targets.contains_key(added) && self.rules.previous.migrates(other);
         let mut enforced = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
-        Ok(enforced.find(|(a, b, _)| joins(a, b) || joins(b, a)).map(|(child, parent, _)| Obstacle {
-            reason: format!("the target enforces a foreign key of {child} to {parent}, so both tables must be copied from \
-             the same snapshot"),
+        Ok(enforced.find(|(child, parent, _)| joins(parent, child)).map(|(child, parent, _)| Obstacle {
+            reason: format!("the target enforces a foreign key of {child} to {parent}, so the parent must be copied before its child"),
             remedy: Remedy::ReloadTask,
         }))
     }

@@ -79,7 +79,7 @@ pub async fn check_added_tables(
             }
             // The snapshot must contain every transaction that has been replicated.
             check_source_continuity(context, checkpoint, executed).await?;
-            info!(%tables, "loading the added tables before replication resumes");
+            info!(%tables, "loading the added tables");
             Ok(Some(BaseStream { rules, executed: applied_state_text(resume) }))
         }
         RuleChangeDecision::Reject(failure)

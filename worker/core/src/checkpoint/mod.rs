@@ -13,9 +13,9 @@ pub mod rule_history;
 pub mod source_continuity;
 pub mod start;
 pub mod stored;
-pub(crate) mod stored_format;
+pub mod stored_format;
 pub mod switch_start;
-pub(crate) mod unapplied_ddl;
+pub mod unapplied_ddl;
 pub mod verify_source;
 
 pub use applied_state::read_applied_state;

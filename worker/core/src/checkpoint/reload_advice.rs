@@ -1,7 +1,11 @@
 //! Workarounds for a task that cannot resume from its checkpoint, so that its tables have to be reloaded.
 use std::{sync::Arc, time::Duration};
 
-use dm_proto::{config::TaskMode, error::Code};
+use dm_proto::{
+    config::TaskMode,
+    error::{Code, shell_word},
+};
+use dm_schema::TableName;
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 use tracing::warn;
 
@@ -96,6 +100,16 @@ fn format_table_list(names: &[String]) -> String {
         0 => first,
         more => format!("{first} and {more} more"),
     }
+}
+
+/// Returns the steps that copy one table again, as the end of a sentence. `table` is its source or target name.
+pub fn reload_table_steps(table: &TableName) -> String {
+    format!("run {}, then `resume-task`", reload_command(table))
+}
+
+/// Returns the command that reloads a table, in backticks.
+pub fn reload_command(table: &TableName) -> String {
+    format!("`dmctl reload --tables {} --yes`", shell_word(&format!("{}.{}", table.schema, table.table)))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl StoredRules {
     }
 
     /// Parses the stored record. Returns `None` if an earlier release wrote the checkpoint without rules.
-    fn parse(stored: &[u8]) -> Result<Option<Self>, Failure> {
+    pub fn parse(stored: &[u8]) -> Result<Option<Self>, Failure> {
         let broken = |e| {
             Failure::new(
                 Code::CheckpointBroken,

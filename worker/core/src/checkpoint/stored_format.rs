@@ -29,3 +29,12 @@ pub async fn check_stored_format(
     check_format(&done.unwrap_or_default())
         .map_err(|error| classify_target_error(&error).cause(format!("source {source_id}: {error}")))
 }
+
+/// Returns the query for the names of the checkpoint tables of all raft-dm tasks in a meta schema.
+pub fn checkpoint_tables_sql(meta_schema: &str) -> String {
+    // Only raft-dm's own checkpoint tables have this column.
+    format!(
+        "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND COLUMN_NAME = 'position_proof'",
+        quote_string(meta_schema)
+    )
+}

@@ -1,8 +1,6 @@
 //! Hints from a failed attempt for the next attempts of its subtask.
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
-
 /// Adjustments for retries. The subtask's actor keeps them across attempts, and they are not reported.
 #[derive(Default)]
 pub struct RetryHints {
@@ -14,8 +12,6 @@ pub struct RetryHints {
     keys_by_copy: AtomicBool,
     /// The number of times that the batch size was reduced.
     smaller_batches: AtomicU32,
-    /// The initial row count of the last load attempt that abandoned its snapshot.
-    rows_at_abandoned_snapshot: Mutex<Option<u64>>,
 }
 
 impl RetryHints {
@@ -82,12 +78,5 @@ impl RetryHints {
 
     pub fn builds_indexes_by_table_copy(&self) -> bool {
         self.keys_by_copy.load(Ordering::Acquire)
-    }
-
-    /// Records that a load attempt that started with `rows` loaded rows abandons its snapshot to protect the
-    /// source. Returns true if the previous such attempt started with as many, and so made no lasting
-    /// progress.
-    pub fn record_abandoned_snapshot(&self, rows: u64) -> bool {
-        self.rows_at_abandoned_snapshot.lock().replace(rows) == Some(rows)
     }
 }

@@ -136,11 +136,6 @@ impl<'a> GuardWatch<'a> {
         Ok(())
     }
 
-    /// Returns whether the unit applies the binlog.
-    pub fn streams(&self) -> bool {
-        self.streams
-    }
-
     /// Runs the guards periodically and on request, until one finds a hazard that must stop the task.
     pub async fn until_hazard(&mut self) -> Failure {
         let guards = &self.context.status.guards;

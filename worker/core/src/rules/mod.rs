@@ -3,6 +3,8 @@ pub mod expressions;
 mod lookalikes;
 pub(crate) mod row_filter;
 pub mod stored;
+use std::collections::BTreeSet;
+
 use dm_proto::{
     config::{CopiedTables, CopyRule, ExtractFrom, FilterConfig, SubtaskConfig},
     error::{Code, Error},
@@ -10,7 +12,7 @@ use dm_proto::{
 use dm_schema::{
     BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule, EventTypes,
     ExtractRule, ExtractedColumn, FilterAction, FilterDecision, FilterError, NamePart, OnlineNames,
-    OnlineRole, RouteRule, Router, TableModel, TableName, TablePattern,
+    OnlineRole, RouteRule, Router, SqlMode, TableModel, TableName, TablePattern,
     ddl::{DdlKind, DdlStatement, quote_names},
     target_databases,
 };
@@ -51,6 +53,8 @@ pub struct Rules {
     selection: CopySelection,
     /// The task's previous rules, if the load copies only the tables that the current rules add.
     previous_rules: Option<Box<Self>>,
+    /// The only tables that the load copies, if they are known.
+    loaded_tables: Option<BTreeSet<TableName>>,
     /// The SQL condition that loaded rows must satisfy.
     condition: Option<String>,
     /// The task's `timezone` setting.
@@ -137,6 +141,7 @@ impl Rules {
             selection: CopySelection::default(),
             lookalikes: Lookalikes::default(),
             previous_rules: None,
+            loaded_tables: None,
             condition: None,
             time_zone: None,
             source_id: String::new(),
@@ -148,6 +153,11 @@ impl Rules {
     /// Restricts the load to the tables that these rules migrate and `previous` did not.
     pub fn loading_only_added_tables(self, previous: Self) -> Self {
         Self { previous_rules: Some(Box::new(previous.with_lookalikes(&self.lookalikes))), ..self }
+    }
+
+    /// Restricts the load to these tables.
+    pub fn loading_only(self, tables: BTreeSet<TableName>) -> Self {
+        Self { loaded_tables: Some(tables), ..self }
     }
 
     /// Returns whether changes of a source table or database are replicated.
@@ -256,7 +266,9 @@ impl Rules {
 
     /// Returns whether the load selects a table, even if its name looks like that of an online schema change.
     pub fn selects_for_load(&self, source: &TableName) -> bool {
-        self.selection.includes(&self.allow, &source.schema, &source.table) && self.needs_load(source)
+        self.selection.includes(&self.allow, &source.schema, &source.table)
+            && self.needs_load(source)
+            && self.loaded_tables.as_ref().is_none_or(|tables| tables.contains(source))
     }
 
     /// Returns the SQL conditions that a table's rows must satisfy to be loaded: the expression filters and
@@ -403,6 +415,28 @@ impl Rules {
             || self.expressions.filter_names(source).next().is_some()
             || self.condition.is_some()
             || !self.selects_for_load(source)
+    }
+
+    /// Returns whether an event filter skips statements that remove a table's rows, so that the target keeps them.
+    pub fn filters_row_removal(&self, source: &TableName) -> bool {
+        let table = source.quoted();
+        let statements = [
+            format!("TRUNCATE TABLE {table}"),
+            format!("DROP TABLE {table}"),
+            format!("ALTER TABLE {table} DROP PARTITION p"),
+            format!("ALTER TABLE {table} TRUNCATE PARTITION p"),
+        ];
+        statements
+            .iter()
+            .flat_map(|sql| dm_schema::ddl::parse(sql, SqlMode::default(), "").unwrap_or_default())
+            .any(|part| {
+                let decide = |types| {
+                    self.events.decide(&source.schema, &source.table, Some(&types), &[part.canonical()])
+                };
+                EventTypes::for_statement(&part, None)
+                    .into_iter()
+                    .any(|types| matches!(decide(types), FilterDecision::Skip(_)))
+            })
     }
 
     /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a

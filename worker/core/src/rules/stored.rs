@@ -96,6 +96,14 @@ pub fn parse_rules_text(text: &str) -> Result<Rules, Failure> {
     Rules::from_table_rules(&list, &routes.collect::<Vec<_>>(), (&online.0, &online.1), case_sensitive)
 }
 
+/// Returns the part of a [`load_rules_text`] that restricts only the load, if it has one.
+pub fn load_selection(text: &str) -> Option<serde_json::Value> {
+    serde_json::from_str::<Vec<serde_json::Value>>(text)
+        .ok()?
+        .pop()
+        .filter(|last| last.get("where").is_some())
+}
+
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {

@@ -3,7 +3,6 @@ use std::ops::RangeInclusive;
 
 use dm_binlog::Flavor;
 use dm_dial::Query as _;
-use dm_schema::TableModel;
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Row, Value};
 
@@ -19,39 +18,38 @@ pub const CHUNK_BYTES: u64 = 8 << 20;
 pub const MIN_CHUNK_ROWS: u64 = 1_000;
 const MAX_CHUNK_ROWS: u64 = 50_000;
 
-/// The key ranges of one table. All ranges are computed before the first is read.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The bounds of one call are stored in one request.
+const MAX_BOUNDS: usize = 256;
+const MAX_BOUND_BYTES: usize = 64 << 10;
+
+/// The bounds at which a key range is split.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChunkPlan {
-    /// The ` WHERE ...` clause of each range, or one empty string if the table is a single chunk. Every
-    /// existing or future row matches exactly one clause.
-    pub conditions: Vec<String>,
+    /// The upper bound of each chunk except the last.
+    pub bounds: Vec<KeyBound>,
+    /// Whether the last chunk is known to need no further split.
+    pub is_complete: bool,
 }
 
 impl ChunkPlan {
-    /// Returns the plan of a table that is a single chunk.
-    pub fn single_chunk() -> Self {
-        Self { conditions: vec![String::new()] }
-    }
-
     /// Returns the number of rows in a chunk of about [`CHUNK_BYTES`], given the average row length.
     pub fn rows_per_chunk(row_bytes: u64) -> u64 {
         (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_CHUNK_ROWS, MAX_CHUNK_ROWS)
     }
 
-    /// Splits a table into chunks of about `chunk_rows` rows. A table without a usable key is a single chunk.
+    /// Splits the start of a range of about `estimated_rows` into chunks of about `chunk_rows`. Stops at the `deadline`.
     ///
-    /// The bounds of a dense integer key are computed. Any other key is scanned in the snapshot, so that the ranges
-    /// follow the real distribution of its values.
+    /// The bounds of a dense integer key are computed. Any other key is scanned in the snapshot, so that the
+    /// ranges follow the real distribution of its values.
     pub async fn split(
         conn: &mut Conn,
         flavor: Flavor,
         quoted_table: &str,
-        model: &TableModel,
+        mut remaining: KeyRange,
         estimated_rows: u64,
         chunk_rows: u64,
+        deadline: Option<tokio::time::Instant>,
     ) -> Result<Self, Failure> {
-        let Some(key) = SplitKey::choose(model) else { return Ok(Self::single_chunk()) };
-        let mut remaining = KeyRange::full(key);
         let mut keys = KeyReader { conn, modifiers: select_modifiers(flavor), quoted_table };
         let dense_span = match estimated_rows > chunk_rows {
             true => keys.read_integer_span(&remaining).await?.filter(|span| is_dense(span, estimated_rows)),
@@ -60,19 +58,20 @@ impl ChunkPlan {
         // A bound follows `chunk_rows` keys and belongs to their chunk, whether it is computed or read.
         let mut computed =
             dense_span.map(|span| span.skip(chunk_rows as usize).step_by(chunk_rows as usize + 1));
-        let mut conditions = Vec::new();
-        loop {
+        let mut plan = Self::default();
+        let mut bytes = 0;
+        while plan.bounds.len() < MAX_BOUNDS && bytes < MAX_BOUND_BYTES {
             let bound = match &mut computed {
                 Some(bounds) => bounds.next().map(|bound| KeyBound(vec![bound.to_string()])),
+                None if deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline) => break,
                 None => keys.read_split_point(&remaining, chunk_rows).await?,
             };
-            let Some(bound) = bound else { break };
-            let (chunk, rest) = remaining.split_at(bound);
-            conditions.push(chunk.where_clause());
-            remaining = rest;
+            let Some(bound) = bound else { return Ok(Self { is_complete: true, ..plan }) };
+            bytes += bound.0.iter().map(String::len).sum::<usize>();
+            plan.bounds.push(bound.clone());
+            remaining = remaining.split_at(bound).1;
         }
-        conditions.push(remaining.where_clause());
-        Ok(Self { conditions })
+        Ok(plan)
     }
 }
 

@@ -10,6 +10,7 @@ use dm_worker_db::{
     source::{ExactDefinition, exact_definition},
 };
 use mysql_async::Conn;
+use serde::{Deserialize, Serialize};
 
 use super::{QUERY_TIMEOUT, SCAN_TIMEOUT, snapshot::table_fingerprints::TableFingerprints};
 use crate::translation::unsupported_table_reason;
@@ -116,6 +117,7 @@ impl TableDefinition {
 }
 
 /// A source database and one of the names that it is copied to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseDefinition {
     pub source: String,
     pub target: String,
@@ -124,7 +126,7 @@ pub struct DatabaseDefinition {
 }
 
 /// The databases that a copy needs, in the order in which they were added.
-#[derive(Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseList(Vec<DatabaseDefinition>);
 
 impl DatabaseList {

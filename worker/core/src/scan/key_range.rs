@@ -2,9 +2,10 @@
 use std::sync::Arc;
 
 use dm_schema::{Column, Key, TableModel, TypeKind, quote_identifier};
+use serde::{Deserialize, Serialize};
 
 /// A value of a [`SplitKey`], as one SQL literal per column.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeyBound(pub Vec<String>);
 
 /// The rows of a table whose key is greater than `lower` and at most `upper`.
@@ -22,6 +23,10 @@ impl KeyRange {
     /// Returns the range that contains every row of the table.
     pub fn full(key: SplitKey) -> Self {
         Self { key: Arc::new(key), lower: None, upper: None }
+    }
+
+    pub fn new(key: Arc<SplitKey>, lower: Option<KeyBound>, upper: Option<KeyBound>) -> Self {
+        Self { key, lower, upper }
     }
 
     pub fn key(&self) -> &SplitKey {
@@ -112,8 +117,8 @@ fn join_conditions(lower: Option<String>, upper: Option<String>) -> String {
 }
 
 /// The kind of SQL literal that represents a column's values in a condition.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum LiteralKind {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum LiteralKind {
     Integer,
     Number,
     /// Dates and times.
@@ -123,21 +128,29 @@ enum LiteralKind {
     Text(String),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct KeyColumn {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeyColumn {
     name: String,
     quoted: String,
-    literal: LiteralKind,
+    pub literal: LiteralKind,
+    /// The collation of a text column, unless the definition leaves it to the character set.
+    pub collation: Option<String>,
+    /// The length of a BINARY column. The binlog omits the zero bytes that pad its values.
+    padded_length: usize,
 }
 
 /// The leading columns of an index whose order a condition can express exactly.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A load stores the key with its ranges, so the field names are part of the checkpoint format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitKey {
-    columns: Vec<KeyColumn>,
+    pub(super) columns: Vec<KeyColumn>,
     /// Whether the key is a single nullable column.
     nullable: bool,
     /// Whether no two rows have the same value, so that a range can be split to any size.
     pub is_unique: bool,
+    /// Whether rows can be read in the key's order, and a row from the binlog can be placed in that order.
+    pub is_ordered: bool,
+    is_primary: bool,
 }
 
 impl SplitKey {
@@ -152,6 +165,7 @@ impl SplitKey {
     /// none.
     pub fn from_key(model: &TableModel, key: &Key) -> Option<Self> {
         let mut columns = Vec::new();
+        let mut is_ordered = key.parts.iter().all(|part| part.descending == key.parts[0].descending);
         for part in &key.parts {
             // A prefix index does not order the full values.
             let column = part.column.as_deref().filter(|_| part.prefix.is_none());
@@ -160,17 +174,42 @@ impl SplitKey {
             if column.nullable && !columns.is_empty() {
                 break;
             }
+            let length = column.ty.length.unwrap_or(1) as usize;
+            let padded_length = if column.ty.kind == TypeKind::Binary { length } else { 0 };
+            is_ordered &= match column.ty.kind {
+                // The binlog has these values in a form that sorts differently.
+                TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 => false,
+                // Another unique key may be a hash, and a filesort compares only the start of long values.
+                kind if !key.primary && (kind.is_text() || kind.is_binary()) => {
+                    column.ty.length.is_some_and(|length| length <= 255)
+                }
+                _ => true,
+            };
             columns.push(KeyColumn {
                 name: column.name.clone(),
                 quoted: quote_identifier(&column.name),
                 literal,
+                collation: column.collation.clone(),
+                padded_length,
             });
             if column.nullable {
-                return Some(Self { columns, nullable: true, is_unique: false });
+                return Some(Self {
+                    columns,
+                    nullable: true,
+                    is_unique: false,
+                    is_ordered: false,
+                    is_primary: false,
+                });
             }
         }
         let is_unique = key.unique && columns.len() == key.parts.len();
-        (!columns.is_empty()).then_some(Self { columns, nullable: false, is_unique })
+        (!columns.is_empty()).then_some(Self {
+            columns,
+            nullable: false,
+            is_unique,
+            is_ordered: is_ordered && is_unique,
+            is_primary: key.primary,
+        })
     }
 
     /// Returns the names of the columns, in index order.
@@ -193,6 +232,25 @@ impl SplitKey {
     /// Returns the quoted column names, separated by commas, for a select list or `ORDER BY`.
     pub fn column_list(&self) -> String {
         self.columns.iter().map(|c| c.quoted.as_str()).collect::<Vec<_>>().join(",")
+    }
+
+    /// Returns the index hint, with a leading space, that keeps a scan in this key's order from sorting its rows.
+    pub fn index_hint(&self) -> &'static str {
+        if self.is_primary { " FORCE INDEX (PRIMARY)" } else { "" }
+    }
+
+    /// Returns the key of a row image, in the same form as [`Self::bound`]. Returns `None` if a value is missing.
+    pub fn bound_of_values<'v>(
+        &self,
+        values: impl Iterator<Item = Option<dm_binlog::Value<'v>>>,
+    ) -> Option<KeyBound> {
+        let literals = self.columns.iter().zip(values).map(|(column, value)| {
+            let mut text = Vec::new();
+            value?.write_text(&mut text).ok()?;
+            text.resize(text.len().max(column.padded_length), 0);
+            Some(column.format_literal(&text))
+        });
+        literals.collect::<Option<_>>().map(KeyBound)
     }
 
     /// Converts key values from the text protocol into a bound. Returns `None` unless there is one value per column.
@@ -221,9 +279,13 @@ impl SplitKey {
 impl KeyColumn {
     /// Formats a value from the text protocol as an SQL literal for this column.
     fn format_literal(&self, value: &[u8]) -> String {
-        let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
+        let hex = || hex::encode(value);
         match &self.literal {
-            LiteralKind::Integer | LiteralKind::Number => String::from_utf8_lossy(value).into_owned(),
+            LiteralKind::Integer | LiteralKind::Number => {
+                // The binlog lacks the leading zeros of ZEROFILL.
+                let zeros = value.windows(2).take_while(|pair| pair[0] == b'0' && pair[1] != b'.').count();
+                String::from_utf8_lossy(&value[zeros..]).into_owned()
+            }
             LiteralKind::Quoted => format!("'{}'", String::from_utf8_lossy(value)),
             LiteralKind::Bytes => format!("X'{}'", hex()),
             LiteralKind::Text(charset) => format!("_{charset} X'{}'", hex()),

@@ -4,8 +4,11 @@
 //! [`ChunkPlan`], and reads each range with a [`RowReader`]. A [`Throttle`] limits the rate, and [`Progress`] counts
 //! the rows. This module writes nothing, and does not know where the rows go.
 mod chunks;
+mod copy_order;
 mod definitions;
+mod key_order;
 mod key_range;
+mod overload;
 mod progress;
 mod row_reader;
 mod snapshot;
@@ -18,20 +21,25 @@ use dm_worker_db::connection::QueryTimeout;
 
 pub use self::{
     chunks::{CHUNK_BYTES, ChunkPlan, MIN_CHUNK_ROWS},
+    copy_order::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
     definitions::{
-        DatabaseList, TableDefinition, list_tables, lock_and_probe_size, parse_definition, show_create,
-        table_changed_error,
+        CONCURRENT_DDL_WORKAROUND, DatabaseList, TableDefinition, list_tables, lock_and_probe_size,
+        parse_definition, show_create, table_changed_error,
     },
+    key_order::KeyComparer,
     key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},
     row_reader::{RowQuery, RowReader, text_values},
     snapshot::{
         Snapshot,
-        connections::join_readers,
+        bounds::{SourceSnapshot, read_binlog_end, wait_for_commits},
+        connections::{connect_to_same_server, join_readers},
         end_of_binlog,
+        guard::{GuardConnections, SnapshotGuard},
         read_lock::{ReadLock, list_nontransactional_tables, read_lock_for_dump},
         table_fingerprints::TableFingerprints,
-        unlocked::GRANT_LOCK_WORKAROUND,
+        with_executed_gtids,
+        write_lock::{LockMethod, WriteLock},
     },
     throttle::Throttle,
 };

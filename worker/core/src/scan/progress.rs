@@ -2,6 +2,7 @@
 use std::time::{Duration, Instant};
 
 use dm_proto::worker::{LoadLimit, LoadProgress, TableProgress};
+use dm_schema::TableName;
 use parking_lot::Mutex;
 
 #[derive(Debug, Default, Clone)]
@@ -14,6 +15,7 @@ struct TableCounters {
     read_rows: u64,
     read_bytes: u64,
     fully_read: bool,
+    is_removed: bool,
     /// Whether the table's deferred indexes are still missing.
     indexes_pending: bool,
     /// When reading started or, if that is later, when the table's rows became the next to be committed.
@@ -25,8 +27,10 @@ struct TableCounters {
 #[derive(Default)]
 struct ProgressState {
     snapshot: String,
-    /// When the source may purge the binlog that replication will need.
-    binlog_expiry: Option<Instant>,
+    /// The reason why the load is throttled, or an empty text.
+    throttled: String,
+    /// The rows that this attempt has read for tables that were since emptied or dropped.
+    discarded_rows: u64,
     tables: Vec<TableCounters>,
     /// The names of the tables whose indexes are being built.
     indexing_tables: Option<String>,
@@ -51,9 +55,25 @@ impl Progress {
         self.inner.lock().snapshot = text;
     }
 
-    /// Sets the time at which the source's retention period for the needed binlog ends.
-    pub fn set_binlog_expiry(&self, expires: Option<Instant>) {
-        self.inner.lock().binlog_expiry = expires;
+    /// Sets the reason why the load is throttled. An empty text means that it is not.
+    pub fn set_throttled(&self, reason: &str) {
+        reason.clone_into(&mut self.inner.lock().throttled);
+    }
+
+    /// Removes a table and its rows from the reports.
+    pub fn remove_table(&self, index: usize) {
+        let inner = &mut *self.inner.lock();
+        if let Some(table) = inner.tables.get_mut(index) {
+            table.is_removed = true;
+            inner.discarded_rows += std::mem::take(&mut table.read_rows);
+        }
+    }
+
+    pub fn rename_table(&self, index: usize, name: &TableName) {
+        if let Some(table) = self.inner.lock().tables.get_mut(index) {
+            table.schema.clone_from(&name.schema);
+            table.table.clone_from(&name.table);
+        }
     }
 
     /// Adds a table with its estimated row count, and returns the index by which the other methods identify
@@ -73,7 +93,7 @@ impl Progress {
     /// rate.
     pub fn start_table(&self, index: usize) {
         if let Some(table) = self.inner.lock().tables.get_mut(index) {
-            table.started_at = Some(Instant::now());
+            table.started_at.get_or_insert_with(Instant::now);
         }
     }
 
@@ -125,21 +145,19 @@ impl Progress {
     /// Builds the progress report, given the total number of rows that this attempt has committed.
     pub fn report(&self, committed: u64) -> LoadProgress {
         let mut inner = self.inner.lock();
-        let retention = inner
-            .binlog_expiry
-            .map(|at| format_binlog_retention(at.saturating_duration_since(Instant::now())));
+        let throttled = (!inner.throttled.is_empty()).then(|| format!("; throttled: {}", inner.throttled));
         let indexing = inner
             .indexing_tables
             .as_ref()
             .map(|table| format!("; building the secondary indexes of {table}"));
         let snapshot =
-            inner.snapshot.clone() + &retention.unwrap_or_default() + &indexing.unwrap_or_default();
+            inner.snapshot.clone() + &throttled.unwrap_or_default() + &indexing.unwrap_or_default();
         let mut report = LoadProgress { snapshot, ..LoadProgress::default() };
         let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
-        let (mut unattributed, mut all_new) = (committed, 0);
+        let (mut unattributed, mut all_new) = (committed.saturating_sub(inner.discarded_rows), 0);
         let mut earlier_unfinished = false;
-        for table in &mut inner.tables {
+        for table in inner.tables.iter_mut().filter(|table| !table.is_removed) {
             // Do not count the time during which the table's rows wait behind those of earlier tables.
             if earlier_unfinished && unattributed == 0 && table.started_at.is_some() {
                 table.started_at = Some(Instant::now());
@@ -219,16 +237,6 @@ fn set_remaining_times(report: &mut LoadProgress, rate: f64) {
     report.eta_seconds = (remaining_rows as f64 / rate).ceil() as u64;
 }
 
-/// Formats how long the source would keep the binlog if the load did not hold it.
-fn format_binlog_retention(remaining: Duration) -> String {
-    let hours = remaining.as_secs() / 3600;
-    match (hours / 24, hours % 24) {
-        (0, 0) => format!("; the binlog at this position expires in {} min", remaining.as_secs() / 60),
-        (0, hours) => format!("; the binlog at this position expires in {hours} h"),
-        (days, hours) => format!("; the binlog at this position expires in {days} d {hours} h"),
-    }
-}
-
 /// Returns the rows per second. A duration below one millisecond counts as one millisecond.
 fn rate(rows: u64, time: Duration) -> f64 {
     rows as f64 / time.as_secs_f64().max(0.001)
@@ -276,15 +284,14 @@ mod tests {
     }
 
     #[test]
-    fn the_remaining_binlog_retention_is_reported() {
+    fn the_rows_of_a_removed_table_are_not_attributed_to_another() {
         let progress = Progress::new();
-        progress.set_snapshot("here".to_owned());
-        assert_eq!(progress.report(0).snapshot, "here");
-        for (seconds, shown) in [(2_600_000, "30 d 2 h"), (7300, "2 h"), (59, "0 min")] {
-            progress.set_binlog_expiry(Instant::now().checked_add(Duration::from_secs(seconds)));
-            let text = progress.report(0).snapshot;
-            assert_eq!(text, format!("here; the binlog at this position expires in {shown}"));
-        }
+        let first = progress.add_table("d", "t", 100);
+        progress.add_read_rows(first, 60, 600);
+        progress.remove_table(first);
+        progress.add_read_rows(progress.add_table("d", "t", 100), 30, 300);
+        let report = progress.report(70);
+        assert_eq!((report.tables.len(), report.rows_done), (1, 10));
     }
 
     #[test]

@@ -15,6 +15,8 @@ use dm_worker_db::{
 use futures::FutureExt as _;
 use mysql_async::{Conn, QueryResult, Row, TextProtocol, Value};
 
+use super::key_range::SplitKey;
+
 /// If no row arrives for this long, the source hangs or the connection is half-open.
 const ROW_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
 /// MySQL's `ER_BAD_FIELD_ERROR` and `ER_PARSE_ERROR`.
@@ -31,6 +33,9 @@ pub struct RowQuery<'a> {
     pub range: &'a str,
     /// The conditions from the task configuration that a row must also meet.
     pub filters: &'a [String],
+    /// The key in whose order the rows are read, if the order matters.
+    pub order: Option<&'a SplitKey>,
+    pub limit: Option<u64>,
     /// The error code to report if the source stops sending rows.
     pub timeout_code: Code,
 }
@@ -44,7 +49,13 @@ impl RowQuery<'_> {
             _ => " AND ",
         };
         let (modifiers, table) = (select_modifiers(self.flavor), self.table.quoted());
-        format!("SELECT {modifiers}{} FROM {table}{}{conjunction}{filters}", self.select_list, self.range)
+        let hint = self.order.map_or("", SplitKey::index_hint);
+        let order = self.order.map(|key| format!(" ORDER BY {}", key.column_list())).unwrap_or_default();
+        let limit = self.limit.map(|rows| format!(" LIMIT {rows}")).unwrap_or_default();
+        format!(
+            "SELECT {modifiers}{} FROM {table}{hint}{}{conjunction}{filters}{order}{limit}",
+            self.select_list, self.range
+        )
     }
 
     /// Awaits the source's next response to this query, and converts a timeout or a driver error into a failure.

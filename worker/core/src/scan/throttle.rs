@@ -1,35 +1,22 @@
-//! Throttles reading by the operator's rate limit, the target's latency and the source's InnoDB history list
-//! length.
+//! Throttles reading by the operator's rate limit, and while a server is overloaded.
 use std::{
-    sync::atomic::{AtomicBool, AtomicU64, Ordering},
+    sync::atomic::{AtomicBool, Ordering},
     time::{Duration, Instant},
 };
 
-use dm_binlog::Flavor;
-use dm_dial::Query as _;
-use dm_proto::{
-    error::{Code, Scope},
-    worker::LoadLimit,
-};
-use dm_worker_db::{
-    failure::{Failure, RetryPolicy, from_mysql},
-    source,
-};
-use mysql_async::Conn;
+use dm_proto::worker::LoadLimit;
+use dm_worker_db::failure::{Failure, RetryPolicy};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::QUERY_TIMEOUT;
-use crate::{context::SubtaskContext, target_server};
+use super::overload::{Overload, OverloadProbe};
+use crate::context::SubtaskContext;
 
 /// How often a waiting reader checks whether the rate limit has changed.
 const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often the source and the target are probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// The longest wait for the InnoDB purge before a new snapshot. Another client's transaction may block the
-/// purge.
-const PURGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The rows and bytes that were sent ahead of the rate limit.
 struct Debt {
@@ -76,23 +63,17 @@ pub struct Throttle {
     overloaded: watch::Sender<bool>,
     /// Whether the last probe of [`Self::pause_while_overloaded`] found the history list above its limit.
     history_too_long: AtomicBool,
-    /// The rows that earlier attempts have copied, and that are not copied again.
-    previous_rows: AtomicU64,
-    /// Whether the rows come from a snapshot of the source rather than from files.
-    uses_snapshot: bool,
 }
 
 impl Throttle {
     pub fn new(context: &SubtaskContext) -> Self {
         let debt = Mutex::new(Debt { updated_at: Instant::now(), rows: 0.0, bytes: 0.0 });
-        let uses_snapshot = !context.subtask.task_mode.reads_files();
+
         Self {
             context: context.clone(),
             debt,
             overloaded: watch::Sender::new(false),
             history_too_long: AtomicBool::new(false),
-            previous_rows: AtomicU64::new(0),
-            uses_snapshot,
         }
     }
 
@@ -121,6 +102,11 @@ impl Throttle {
     pub async fn wait(&self) {
         // The wait cannot fail, because `self` owns the sender.
         drop(self.overloaded.subscribe().wait_for(|held| !held).await);
+        self.wait_for_rate().await;
+    }
+
+    /// Waits until the rate limit allows another batch.
+    pub async fn wait_for_rate(&self) {
         loop {
             let (_, wait) = self.limit_and_delay();
             if wait.is_zero() {
@@ -137,155 +123,54 @@ impl Throttle {
         debt.bytes += bytes as f64;
     }
 
-    /// Records how many rows earlier attempts have copied, so that [`Self::monitor`] can detect retries
-    /// without progress.
-    pub fn set_previous_rows(&self, rows: u64) {
-        self.previous_rows.store(rows, Ordering::Release);
-    }
-
-    /// Probes both servers, and blocks the readers while the target responds slowly.
-    ///
-    /// Returns a failure if the source's history list exceeds its limit, because only closing the snapshot
-    /// lets the source purge it. Also returns the failure of a probe, unless the server is merely
-    /// unreachable. Never returns if the task sets neither limit.
-    pub async fn monitor(&self) -> Failure {
-        let settings = &self.context.subtask.loader;
-        if settings.max_target_latency.is_none() && settings.max_history_length == 0 {
-            return std::future::pending().await;
-        }
-        loop {
-            tokio::time::sleep(PROBE_INTERVAL).await;
-            if let Some(maximum) = settings.max_target_latency {
-                let slow = match self.target_responds_within(maximum).await {
-                    Ok(responsive) => !responsive,
-                    Err(failure) => return failure,
-                };
-                if self.overloaded.send_replace(slow) != slow {
-                    warn!(slow, bound = ?maximum, "the target's latency crossed `max-target-latency`; the load waits while the latency \
-                     is higher");
-                }
-            }
-            match self.history_list_length().await {
-                Ok(length) if settings.max_history_length > 0 && length > settings.max_history_length => {
-                    let message = format!(
-                        "the source's InnoDB history list has {length} entries, more than \
-                         `max-history-length`, so the load closes its snapshot to resume from a new one"
-                    );
-                    let failure = Failure::new(Code::LoadFailed, message)
-                        .workaround(
-                            "If this happens often, raise `max-history-length`, or load when the source \
-                             has fewer writes.",
-                        )
-                        .scope(Scope::Upstream);
-                    if !self
-                        .context
-                        .retry_hints
-                        .record_abandoned_snapshot(self.previous_rows.load(Ordering::Acquire))
-                    {
-                        return failure.retry_policy(RetryPolicy::Retry);
-                    }
-                    // The previous attempt made no progress, so another retry would make none either.
-                    return failure.retry_policy(RetryPolicy::Manual).workaround(
-                        "A table or chunk takes longer to read than the limit allows, so raise \
-                         `max-history-length`. Then run `resume-task`.",
-                    );
-                }
-                Ok(_) => {}
-                // The readers' own connections decide whether the source is still reachable.
-                Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
-                    warn!(%failure, "cannot read the InnoDB history list length from the source");
-                }
-                Err(failure) => return failure,
-            }
-        }
-    }
-
-    /// Probes both servers, and blocks the readers while either is above its limit. This suits readers whose snapshots
-    /// are short. Passes the reason for each wait to `on_change`, and an empty text when the wait ends.
+    /// Probes the servers, and blocks the readers while one is above its limit. Passes the reason for each wait to
+    /// `on_change`, and an empty text when the wait ends. Returns the failure of a probe that waiting cannot fix.
     pub async fn pause_while_overloaded(&self, on_change: impl Fn(&str)) -> Failure {
+        let mut probe = OverloadProbe::new(&self.context);
+        let mut previous = None;
         loop {
-            let reason = match self.exceeded_limit().await {
-                Ok(reason) => reason,
+            let overload = match probe.find_overload().await {
+                Ok(overload) => overload,
+                // The readers' own connections decide whether a server is still reachable.
+                Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {
+                    warn!(%failure, "cannot check whether a server is overloaded");
+                    None
+                }
                 Err(failure) => return failure,
             };
-            if self.overloaded.send_replace(reason.is_some()) != reason.is_some() {
-                on_change(reason.unwrap_or_default());
+            self.history_too_long.store(overload == Some(Overload::History), Ordering::Relaxed);
+            self.overloaded.send_replace(overload.is_some());
+            if overload != previous {
+                let reason = overload.as_ref().map(Overload::to_string).unwrap_or_default();
+                info!(throttled = overload.is_some(), reason, "the throttle has changed");
+                on_change(&reason);
+                previous = overload;
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
+    }
+
+    /// Blocks the readers until [`Self::pause_while_overloaded`] has probed the servers once.
+    pub fn blocked_until_probed(self) -> Self {
+        self.overloaded.send_replace(true);
+        self
+    }
+
+    /// Waits until [`Self::is_history_too_long`].
+    pub async fn wait_for_long_history(&self) {
+        while !self.is_history_too_long() {
+            tokio::time::sleep(LIMIT_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether a server is above its limit.
+    pub fn is_overloaded(&self) -> bool {
+        *self.overloaded.borrow()
     }
 
     /// Returns whether readers are paused for the source's history list, which cannot shrink while a snapshot is open.
     pub fn is_history_too_long(&self) -> bool {
         self.history_too_long.load(Ordering::Relaxed)
-    }
-
-    /// Describes the limit that a server currently exceeds, if any.
-    async fn exceeded_limit(&self) -> Result<Option<&'static str>, Failure> {
-        let settings = &self.context.subtask.loader;
-        let is_too_long = self.history_list_length().await? > settings.max_history_length;
-        self.history_too_long.store(is_too_long, Ordering::Relaxed);
-        if let Some(maximum) = settings.max_target_latency
-            && !self.target_responds_within(maximum).await?
-        {
-            return Ok(Some("the target's latency is above max-target-latency"));
-        }
-
-        Ok(is_too_long.then_some("the source's InnoDB history list is above max-history-length"))
-    }
-
-    /// Returns whether the target responds to `SELECT 1` in time on a new connection, as another client would
-    /// experience it. Fails on connection errors that waiting cannot fix.
-    async fn target_responds_within(&self, maximum: Duration) -> Result<bool, Failure> {
-        let mut conn = match target_server::connect(&self.context.subtask).await {
-            Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => return Ok(false),
-            conn => conn?,
-        };
-        let response = tokio::time::timeout(maximum, conn.query_drop("SELECT 1")).await;
-        drop(tokio::time::timeout(maximum, conn.disconnect()).await);
-        Ok(matches!(response, Ok(Ok(()))))
-    }
-
-    /// Waits until the source's InnoDB history list is at most half of `max-history-length`, if that is set.
-    /// Stops waiting without an error after [`PURGE_TIMEOUT`].
-    pub async fn wait_for_purge(&self) -> Result<(), Failure> {
-        let maximum = self.context.subtask.loader.max_history_length;
-        if maximum == 0 {
-            return Ok(());
-        }
-        let started_at = Instant::now();
-        while started_at.elapsed() < PURGE_TIMEOUT {
-            let length = self.history_list_length().await?;
-            if length <= maximum / 2 {
-                return Ok(());
-            }
-            info!(length, "waiting for the source to purge its InnoDB history list");
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
-        Ok(())
-    }
-
-    /// Returns the length of the source's InnoDB history list, which holds old row versions for open
-    /// snapshots. Returns 0 if no limit applies.
-    async fn history_list_length(&self) -> Result<u64, Failure> {
-        if self.context.subtask.loader.max_history_length == 0 || !self.uses_snapshot {
-            return Ok(0);
-        }
-        let message = "cannot read the InnoDB history list length from the source";
-        let sql = match self.context.identity.flavor {
-            Flavor::MariaDb => "SHOW GLOBAL STATUS LIKE 'Innodb_history_list_length'",
-            Flavor::MySql => {
-                "SELECT NAME, COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'trx_rseg_history_len'"
-            }
-        };
-        let query = async {
-            let mut conn: Conn = source::connect(&self.context.source).await?;
-            let found: Result<Option<(String, u64)>, _> = conn.query_first(sql).await;
-            // The connection only read, so an error on disconnect does not matter.
-            drop(conn.disconnect().await);
-            found.map_err(|e| from_mysql(&e, Scope::Upstream, message))
-        };
-        Ok(QUERY_TIMEOUT.run(message, query).await?.map_or(0, |(_, length)| length))
     }
 }
 

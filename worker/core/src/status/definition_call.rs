@@ -1,9 +1,9 @@
-//! Passes a request to show or change a table definition to a subtask's actor.
+//! Passes a request about table definitions, or for a reload, to a subtask's actor.
 use std::time::Duration;
 
 use dm_proto::{
     error::{Code, shell_word},
-    worker::DefinitionRequest,
+    worker::{DefinitionRequest, DefinitionResponse},
 };
 use dm_worker_db::failure::Failure;
 use tokio::sync::{mpsc, oneshot};
@@ -16,12 +16,15 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// takeover.
 pub struct DefinitionCall {
     pub request: DefinitionRequest,
-    reply: oneshot::Sender<Result<String, Failure>>,
+    reply: oneshot::Sender<Result<DefinitionResponse, Failure>>,
 }
 
 impl DefinitionCall {
     /// Sends `request` to the subtask's actor and waits for the result.
-    pub async fn send(actor: &mpsc::Sender<Self>, request: DefinitionRequest) -> Result<String, Failure> {
+    pub async fn send(
+        actor: &mpsc::Sender<Self>,
+        request: DefinitionRequest,
+    ) -> Result<DefinitionResponse, Failure> {
         let (reply, receiver) = oneshot::channel();
         let task = request.task.clone();
         let busy = |reason: &str| {
@@ -54,14 +57,17 @@ impl DefinitionCall {
     }
 
     /// Runs `work` with a timeout and sends its result to the caller.
-    pub async fn respond_with(self, work: impl Future<Output = Result<String, Failure>>) {
+    pub async fn respond_with(self, work: impl Future<Output = Result<DefinitionResponse, Failure>>) {
         let request = self.request;
         info!(op = ?request.op(), schema = %request.schema, table = %request.table, "handling a table definition request");
         let done = match tokio::time::timeout(CALL_TIMEOUT, work).await {
             Ok(done) => done,
             Err(_) => Err(Failure::new(
                 Code::WorkerStage,
-                format!("cannot access the definition of `{}`.`{}`: timed out waiting for the source or the target", request.schema, request.table),
+                format!(
+                    "cannot access the tables of task {}: timed out waiting for the source or the target",
+                    request.task
+                ),
             )
             .workaround("Check that the source and the target respond, then retry the command.")),
         };

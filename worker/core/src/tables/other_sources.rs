@@ -96,13 +96,30 @@ type CachedRecord = ((u64, u64), Arc<TableRecord>);
 pub struct OtherSources {
     subtask: Arc<SubtaskConfig>,
     ids: Vec<String>,
+    accepts_partial_lists: bool,
     cache: HashMap<(String, RecordKind), CachedRecord>,
 }
 
 impl OtherSources {
     pub fn new(context: &SubtaskContext) -> Self {
         let ids = context.other_subtasks.iter().map(|other| other.source_id.clone()).collect();
-        Self { subtask: Arc::clone(&context.subtask), ids, cache: HashMap::new() }
+        Self {
+            subtask: Arc::clone(&context.subtask),
+            ids,
+            accepts_partial_lists: false,
+            cache: HashMap::new(),
+        }
+    }
+
+    /// Reads the records of a source of another task in the same meta schema.
+    pub fn of_task(context: &SubtaskContext, task: &str, source_id: &str) -> Self {
+        let subtask = SubtaskConfig { task: task.to_owned(), ..SubtaskConfig::clone(&context.subtask) };
+        Self {
+            subtask: Arc::new(subtask),
+            ids: vec![source_id.to_owned()],
+            accepts_partial_lists: false,
+            cache: HashMap::new(),
+        }
     }
 
     /// Connects to the target and returns the tables and pending removals of every other source.
@@ -117,6 +134,12 @@ impl OtherSources {
         READ_TIMEOUT.run(READ_ERROR, reading).await
     }
 
+    /// Returns the tables for which the sources have stored a definition, which include all that they have written to.
+    pub async fn read_known_tables(mut self) -> Result<Vec<TableName>, Failure> {
+        self.accepts_partial_lists = true;
+        Ok(self.read_snapshot().await?.into_values().flatten().flat_map(|source| source.tables).collect())
+    }
+
     async fn read_in_transaction(&mut self, conn: &mut Conn) -> Result<OtherSourcesSnapshot, Failure> {
         let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
         // Read all records from one snapshot.
@@ -127,7 +150,9 @@ impl OtherSources {
             check_stored_format(conn, &self.subtask, &id).await?;
             let mut records = Vec::new();
             for record in RECORD_KINDS {
-                records.push(self.read_record(conn, &id, record).await?);
+                let found = self.read_record(conn, &id, record).await?;
+                let is_optional = self.accepts_partial_lists && record == RecordKind::Load;
+                records.push(found.or_else(|| is_optional.then(Arc::default)));
             }
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",

@@ -12,7 +12,10 @@ use super::{
     live_catalogs::LiveCatalogs,
     schema_tracker::SchemaTracker,
 };
-use crate::{checkpoint::stored::StoredTable, transaction::text::charset_of_collation};
+use crate::{
+    checkpoint::{reload_advice::reload_table_steps, stored::StoredTable},
+    transaction::text::charset_of_collation,
+};
 
 /// The inputs for finding the definition with which the rows of one table are decoded.
 pub struct DefinitionResolver<'a> {
@@ -184,10 +187,11 @@ impl DefinitionResolver<'_> {
                 at.text()
             ),
         )
-        .workaround(
+        .workaround(format!(
             "Give the target table the columns that the source table had at this position and run \
-             `resume-task`, or reload the table.",
-        ))
+             `resume-task`. To copy the table again instead, {}.",
+            reload_table_steps(name)
+        )))
     }
 
     /// Fills in the character sets that the definition leaves open, and the collations of utf8mb4 columns in unique keys.
@@ -295,7 +299,8 @@ fn definition_mismatch_error(
     )
     .cause(error)
     .workaround(format!(
-        "{} Otherwise reload the table, or start the task at a position after the change of its definition.",
-        tracked_definition_advice(name)
+        "{} To copy the table again instead, {}.",
+        tracked_definition_advice(name),
+        reload_table_steps(name)
     ))
 }

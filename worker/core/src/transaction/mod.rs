@@ -1,5 +1,6 @@
 //! Source transactions: how they are assembled from binlog events and buffered until they commit.
 pub mod assembler;
+pub mod binlog_range;
 pub mod excluded;
 pub mod gtid_order;
 pub mod location;

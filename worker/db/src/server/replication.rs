@@ -56,6 +56,8 @@ pub struct Upstream {
     pub is_applying: bool,
     pub has_filters: bool,
     pub lag_seconds: u64,
+    /// The intended lag of a delayed replica.
+    pub delay_seconds: u64,
 }
 
 impl Upstream {
@@ -72,6 +74,7 @@ impl Upstream {
             is_receiving: field("Slave_IO_Running") == "Yes",
             is_applying: field("Slave_SQL_Running") == "Yes",
             has_filters: FILTERS.iter().any(|filter| !field(&format!("Replicate_{filter}")).is_empty()),
+            delay_seconds: field("SQL_Delay").parse().unwrap_or(0),
             lag_seconds: field("Seconds_Behind_Master").parse().unwrap_or(0),
         }
     }

@@ -1,6 +1,5 @@
 //! Access to the source database: SQL connections, replication connections, and queries about its binlog.
 mod binlog;
-mod binlog_range;
 mod binlog_status;
 mod connect;
 mod end_reader;
@@ -18,7 +17,6 @@ pub use binlog::{
     binlog_failure, check_replication_login, connect_binlog, corrupt_event_failure, next_event, open_binlog,
     pin_binlog_file,
 };
-pub use binlog_range::summarise_binlog_range;
 pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};

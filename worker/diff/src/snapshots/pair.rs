@@ -190,7 +190,7 @@ impl<'a> Pair<'a> {
                 false => Box::pin(self.read_backlog(index)).await,
             };
             #[cfg(feature = "test-switches")]
-            let read = if dm_worker_core::test_switches::ignores_diff_windows() {
+            let read = if dm_worker_core::test_switches::ignores_windows() {
                 Ok((Arc::default(), false))
             } else {
                 read

@@ -22,7 +22,7 @@ use dm_worker_db::{
 };
 
 use super::{
-    binlog_range::{BinlogRange, binlog_end},
+    binlog_range::{binlog_end, open_range},
     changes::{Changes, TableKeys},
     source_snapshot::SourceSnapshot,
 };
@@ -106,7 +106,7 @@ impl PairBounds {
             (_, _, Some(lower)) => lower,
             _ => return Ok(None),
         };
-        let first = BinlogRange::open(process, source, StartAt::Gtid(in_both), end.clone())
+        let first = open_range(process, source, StartAt::Gtid(in_both), end.clone())
             .await?
             .next_transaction()
             .await?;
@@ -158,8 +158,7 @@ impl Window {
                 break;
             }
             let mut range =
-                BinlogRange::open(process, source, StartAt::at_or_before(self.read_to.clone()), end.clone())
-                    .await?;
+                open_range(process, source, StartAt::at_or_before(self.read_to.clone()), end.clone()).await?;
             while let Some(transaction) = range.next_transaction().await? {
                 if transaction.end > self.read_to {
                     self.record(source, pair, &transaction).await?;

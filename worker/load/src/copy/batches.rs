@@ -3,9 +3,11 @@ use bytes::Bytes;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{CheckedRow, LoadDataWriter, LoadWriter, StrictModeNeeds, WriteError};
 use dm_target::{Batch, ChunkMark};
-use dm_worker_core::scan::{CHUNK_BYTES, text_values};
+use dm_worker_core::{
+    scan::{CHUNK_BYTES, KeyBound},
+    tables::names::table_number,
+};
 use dm_worker_db::failure::{Failure, RetryPolicy};
-use mysql_async::Row;
 
 use crate::{
     errors::table_write_error,
@@ -33,6 +35,8 @@ pub struct ChunkBatch {
     pub rows: u64,
     /// The size of the values as the source sent them.
     pub bytes: u64,
+    /// The key of the last row, if the rows are ordered and the chunk has more.
+    pub last_key: Option<KeyBound>,
 }
 
 /// The ways in which the rows of one table can be written.
@@ -49,7 +53,7 @@ pub struct RowWriters {
 pub struct BatchBuilder<'a> {
     chunk: &'a Chunk,
     table: &'a LoadTable,
-    table_index: usize,
+
     writer: &'a LoadWriter,
     /// Whether the rows may replace existing rows.
     replace: bool,
@@ -76,21 +80,20 @@ pub struct BatchBuilder<'a> {
 }
 
 impl<'a> BatchBuilder<'a> {
-    /// Creates a builder for one chunk. The batches are tagged with `table_index`, and enlarged by the factor
+    /// Creates a builder for one chunk. The batches are enlarged by the factor
     /// `growth` for a target with high latency.
     pub fn new(
         chunk: &'a Chunk,
         table: &'a LoadTable,
-        table_index: usize,
+
         writers: &'a RowWriters,
         max_packet: usize,
         growth: usize,
     ) -> Self {
-        let replace = (chunk.replace || writers.replaces) && !table.keeps_rows;
+        let replace = writers.replaces && !table.keeps_rows;
         Self {
             chunk,
             table,
-            table_index,
             writer: if replace { &writers.replacing } else { &writers.inserting },
             replace,
             // The check of generated columns for an entire LOAD DATA would not fit into a request.
@@ -132,8 +135,7 @@ impl<'a> BatchBuilder<'a> {
     }
 
     /// Adds a row, and returns a batch if one is full.
-    pub fn push(&mut self, row: &Row) -> Result<Option<ChunkBatch>, Failure> {
-        let mut values = text_values(row, &self.table.source)?;
+    pub fn push(&mut self, mut values: Vec<Option<&[u8]>>) -> Result<Option<ChunkBatch>, Failure> {
         let offset = self.writer.take_offset(&mut values).map_err(|e| self.row_error(&values, &e))?;
         let checked =
             self.writer.take_checked_row(&mut values, offset).map_err(|e| self.row_error(&values, &e))?;
@@ -270,9 +272,9 @@ impl<'a> BatchBuilder<'a> {
         .workaround("Set `max_allowed_packet` to 1G on the target, then run `resume-task`.")
     }
 
-    /// Returns the batch that completes the chunk. Even a chunk without rows has such a batch.
-    pub fn finish(&mut self) -> ChunkBatch {
-        self.finish_batch(true)
+    /// Returns the number of rows that belong to no finished batch.
+    pub fn pending_rows(&self) -> u64 {
+        self.rows
     }
 
     /// Moves the current statement into the batch, with its expected row count, warnings and checks.
@@ -302,7 +304,7 @@ impl<'a> BatchBuilder<'a> {
 
     /// Returns the current batch with its chunk record, and starts the next batch. `last` marks the chunk as
     /// complete.
-    fn finish_batch(&mut self, last: bool) -> ChunkBatch {
+    pub fn finish_batch(&mut self, last: bool) -> ChunkBatch {
         self.finish_statement();
         let mut batch = std::mem::take(&mut self.batch);
         if let Some(lines) = self.load_data.filter(|_| self.rows > 0) {
@@ -313,11 +315,16 @@ impl<'a> BatchBuilder<'a> {
             batch.push_load_data(lines.statement(), text, self.rows, warnings);
         }
         batch.rows = self.rows;
-        batch.tables.push(self.table_index as u64);
+        batch.tables.push(table_number(&self.table.target));
         batch.chunk =
             Some(ChunkMark { chunk: self.chunk.id, batch_index: self.batch_number, last, rows: self.rows });
         self.batch_number += 1;
         self.small = false;
-        ChunkBatch { batch, rows: std::mem::take(&mut self.rows), bytes: std::mem::take(&mut self.bytes) }
+        ChunkBatch {
+            batch,
+            rows: std::mem::take(&mut self.rows),
+            bytes: std::mem::take(&mut self.bytes),
+            last_key: None,
+        }
     }
 }

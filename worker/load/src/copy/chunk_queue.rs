@@ -2,21 +2,15 @@
 use std::{
     collections::{BTreeMap, HashSet},
     ops::Range,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::Arc,
 };
 
-use dm_proto::config::OnDuplicate;
-use dm_schema::{LoadWriter, TableName};
-use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, tables::check_replicable, target_server::TargetCatalog,
-};
+use dm_schema::TableName;
+use dm_worker_core::{context::SubtaskContext, rules::Rules, target_server::TargetCatalog};
 use dm_worker_db::failure::Failure;
 
-use super::{batches::RowWriters, chunk_reader::TableCopy};
-use crate::{
-    errors::table_write_error,
-    plan::{LoadPlan, PREFETCH_TABLES, TableQueue},
-};
+use super::{chunk_reader::TableCopy, row_format::RowFormat};
+use crate::plan::{LoadPlan, PREFETCH_TABLES, TableQueue};
 
 /// What a reader does next.
 pub enum ReaderJob {
@@ -33,11 +27,10 @@ pub struct ChunkQueue<'a> {
     context: &'a SubtaskContext,
     rules: &'a Rules,
     plan: &'a Arc<LoadPlan>,
-    progress_indexes: Vec<usize>,
+
     /// The target tables to which several connections write concurrently.
     shared: HashSet<TableName>,
-    /// Whether to use `LOAD DATA LOCAL`.
-    use_load_data: bool,
+
     unstarted: TableQueue,
     /// The consecutive chunks that each reader reads next, unless another reader takes them over.
     assigned: BTreeMap<usize, (Arc<TableCopy>, Range<usize>)>,
@@ -51,29 +44,28 @@ impl<'a> ChunkQueue<'a> {
         context: &'a SubtaskContext,
         rules: &'a Rules,
         plan: &'a Arc<LoadPlan>,
-        progress_indexes: Vec<usize>,
+
         shared: HashSet<TableName>,
-        use_load_data: bool,
     ) -> Self {
         let (unstarted, definitions) = (TableQueue::new(&plan.tables), TargetCatalog::new(context));
-        Self {
-            context,
-            rules,
-            plan,
-            progress_indexes,
-            shared,
-            use_load_data,
-            unstarted,
-            assigned: BTreeMap::new(),
-            definitions,
-        }
+        Self { context, rules, plan, shared, unstarted, assigned: BTreeMap::new(), definitions }
     }
 
     /// Returns the next job for a reader. Only the first `created` tables of the plan exist on the target.
     ///
     /// A reader stays with its table or starts a new table if it can, because two writers to one table contend for
     /// index pages on the target.
-    pub async fn next_job(&mut self, reader: usize, created: usize) -> Result<ReaderJob, Failure> {
+    pub async fn next_job(
+        &mut self,
+        reader: usize,
+        created: usize,
+        is_ending: bool,
+    ) -> Result<ReaderJob, Failure> {
+        if is_ending {
+            // A started table without ordered ranges would lose its progress.
+            self.assigned.retain(|_, (copy, _)| copy.table().must_finish || copy.table().order.is_none());
+            self.unstarted.retain(|plan_index| self.plan.tables[*plan_index].must_finish);
+        }
         if let Some(job) = self.next_assigned_chunk(reader) {
             return Ok(job);
         }
@@ -90,7 +82,11 @@ impl<'a> ChunkQueue<'a> {
             return Ok(ReaderJob::WaitForTable);
         }
         queue.pop_front();
-        let table = Arc::new(self.prepare_table(plan_index).await?);
+        let table = &plan.tables[plan_index];
+        let is_shared = self.shared.contains(&table.target);
+        let format =
+            RowFormat::new(self.context, self.rules, table, is_shared, &mut self.definitions).await?;
+        let table = Arc::new(TableCopy { plan: Arc::clone(plan), plan_index, format });
         self.assigned.insert(reader, (Arc::clone(&table), 1..table.table().chunks.len()));
         Ok(ReaderJob::StartTable(table))
     }
@@ -110,44 +106,5 @@ impl<'a> ChunkQueue<'a> {
         let second_half = (Arc::clone(table), middle..chunks.end);
         chunks.end = middle;
         self.assigned.insert(reader, second_half);
-    }
-
-    /// Checks that a table is compatible with its target table, and chooses how to write its rows.
-    async fn prepare_table(&mut self, plan_index: usize) -> Result<TableCopy, Failure> {
-        let table = &self.plan.tables[plan_index];
-        let target = self.definitions.read_existing_model(&table.target).await?;
-        check_replicable(table.model(), &target)?;
-        let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
-            .map_err(|e| table_write_error(table, &e))?;
-        if writer.has_auto_datetimes() {
-            let wanted = self.context.subtask.timezone.as_deref();
-            writer = writer.with_time_zone(&self.definitions.resolve_time_zone(wanted).await?);
-        }
-        if table.keeps_rows {
-            writer = writer.keeping_existing_rows();
-        }
-        // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
-        let contends = self.context.profile.load_data_locks
-            && self.shared.contains(&table.target)
-            && target.columns.iter().any(|column| column.auto_increment);
-        let writers = RowWriters {
-            replacing: writer.replacing(),
-            replaces: table.replaces
-                || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.defers_indexes,
-            load_data: if self.use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
-                writer.load_data_writer()
-            } else {
-                None
-            },
-            inserting: writer,
-        };
-        Ok(TableCopy {
-            plan: Arc::clone(self.plan),
-            plan_index,
-            progress_index: self.progress_indexes[plan_index],
-            writers,
-            conditions: self.rules.load_conditions(table.model())?,
-            unread_chunks: AtomicUsize::new(table.chunks.len()),
-        })
     }
 }

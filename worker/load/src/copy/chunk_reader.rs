@@ -1,21 +1,23 @@
 //! Reads the rows of one chunk and converts them into batches.
-use std::sync::{
-    Arc,
-    atomic::{AtomicUsize, Ordering},
-};
+use std::sync::Arc;
 
 use dm_binlog::Flavor;
-use dm_proto::error::Code;
-use dm_worker_core::scan::{RowQuery, RowReader};
+use dm_worker_core::scan::{RowQuery, RowReader, text_values};
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Row};
 use tokio::sync::mpsc::Sender;
 
-use super::batches::{BatchBuilder, ChunkBatch, RowWriters};
-use crate::plan::{LoadPlan, LoadTable};
+use super::{
+    batches::{BatchBuilder, ChunkBatch},
+    row_format::RowFormat,
+};
+use crate::{
+    plan::{LoadPlan, LoadTable},
+    switches::uses_tiny_rounds,
+};
 
 /// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
-const MAX_BUFFERED_BYTES: usize = 32 << 20;
+pub const MAX_BUFFERED_BYTES: usize = 32 << 20;
 /// The memory that a value needs in addition to its bytes.
 const VALUE_OVERHEAD_BYTES: usize = 32;
 
@@ -23,21 +25,39 @@ const VALUE_OVERHEAD_BYTES: usize = 32;
 pub struct TableCopy {
     pub plan: Arc<LoadPlan>,
     pub plan_index: usize,
-    pub progress_index: usize,
-    pub writers: RowWriters,
-    /// The SQL conditions that select the rows to copy.
-    pub conditions: Vec<String>,
-    pub unread_chunks: AtomicUsize,
+    pub format: RowFormat,
 }
 
 impl TableCopy {
     pub fn table(&self) -> &LoadTable {
         &self.plan.tables[self.plan_index]
     }
+}
 
-    /// Counts a chunk as read, and returns whether it was the table's last unread chunk.
-    pub fn finish_chunk(&self) -> bool {
-        self.unread_chunks.fetch_sub(1, Ordering::AcqRel) == 1
+/// The first rows of a chunk of a non-transactional table, as one statement has read them.
+pub struct BufferedRows {
+    rows: Vec<Row>,
+    /// Whether the chunk has no further rows.
+    is_complete: bool,
+}
+
+impl BufferedRows {
+    /// Reads up to `limit` rows. Keeps the first row, and further rows while the `budget` of bytes lasts.
+    pub async fn read(
+        conn: &mut Conn,
+        query: RowQuery<'_>,
+        limit: u64,
+        budget: &mut usize,
+    ) -> Result<Self, Failure> {
+        let mut reader = RowReader::start(conn, RowQuery { limit: Some(limit), ..query }).await?;
+        let mut buffered = Self { rows: Vec::new(), is_complete: true };
+        while let Some(row) = reader.next_row().await? {
+            *budget = budget.saturating_sub(row_bytes(&row));
+            buffered.is_complete = *budget > 0 || buffered.rows.is_empty();
+            buffered.rows.extend(buffered.is_complete.then_some(row));
+        }
+        buffered.is_complete &= (buffered.rows.len() as u64) < limit;
+        Ok(buffered)
     }
 }
 
@@ -54,61 +74,89 @@ pub struct ChunkReader {
     pub growth: usize,
     pub small_first_batch: bool,
     pub chunk_sized_batches: bool,
-    /// Receives all batches except the last.
+
     pub batches: Sender<ChunkBatch>,
 }
 
 impl ChunkReader {
-    /// Reads the chunk and sends all its batches except the last. Returns the connection and the last batch,
-    /// which the caller submits to complete the chunk.
-    pub async fn run(self, mut conn: Conn) -> Result<(Conn, ChunkBatch), Failure> {
-        let (copy, table) = (&self.table, self.table.table());
-        let (source, chunk) = (&table.source, &table.chunks[self.chunk]);
-        let writer = &copy.writers.inserting;
-        let query = RowQuery {
-            flavor: self.flavor,
-            table: source,
-            select_list: format!("{}{}", writer.select_list(), writer.extra_select_items()),
-            range: &chunk.condition,
-            filters: &copy.conditions,
-            timeout_code: Code::LoadFailed,
-        };
-        let mut builder =
-            BatchBuilder::new(chunk, table, copy.progress_index, &copy.writers, self.max_packet, self.growth);
+    /// Reads the chunk, sends its batches and returns the connection.
+    pub async fn run(self, mut conn: Conn) -> Result<Conn, Failure> {
+        let (format, table) = (&self.table.format, self.table.table());
+        let chunk = &table.chunks[self.chunk];
+        let mut builder = BatchBuilder::new(chunk, table, &format.writers, self.max_packet, self.growth);
         if self.chunk_sized_batches {
             builder.use_chunk_sized_batches();
         } else if self.small_first_batch {
             builder.start_with_small_batch();
         }
         builder.limit_batches(self.max_batch_bytes);
-        let mut rows = RowReader::start(&mut conn, query).await?;
-        // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
-        // also wait for the target.
-        let (mut buffered, mut buffered_bytes) = (Vec::new(), 0);
-        loop {
-            let row = rows.next_row().await?;
-            let ended = row.is_none();
-            buffered_bytes += row.as_ref().map_or(0, row_bytes);
-            buffered.extend(row);
-            if table.changes_during_read && !ended && buffered_bytes < MAX_BUFFERED_BYTES {
-                continue;
-            }
-            buffered_bytes = 0;
-            for row in buffered.drain(..) {
-                if let Some(batch) = builder.push(&row)? {
-                    self.batches.send(batch).await.map_err(|_| {
-                        Failure::internal(
-                            "cannot send copied rows to the target because the load has stopped",
-                        )
-                    })?;
+        let mut last_row = None;
+        let buffered = chunk.buffered.lock().take();
+        let is_complete = buffered.as_ref().is_none_or(|buffered| buffered.is_complete);
+        match buffered {
+            Some(buffered) => self.push_rows(&mut builder, buffered.rows, &mut last_row).await?,
+            None => {
+                let mut reader = RowReader::start(&mut conn, format.query(self.flavor, table, chunk)).await?;
+                // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
+                // also wait for the target.
+                let mut rows = Vec::new();
+                let mut bytes = 0;
+                while let Some(row) = reader.next_row().await? {
+                    bytes += if table.changes_during_read { row_bytes(&row) } else { MAX_BUFFERED_BYTES };
+                    rows.push(row);
+                    if bytes >= MAX_BUFFERED_BYTES {
+                        self.push_rows(&mut builder, rows.drain(..), &mut last_row).await?;
+                        bytes = 0;
+                    }
                 }
-            }
-            if ended {
-                break;
+                self.push_rows(&mut builder, rows, &mut last_row).await?;
             }
         }
-        drop(rows);
-        Ok((conn, builder.finish()))
+        // Even a chunk without rows needs the batch that completes it.
+        self.send(builder.finish_batch(is_complete), if is_complete { None } else { last_row.as_ref() })
+            .await?;
+        Ok(conn)
+    }
+
+    /// Adds the rows that have not changed in the round's window, and sends the batches that they fill.
+    async fn push_rows(
+        &self,
+        builder: &mut BatchBuilder<'_>,
+        rows: impl IntoIterator<Item = Row>,
+        last_row: &mut Option<Row>,
+    ) -> Result<(), Failure> {
+        let (format, table) = (&self.table.format, self.table.table());
+        let changed = &table.chunks[self.chunk].window.keys;
+        for row in rows {
+            if changed.is_empty() || !format.key_of(table, &row)?.is_some_and(|key| changed.contains(&key)) {
+                let mut values = text_values(&row, &table.source)?;
+                values.drain(..format.extra_key_columns.len());
+                let mut full = builder.push(values)?;
+                if uses_tiny_rounds() && full.is_none() && builder.pending_rows() > 1 && table.order.is_some()
+                {
+                    full = Some(builder.finish_batch(false));
+                }
+                if let Some(batch) = full {
+                    // The builder may have kept this row for the next batch.
+                    self.send(
+                        batch,
+                        if builder.pending_rows() == 0 { Some(&row) } else { last_row.as_ref() },
+                    )
+                    .await?;
+                }
+            }
+            *last_row = Some(row);
+        }
+        Ok(())
+    }
+
+    async fn send(&self, mut batch: ChunkBatch, last_row: Option<&Row>) -> Result<(), Failure> {
+        if let Some(row) = last_row {
+            batch.last_key = self.table.format.key_of(self.table.table(), row)?;
+        }
+        self.batches.send(batch).await.map_err(|_| {
+            Failure::internal("cannot send copied rows to the target because the load has stopped")
+        })
     }
 }
 

@@ -1,30 +1,26 @@
 //! The copy phase: reads the chunks on the snapshot's connections and submits them to the target in batches.
 mod batches;
 mod chunk_queue;
-mod chunk_reader;
+pub mod chunk_reader;
+pub mod row_format;
 mod table_group;
 
 use std::{collections::HashSet, sync::Arc};
 
-use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
 use dm_target::{Attachment, Batch};
 use dm_worker_core::{
-    context::SubtaskContext,
-    guards::loops::{LoopGuard, Origin, OriginMarker},
+    context::{SubtaskContext, foreign_key_checks},
+    guards::loops::{LoopGuard, OriginMarker},
     rules::Rules,
-    scan::{ChunkPlan, Progress, ReadLock, Snapshot, Throttle, end_of_binlog},
+    scan::{ChunkPlan, KeyComparer, ReadLock, Throttle},
 };
 use dm_worker_db::failure::Failure;
 use futures::future::try_join_all;
 use mysql_async::Conn;
-use tokio::sync::{
-    Mutex, Semaphore,
-    mpsc::{self, UnboundedSender},
-    watch,
-};
-use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument as _, info};
+use tokio::sync::{Mutex, Semaphore, mpsc, watch};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tracing::Instrument as _;
 
 use self::{
     batches::ChunkBatch,
@@ -33,11 +29,12 @@ use self::{
     table_group::TableGroup,
 };
 use super::{
-    deferred_indexes::CopiedTable,
     errors::target_error,
-    manifest::LoadManifest,
-    overwrite::TargetWriters,
     plan::{LoadPlan, LoadTable},
+};
+use crate::{
+    ledger::{CopiedBatch, Ledger},
+    switches::uses_tiny_rounds,
 };
 
 /// Each reader holds a batch, so more readers with chunk-sized batches would need too much memory.
@@ -45,18 +42,12 @@ const MAX_READERS_OF_LARGE_BATCHES: u32 = 4;
 /// In a table with fewer chunks, large batches would leave the target idle while the first are read.
 const MIN_CHUNKS_FOR_LARGE_BATCHES: usize = 8;
 
-/// The amount of data that was read.
-#[derive(Default)]
-struct CopyTotals {
-    rows: u64,
-    bytes: u64,
-}
-
 /// Copies the rows of a plan with one reader per snapshot connection.
 pub struct Copier<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
-    pub progress: &'a Progress,
+    pub ledger: &'a Ledger<'a>,
+    pub comparer: &'a KeyComparer,
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
     pub throttle: &'a Throttle,
@@ -65,103 +56,42 @@ pub struct Copier<'a> {
     pub is_resumed: bool,
     /// Blocks writes to some non-transactional tables until they have been read.
     pub lock: &'a ReadLock,
-    /// Announces each table that has been read completely. The channel closes when the copy ends.
-    pub copied_tables: UnboundedSender<CopiedTable>,
+    /// Cancelled when the round should end. The tables that can continue in a later round then stop.
+    pub ending: &'a CancellationToken,
     /// The number of tables, from the start of the plan, that exist on the target.
     pub created_tables: watch::Receiver<usize>,
 }
 
 impl Copier<'_> {
-    /// Copies all chunks, waits until the target has committed them, and closes the snapshot.
-    ///
-    /// If the manifest has tables that change while they are read, returns the binlog position at the end of the copy.
-    pub async fn run(
-        self,
-        snapshot: Snapshot,
-        plan: &Arc<LoadPlan>,
-        manifest: &LoadManifest,
-    ) -> Result<Option<BinlogLocation>, Failure> {
-        let (conns, CopyTotals { rows, bytes }) = tokio::select! {
-            copied = self.read_chunks(snapshot.into_conns(), plan) => copied?,
-            failure = self.throttle.monitor() => return Err(failure),
-        };
-        self.lock.mark_all_read();
-        self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;
-        // Read the binlog position while the snapshot still blocks ALTER TABLE.
-        let end = match manifest.tables.iter().any(|table| table.changes_during_read) {
-            true => Some(end_of_binlog(self.context).await?),
-            false => None,
-        };
-        Snapshot::close(conns).await?;
-        info!(rows, bytes, tables = plan.tables.len(), "copied all rows");
-        Ok(end)
-    }
-
-    /// Reads and submits all chunks, with one reader per connection. Returns the connections and the totals.
-    async fn read_chunks(
-        &self,
-        conns: Vec<Conn>,
-        plan: &Arc<LoadPlan>,
-    ) -> Result<(Vec<Conn>, CopyTotals), Failure> {
-        for (table, rows) in &plan.completed_tables {
-            let index = self.progress.add_table(&table.schema, &table.table, *rows);
-            self.progress.add_previous_rows(index, *rows);
-            self.progress.mark_fully_read(index);
-        }
-        let register = |t: &LoadTable| {
-            let index = self.progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate);
-            if t.defers_indexes {
-                self.progress.mark_indexes_pending(index);
-            }
-            index
-        };
-        let progress_indexes = plan.tables.iter().map(register).collect();
+    /// Submits the plan's chunks to the target, and returns the connections whose results were read completely. The
+    /// future may be dropped at any time, because every submitted batch is recorded in the ledger.
+    pub async fn run(&self, conns: Vec<Conn>, plan: &Arc<LoadPlan>) -> Result<Vec<Conn>, Failure> {
         let threads = conns.len().min(self.context.subtask.mydumper.threads as usize).max(1);
         let turns = Semaphore::new(threads);
-        let shared = self.shared_tables(plan, threads)?;
-        // LOAD DATA costs the target less than INSERT.
-        let use_load_data =
-            self.context.profile.load_data == Some(true) && !self.context.retry_hints.loads_with_inserts();
-        let queue = Mutex::new(ChunkQueue::new(
-            self.context,
-            self.rules,
-            plan,
-            progress_indexes,
-            shared,
-            use_load_data,
-        ));
-        let reading =
-            conns.into_iter().enumerate().map(|(reader, conn)| self.run_reader(reader, conn, &queue, &turns));
-        let (conns, parts): (Vec<Conn>, Vec<CopyTotals>) = try_join_all(reading).await?.into_iter().unzip();
-        let sum = |sum: CopyTotals, part: CopyTotals| CopyTotals {
-            rows: sum.rows + part.rows,
-            bytes: sum.bytes + part.bytes,
+        let queue = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shared_tables(plan, threads)));
+        let reading = async {
+            let readers = conns
+                .into_iter()
+                .enumerate()
+                .map(|(reader, conn)| self.run_reader(reader, conn, &queue, &turns));
+            let conns = try_join_all(readers).await?;
+            self.lock.mark_all_read();
+            Ok(conns.into_iter().flatten().collect())
         };
-        Ok((conns, parts.into_iter().fold(CopyTotals::default(), sum)))
+        Ok(tokio::try_join!(reading, self.lock.hold())?.0)
     }
 
-    /// Returns the target tables to which several connections will write concurrently: tables that are larger
-    /// than one reader's share, and tables that several source tables are merged into.
-    fn shared_tables(&self, plan: &LoadPlan, readers: usize) -> Result<HashSet<TableName>, Failure> {
-        let writers = TargetWriters::new(self.context, plan.routed_tables.clone())?;
-        let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
-        let is_large = |t: &LoadTable| t.chunks.len() > 1 && t.chunks.len() * readers > chunks;
-        let shared =
-            plan.tables.iter().filter(|t| is_large(t) || !writers.is_sole_writer(&t.source, &t.target));
-        Ok(shared.map(|t| t.target.clone()).collect())
-    }
-
-    /// Takes chunks from the queue and copies them until none remain. Returns the connection and this
-    /// reader's totals. A reader needs one of the `turns`, because there can be more connections than `threads`.
+    /// Takes chunks from the queue and copies them until none remain. Returns the connection unless a chunk was
+    /// interrupted. A reader needs one of the `turns`, because there can be more connections than `threads`.
     async fn run_reader(
         &self,
         reader: usize,
         mut conn: Conn,
         queue: &Mutex<ChunkQueue<'_>>,
         turns: &Semaphore,
-    ) -> Result<(Conn, CopyTotals), Failure> {
-        let (mut copied, mut current_table, mut created) =
-            (CopyTotals::default(), None, self.created_tables.clone());
+    ) -> Result<Option<Conn>, Failure> {
+        let mut current_table = None;
+        let mut created = self.created_tables.clone();
         let (mut group, mut turn) = (TableGroup::default(), None);
         loop {
             // Readers alternate after each chunk or group, so that a large table cannot delay a locked one.
@@ -170,12 +100,12 @@ impl Copier<'_> {
                 turn = Some(turns.acquire().await.map_err(|e| Failure::internal(e.to_string()))?);
             }
             let created_count = *created.borrow_and_update();
-            let job = queue.lock().await.next_job(reader, created_count).await?;
+            let job = queue.lock().await.next_job(reader, created_count, self.ending.is_cancelled()).await?;
             if !matches!(&job, ReaderJob::StartTable(table) if table.table().is_tiny()) {
                 self.submit_group(&mut group).await?;
             }
             let (table, chunk) = match job {
-                ReaderJob::Done => return Ok((conn, copied)),
+                ReaderJob::Done => return Ok(Some(conn)),
                 ReaderJob::WaitForTable => {
                     turn = None;
                     // The timeouts of the CREATE statements limit this wait.
@@ -187,40 +117,26 @@ impl Copier<'_> {
                     continue;
                 }
                 ReaderJob::StartTable(table) => {
-                    self.progress.add_previous_rows(table.progress_index, table.table().previous_rows);
-                    self.progress.start_table(table.progress_index);
-                    if table.table().chunks.is_empty() {
-                        self.finish_table(&table);
-                        continue;
-                    }
+                    self.ledger.progress.start_table(table.table().progress_index);
                     (table, 0)
                 }
                 ReaderJob::ReadChunk(table, chunk) => (table, chunk),
             };
-            if current_table.replace(table.progress_index) != Some(table.progress_index)
+            if current_table.replace(table.plan_index) != Some(table.plan_index)
                 && table.table().reader.is_none()
             {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
-            conn = self.copy_chunk(conn, &table, chunk, &mut group, &mut copied).await?;
-            if table.finish_chunk() {
-                self.finish_table(&table);
-            }
+            let copying = self.copy_chunk(conn, &table, chunk, &mut group);
+            conn = if table.table().order.is_none() || table.table().must_finish {
+                copying.await?
+            } else if let Some(copied) = self.ending.run_until_cancelled(copying).await {
+                copied?
+            } else {
+                return self.submit_group(&mut group).await.map(|()| None);
+            };
         }
-    }
-
-    /// Reports to the progress, the read lock and the index builder that a table has been read completely.
-    fn finish_table(&self, copy: &TableCopy) {
-        let (table, progress_index) = (copy.table(), copy.progress_index);
-        self.progress.mark_fully_read(progress_index);
-        self.lock.mark_read(&table.source);
-        // The index builder stops early only with an error, which it reports itself.
-        let _ = self.copied_tables.send(CopiedTable {
-            source: table.source.clone(),
-            progress_index,
-            estimated_rows: table.rows_estimate,
-        });
     }
 
     /// Reads one chunk and submits its batches, then returns the connection. The chunk of a locked table is
@@ -231,7 +147,6 @@ impl Copier<'_> {
         table: &Arc<TableCopy>,
         chunk: usize,
         group: &mut TableGroup,
-        copied: &mut CopyTotals,
     ) -> Result<Conn, Failure> {
         let LoadTable { source, target, .. } = table.table();
         let origin = LoopGuard::new(self.context).check(source, target, &OriginMarker::default())?;
@@ -243,34 +158,30 @@ impl Copier<'_> {
             max_packet: self.max_packet,
             max_batch_bytes: self.context.profile.max_batch_bytes(),
             growth: self.attachment.round_trip_time().size_factor(),
-            small_first_batch: self.attachment.stats().requests == 0,
+            small_first_batch: self.attachment.stats().in_flight == 0,
             chunk_sized_batches: self.prefers_chunk_sized_batches(table.table()),
             batches,
         };
         // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
-        while let Some(batch) = receiver.recv().await {
-            let batch = self.admit_batch(table, batch, copied).await;
-            self.submit_batch(batch, origin).await?;
-        }
-        let (conn, last) = reading.await.map_err(|e| {
-            Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
-        })??;
-        if self.lock.covers(source) {
-            self.lock.verify_held().await?;
-        }
-        let last = self.admit_batch(table, last, copied).await;
-        if table.table().is_tiny()
-            && TableGroup::accepts(&last, self.context.profile.max_batch_bytes().min(self.max_packet / 4))
-        {
-            group.add(last, origin);
-            if group.is_full() {
-                self.submit_group(group).await?;
+        while let Some(read) = receiver.recv().await {
+            let (mut batch, copied) = self.admit_batch(table.table(), chunk, read).await?;
+            let max_group_bytes = self.context.profile.max_batch_bytes().min(self.max_packet / 4);
+            if table.table().is_tiny() && TableGroup::accepts(&batch, max_group_bytes) {
+                group.add(batch, origin);
+                group.copied.push(copied);
+                if group.is_full() {
+                    self.submit_group(group).await?;
+                }
+            } else {
+                batch.origins = OriginMarker { origins: [origin].into(), ..OriginMarker::default() }.encode();
+                self.attachment.wait_for_chunk_capacity(copied.mark.chunk).await;
+                self.submit(batch, vec![copied]).await?;
             }
-        } else {
-            self.submit_batch(last, origin).await?;
         }
-        Ok(conn)
+        reading.await.map_err(|e| {
+            Failure::internal(format!("the reader of source table {source} stopped unexpectedly: {e}"))
+        })?
     }
 
     /// Returns whether to commit each chunk at once, which spares the target from adding every key to its
@@ -289,27 +200,79 @@ impl Copier<'_> {
             && !self.is_resumed
     }
 
-    /// Waits until the throttle allows a batch, and counts its rows.
-    async fn admit_batch(&self, table: &TableCopy, read: ChunkBatch, copied: &mut CopyTotals) -> Batch {
-        let ChunkBatch { batch, rows, bytes } = read;
-        self.throttle.acquire(rows, bytes).await;
-        self.progress.add_read_rows(table.progress_index, rows, bytes);
-        (copied.rows, copied.bytes) = (copied.rows + rows, copied.bytes + bytes);
-        batch
-    }
-
-    /// Queues a batch of one table for the target. Waits while too many bytes are in flight.
-    async fn submit_batch(&self, mut batch: Batch, origin: Origin) -> Result<(), Failure> {
-        batch.origins = OriginMarker { origins: [origin].into(), ..OriginMarker::default() }.encode();
-        if let Some(mark) = &batch.chunk {
-            self.attachment.wait_for_chunk_capacity(mark.chunk).await;
+    /// Waits until the throttle allows a batch. Then adds the window's rows in the batch's key range, and the bounds of
+    /// the range that remains.
+    async fn admit_batch(
+        &self,
+        table: &LoadTable,
+        chunk: usize,
+        read: ChunkBatch,
+    ) -> Result<(Batch, CopiedBatch), Failure> {
+        let ChunkBatch { mut batch, rows, bytes, last_key } = read;
+        let chunk = &table.chunks[chunk];
+        if table.order.is_some() || table.must_finish {
+            self.throttle.wait().await;
+        } else {
+            // The round cannot end before this small table, so a pause would only keep the snapshot open.
+            self.throttle.wait_for_rate().await;
         }
-        self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))
+        self.throttle.count(rows, bytes);
+        if self.lock.covers(&table.source) {
+            self.lock.verify_held().await?;
+        }
+        if let Some(key) = &table.order {
+            for insert in chunk.window.take_up_to(self.comparer, key, last_key.as_ref()).await? {
+                batch.append_rows(insert);
+            }
+        }
+        if last_key.is_some() {
+            batch.remaining_bounds = Some(
+                self.ledger
+                    .lock()
+                    .table_mut(&table.source)?
+                    .ranges
+                    .encode(last_key.clone(), chunk.upper.clone()),
+            );
+        }
+        let mark =
+            batch.chunk.as_mut().ok_or_else(|| Failure::internal("a batch of the load has no chunk"))?;
+        mark.rows = batch.rows;
+        let copied = CopiedBatch { table: table.source.clone(), mark: mark.clone(), last_key, bytes };
+        Ok((batch, copied))
     }
 
     /// Queues the group's tables for the target, if it has any.
     async fn submit_group(&self, group: &mut TableGroup) -> Result<(), Failure> {
         let Some(batch) = group.take() else { return Ok(()) };
-        self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))
+        self.submit(batch, std::mem::take(&mut group.copied)).await
     }
+
+    /// Queues a batch for the target, and records its progress. Waits while too many bytes are in flight.
+    async fn submit(&self, mut batch: Batch, copied: Vec<CopiedBatch>) -> Result<(), Failure> {
+        if foreign_key_checks(&self.context.subtask) {
+            // A row may precede its parent in the same round, or the source may lack the parent.
+            batch.suspend_foreign_key_checks();
+        }
+        self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))?;
+        for batch in copied {
+            let table = batch.table.clone();
+            if self.ledger.advance(batch)? {
+                self.lock.mark_read(&table);
+            }
+        }
+        if uses_tiny_rounds() {
+            self.ending.cancel();
+            tokio::task::yield_now().await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the target tables to which several connections will write concurrently: tables that are larger
+/// than one reader's share, and tables that several source tables are merged into.
+fn shared_tables(plan: &LoadPlan, readers: usize) -> HashSet<TableName> {
+    let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
+    let is_large = |t: &LoadTable| t.chunks.len() > 1 && t.chunks.len() * readers > chunks;
+    let shared = plan.tables.iter().filter(|t| is_large(t) || t.is_shared);
+    shared.map(|t| t.target.clone()).collect()
 }

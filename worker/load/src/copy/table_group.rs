@@ -2,7 +2,7 @@
 use dm_target::Batch;
 use dm_worker_core::guards::loops::{Origin, OriginMarker};
 
-use crate::plan::GROUP_TABLES;
+use crate::{ledger::CopiedBatch, plan::GROUP_TABLES};
 
 /// A full group is below 256 KiB, like any other batch of INSERT statements.
 const MAX_TABLE_BYTES: usize = 10 << 10;
@@ -12,6 +12,8 @@ const MAX_TABLE_BYTES: usize = 10 << 10;
 pub struct TableGroup {
     batch: Option<Batch>,
     marker: OriginMarker,
+    /// The progress to record once the batch is submitted.
+    pub copied: Vec<CopiedBatch>,
 }
 
 impl TableGroup {

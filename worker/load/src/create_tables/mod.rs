@@ -117,6 +117,28 @@ pub async fn create_tables(
     Ok(())
 }
 
+/// Drops a table that the load has created, so that it can be created with another definition.
+pub async fn drop_table(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    table: &TableName,
+) -> Result<(), Failure> {
+    let step = DdlStep {
+        txn: None,
+        ordinal: 0,
+        last: false,
+        sql: format!("DROP TABLE IF EXISTS {}", table.quoted()).into_bytes(),
+        class: DdlClass::Repeatable,
+        objects: Vec::new(),
+        session: vec!["SET SESSION foreign_key_checks = 0".to_owned()],
+        concurrent: false,
+    };
+    attachment
+        .execute_ddl(step)
+        .await
+        .map_err(|e| ddl_error(context, &e, format!("cannot drop {table} on the target")))
+}
+
 /// Returns the statements that prepare a session for DDL on a table or a database.
 pub(crate) fn definition_session(object: &TableName) -> Vec<String> {
     // A replica with `replicate-do-db` filters DDL on tables by the default database.

@@ -26,6 +26,7 @@ use futures::future::BoxFuture;
 use tracing::info;
 
 use self::{directory::DumpWriter, table::TableFileWriter};
+use crate::errors::gave_way_error;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -73,20 +74,12 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
     let flavor = context.identity.flavor;
     let wanted = |name: &TableName| Ok(rules.selects_for_load(name));
     let lock = read_lock_for_dump(context, wanted).await?;
-    let mut snapshot = Snapshot::open(context, 1, wanted, &lock).await?;
-    if snapshot.upper_bound.is_some() {
-        let message = "cannot get an exact binlog position for the dump: the source cannot be locked, and is being \
-         written to continuously";
-        return Err(Failure::new(Code::DumpLockRefused, message)
-            .scope(Scope::Upstream)
-            .retry_policy(RetryPolicy::Manual)
-            .workaround("Grant RELOAD (or FLUSH_TABLES) to the source account, then run `resume-task`."));
-    }
+    let (mut snapshot, guard) = Snapshot::open(context, 1, wanted, &lock).await?;
     let started = directory::metadata_timestamp();
     let at = snapshot.location.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
     progress.set_snapshot(snapshot.describe());
-    let mut plan = plan_dump(&mut snapshot, &rules).await?;
+    let mut plan = guard.run(plan_dump(&mut snapshot, &rules)).await?.ok_or_else(gave_way_error)?;
     plan.tables.sort_by_key(|table| !lock.covers(&table.source));
     for database in plan.databases.iter() {
         output.write_definition(&database.source, None, &database.create).await?;
@@ -116,7 +109,7 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
                 &table.definition.model,
                 rules.where_condition(),
             )?
-            .write(&mut snapshot.conn, flavor, progress, index)
+            .write(&mut snapshot.conns[0], flavor, progress, index)
             .await?;
             progress.mark_fully_read(index);
             lock.mark_read(&table.source);
@@ -124,8 +117,8 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
         lock.mark_all_read();
         Ok(())
     };
-    tokio::try_join!(writing, lock.hold())?;
-    Snapshot::close(snapshot.into_conns()).await?;
+    guard.run(async { tokio::try_join!(writing, lock.hold()) }).await?.ok_or_else(gave_way_error)?;
+    guard.close(snapshot.conns).await?;
     let output = output.finish(&started, &at).await?;
     info!(tables = plan.tables.len(), folder = %output.display(), "dump finished");
     Ok(())
@@ -135,7 +128,7 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
 /// apply when the dump is loaded. Tables of online schema change tools are dumped like any other.
 async fn plan_dump(snapshot: &mut Snapshot, rules: &Rules) -> Result<DumpPlan, Failure> {
     let mut plan = DumpPlan::default();
-    let (conn, fingerprints) = (&mut snapshot.conn, &snapshot.fingerprints);
+    let (conn, fingerprints) = (&mut snapshot.conns[0], &snapshot.fingerprints);
     let all = list_tables(conn).await?;
     fingerprints.verify_none_dropped(&all)?;
     for TableSize { name, rows, .. } in all {

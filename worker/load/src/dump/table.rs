@@ -76,6 +76,8 @@ impl<'a> TableFileWriter<'a> {
             select_list: self.writer.select_list().to_owned(),
             range: "",
             filters: condition.as_slice(),
+            order: None,
+            limit: None,
             timeout_code: Code::DumpFailed,
         };
         let mut rows = RowReader::start(conn, query).await?;

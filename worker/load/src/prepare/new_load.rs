@@ -1,137 +1,117 @@
-//! Builds and stores the plan and the manifest of a new load.
-use dm_schema::extracted_column_errors;
-use dm_target::Attachment;
+//! Adds tables to the manifest of a load.
+use dm_binlog::BinlogLocation;
+use dm_schema::{TableName, extracted_column_errors};
 use dm_worker_core::{
-    checkpoint::{rule_history::BaseStream, start::read_fingerprint_text},
+    checkpoint::start::read_fingerprint_text,
     context::SubtaskContext,
+    guards::loops::LoopGuard,
     rules::{Rules, stored::load_rules_text},
-    scan::{Snapshot, table_changed_error},
     target_server::TargetCatalog,
     translation::{self, missing_extract_table_error},
 };
-use dm_worker_db::{catalog::Occupancy, failure::Failure};
+use dm_worker_db::{
+    catalog::{Occupancy, TableSize},
+    failure::Failure,
+};
+use mysql_async::Conn;
 use tracing::info;
 
-use super::nontransactional::NontransactionalTables;
 use crate::{
+    attempt::Load,
     deferred_indexes::choose_deferred_indexes,
     duplicates::keeps_target_rows,
-    errors::{keyless_table_not_empty_error, target_error},
-    manifest::{LoadManifest, ManifestTable, SnapshotPoint},
-    overwrite::{ExistingRows, TargetWriters, check_replayable, list_removed_sources, target_occupancies},
+    errors::keyless_table_not_empty_error,
+    manifest::{ManifestTable, SnapshotPoint},
+    overwrite::{ExistingRows, TargetWriters, list_removed_sources, target_occupancies},
     plan::LoadPlan,
 };
 
-/// Plans a load that starts from scratch.
-pub struct NewLoadPlanner<'a> {
-    pub context: &'a SubtaskContext,
-    pub attachment: &'a Attachment,
-    pub rules: &'a Rules,
-    pub nontransactional: &'a NontransactionalTables,
-    /// Whether loaded rows may replace target rows that have the same key.
-    pub replaces: bool,
-    /// Set if the load copies only tables that were added to an existing task.
-    pub added: Option<&'a BaseStream>,
+/// The tables of the source, as the rules select and route them.
+pub struct SourceTables {
+    /// The tables that the load copies, each with its target name.
+    pub copied: Vec<(TableSize, TableName)>,
+    pub writers: TargetWriters,
 }
 
-impl NewLoadPlanner<'_> {
-    /// Plans all tables and stores the result on the target. `points` contains the snapshot's position,
-    /// followed by its upper bound if the position is inexact.
-    pub async fn plan(
-        &self,
-        points: Vec<SnapshotPoint>,
-        snapshot: &mut Snapshot,
-    ) -> Result<(LoadManifest, LoadPlan), Failure> {
-        let plan = LoadPlan::from_snapshot(snapshot, self.context.identity.flavor, self.rules).await?;
-        check_extracted_columns(self.context, &plan).await?;
-        let mut manifest = self.build_manifest(&plan, points).await?;
-        choose_deferred_indexes(self.context, &plan, &mut manifest).await?;
-        let records: Vec<_> = plan.tables.iter().flat_map(|t| t.chunk_records()).collect();
-        info!(tables = plan.tables.len(), chunks = records.len(), "planned the load");
-        let encoded = manifest.encode(self.attachment.max_packet())?;
-        self.attachment.plan_load(&records, &encoded).await.map_err(|e| target_error(self.context, &e))?;
-        Ok((manifest, plan))
-    }
-
-    /// Builds the manifest, which records for each target table whether the load may empty or overwrite it.
-    /// Fails if a table cannot be loaded safely.
-    async fn build_manifest(
-        &self,
-        plan: &LoadPlan,
-        points: Vec<SnapshotPoint>,
-    ) -> Result<LoadManifest, Failure> {
-        let writers = TargetWriters::new(self.context, plan.routed_tables.clone())?;
-        let last = points.len().saturating_sub(1);
-        let full_row_images = points.iter().all(|t| t.full_row_images);
-        let file = points.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
-        let source_fingerprint = read_fingerprint_text(self.context, &file).await?;
-        let mut target_catalog = TargetCatalog::new(self.context);
-        let mut manifest = LoadManifest {
-            snapshots: points,
-            tables: Vec::new(),
-            rules: Some(load_rules_text(&self.context.subtask)),
-            source_fingerprint,
-            added: self.added.cloned(),
-            removed_sources: list_removed_sources(self.context).await?,
-        };
-        let existing_rows = ExistingRows::new(
-            self.rules,
-            translation::binlog_dialect(self.context),
-            &manifest.removed_sources,
-        );
-        for (table, found) in plan.tables.iter().zip(target_occupancies(self.context, &plan.targets()).await?)
-        {
-            let target = &table.target;
-            if found == Occupancy::Missing {
-                table.definition.check_creatable(&table.source, target)?;
+impl SourceTables {
+    /// Applies the rules to the source's tables. Fails if the task would copy a table onto itself.
+    pub fn select(context: &SubtaskContext, rules: &Rules, all: Vec<TableSize>) -> Result<Self, Failure> {
+        rules.set_loaded_lookalikes(rules.find_lookalikes(all.iter().map(|listed| &listed.name)));
+        let writers =
+            TargetWriters::new(context, rules.routed_tables(all.iter().map(|listed| &listed.name))?)?;
+        let loops = LoopGuard::new(context);
+        let mut copied = Vec::new();
+        for listed in all {
+            if loops.copies(rules, &listed.name)? {
+                copied.extend(rules.load_target_of(&listed.name)?.map(|target| (listed, target)));
             }
-            let sole_writer = writers.is_sole_writer(&table.source, target);
-            if sole_writer && found == Occupancy::HasRows && table.model().identity_key().is_none() {
-                return Err(keyless_table_not_empty_error(target));
-            }
-            let wants_replace = sole_writer && found == Occupancy::HasRows && self.replaces;
-            let replaces = wants_replace && existing_rows.can_replace(table, &mut target_catalog).await?;
-            if replaces {
-                info!(table = %target, "the target table is not empty; replacing rows that have the same key");
-            }
-            let entry = ManifestTable {
-                schema: table.source.schema.clone(),
-                table: table.source.table.clone(),
-                target_schema: target.schema.clone(),
-                target_table: target.table.clone(),
-                create: table.definition.create.clone(),
-                first_chunk: table.chunks.first().map_or(0, |c| c.id),
-                end_chunk: table.chunks.last().map_or(0, |c| c.id + 1),
-                may_empty: sole_writer && found != Occupancy::HasRows,
-                replaces,
-                keeps_rows: sole_writer && found == Occupancy::HasRows && keeps_target_rows(self.context),
-                created_by_load: found == Occupancy::Missing,
-                // A locked table does not change between the snapshot's bounds.
-                first_snapshot: if self.nontransactional.lock.covers(&table.source) { last } else { 0 },
-                last_snapshot: last,
-                changes_during_read: self.nontransactional.changes_during_read(&table.source),
-                ..ManifestTable::default()
-            };
-            if entry.changes_during_read || entry.first_snapshot < last {
-                let found = target_catalog.read_model(target).await?;
-                let replayable = check_replayable(
-                    self.context,
-                    self.rules,
-                    table,
-                    &entry,
-                    found.as_ref(),
-                    full_row_images,
-                );
-                // A non-transactional table passed this check before the snapshot, so it must have changed
-                // since.
-                replayable.map_err(|failure| {
-                    if entry.changes_during_read { table_changed_error(&table.source) } else { failure }
-                })?;
-            }
-            manifest.tables.push(entry);
         }
-        Ok(manifest)
+        Ok(Self { copied, writers })
     }
+}
+
+/// Reads the definitions of the databases that the plan's tables and later tables need.
+pub async fn read_databases(conn: &mut Conn, rules: &Rules, plan: &mut LoadPlan) -> Result<(), Failure> {
+    for table in &plan.tables {
+        plan.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
+    }
+    plan.databases.read_remaining(conn, |schema| rules.databases_to_create(schema)).await
+}
+
+/// Adds the plan's tables, whose definitions are those at `start`, to the ledger. Records for each target table whether
+/// the load may empty or overwrite it, and fails if a table cannot be loaded safely.
+pub async fn add_tables(
+    load: &Load<'_>,
+    rules: &Rules,
+    plan: &LoadPlan,
+    writers: &TargetWriters,
+    start: &BinlogLocation,
+) -> Result<(), Failure> {
+    let context = load.context;
+    check_extracted_columns(context, plan).await?;
+    let removed_sources = list_removed_sources(context).await?;
+    let existing_rows = ExistingRows::new(rules, translation::binlog_dialect(context), &removed_sources);
+    let mut target_catalog = TargetCatalog::new(context);
+    let mut entries = Vec::new();
+    for (table, found) in plan.tables.iter().zip(target_occupancies(context, &plan.targets()).await?) {
+        let target = &table.target;
+        if found == Occupancy::Missing {
+            table.definition.check_creatable(&table.source, target)?;
+        }
+        let is_sole_writer = writers.is_sole_writer(&table.source, target);
+        let has_old_rows = is_sole_writer && found == Occupancy::HasRows;
+        if has_old_rows && table.model().identity_key().is_none() {
+            return Err(keyless_table_not_empty_error(target));
+        }
+        let replaces =
+            has_old_rows && load.replaces && existing_rows.can_replace(table, &mut target_catalog).await?;
+        if replaces {
+            info!(table = %target, "the target table is not empty; replacing rows that have the same key");
+        }
+        entries.push(ManifestTable {
+            create: table.definition.create.clone(),
+            rows: table.rows_estimate,
+            row_bytes: table.row_bytes,
+            may_empty: is_sole_writer && !has_old_rows,
+            replaces,
+            keeps_rows: has_old_rows && keeps_target_rows(context),
+            created_by_load: found == Occupancy::Missing,
+            changes_during_read: table.changes_during_read,
+            ..ManifestTable::new(&table.source, target)
+        });
+    }
+    choose_deferred_indexes(context, plan, &mut entries).await?;
+    let source_fingerprint = read_fingerprint_text(context, &start.position.file).await?;
+    info!(tables = entries.len(), "planned the load");
+    entries.into_iter().for_each(|entry| load.ledger.insert(entry));
+    let header = &mut load.ledger.lock().header;
+    header.snapshots = vec![SnapshotPoint::new(context, start)];
+    header.rules = Some(load_rules_text(&context.subtask));
+    header.source_fingerprint = source_fingerprint;
+    header.removed_sources = removed_sources;
+    header.added.clone_from(&load.added);
+    header.databases.clone_from(&plan.databases);
+    Ok(())
 }
 
 /// Checks that each target table to which a route adds columns exists and has suitable columns. The operator

@@ -77,7 +77,7 @@ impl FileLoader<'_> {
         );
         tokio::select! {
             read = reading => read?,
-            failure = self.throttle.monitor() => return Err(failure),
+            failure = self.throttle.pause_while_overloaded(|reason| self.progress.set_throttled(reason)) => return Err(failure),
         }
         (0..plan.tables.len()).for_each(|index| self.progress.mark_fully_read(index));
         self.attachment.drain().await.map_err(|e| target_error(self.context, &e))?;

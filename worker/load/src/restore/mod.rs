@@ -70,14 +70,25 @@ impl Restore<'_> {
         };
         if keeps_target_rows(context) {
             mark_keeping_tables(context, &mut plan).await?;
-            report_keeping_tables(context, &plan).await?;
+            report_keeping_tables(
+                context,
+                plan.tables
+                    .iter()
+                    .filter(|table| table.keeps_rows && !table.chunks.is_empty())
+                    .map(|table| table.target.clone())
+                    .collect(),
+            )
+            .await?;
         }
-        let binlog_hold = BinlogHold::open(context, &manifest.start).await;
+        let mut binlog_hold = BinlogHold::open(context, &manifest.start).await;
 
         create_tables(context, attachment, &plan, rules, drop).await?;
         let (batch_bytes, max_packet) = (manifest.batch_bytes, resume.max_allowed_packet);
         let loader = FileLoader { context, attachment, progress, throttle, batch_bytes, max_packet };
-        loader.run(&plan, &files).await?;
+        tokio::select! {
+            loaded = loader.run(&plan, &files) => loaded?,
+            never = binlog_hold.renew_periodically(context, &manifest.start) => match never {},
+        }
         self.finish(&plan, &manifest).await?;
         binlog_hold.close().await;
         Ok(())

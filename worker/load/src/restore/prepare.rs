@@ -91,7 +91,7 @@ pub async fn plan_from_dump(
         }
         let mut chunks = Vec::new();
         for file in &table_files.data_files {
-            chunks.push(Chunk { id: next_id, condition: file.name(), committed_batches: 0, replace: false });
+            chunks.push(Chunk { id: next_id, condition: file.name(), ..Chunk::default() });
             files.insert(next_id, file.clone());
             next_id += 1;
         }

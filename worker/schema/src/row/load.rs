@@ -200,6 +200,11 @@ impl LoadWriter {
         &self.select
     }
 
+    /// Returns the position of a column in [`Self::select_list`], or `None` if the target generates the column.
+    pub fn position_of(&self, column: &str) -> Option<usize> {
+        self.columns.iter().position(|plan| plan.name.eq_ignore_ascii_case(column))
+    }
+
     /// Returns further items for the select list of a table with stored generated columns, each after a comma. Their values
     /// are for [`Self::take_offset`] and then [`Self::take_checked_row`].
     pub fn extra_select_items(&self) -> String {

@@ -12,7 +12,7 @@ use dm_worker_core::{
     unit::Unit,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
-use dm_worker_load::{LoadUnit, report_finished_load};
+use dm_worker_load::{has_unfinished_load, report_finished_load};
 use dm_worker_sync::SyncUnit;
 use tracing::{info, warn};
 
@@ -110,7 +110,7 @@ impl Attempt {
                 return Ok(None);
             }
             // On a first start, the main stream has no progress to read.
-            self.take_over_load_stream(context).await.map(Some)
+            self.take_over_for_load(context, false).await.map(Some)
         };
         let (profile, first_load) =
             tokio::join!(Box::pin(self.complete_profile(context)), Box::pin(first_load));
@@ -120,14 +120,15 @@ impl Attempt {
             if resume.checkpoint.is_some() {
                 return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").retry_policy(RetryPolicy::Retry));
             }
-            return Ok(Some((SelectedUnit::load(LoadUnit { added: None }), attachment, resume)));
+            return Ok(Some((SelectedUnit::load(None), attachment, resume)));
         }
         let (attachment, resume) = self.take_over_main_stream(context).await?;
         if resume.is_sealed {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return Err(sealed_failure(&context.subtask));
         }
-        if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
+        let is_loading = has_unfinished_load(&resume);
+        if resume.checkpoint.is_some() && !is_loading && !context.subtask.task_mode.syncs() {
             self.status.set_unit(Some(UnitKind::Load));
             let copied = match context.subtask.task_mode {
                 TaskMode::Full => check_added_tables(context, &resume)
@@ -140,7 +141,7 @@ impl Attempt {
         }
         let added = Box::pin(check_added_tables(context, &resume)).await?;
         let follows = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
-        if follows && added.is_none() {
+        if follows && added.is_none() && !is_loading {
             return Ok(Some((SelectedUnit::sync(sync_unit()), attachment, resume)));
         }
         // A checkpoint of DM means that DM has already loaded this source.
@@ -155,12 +156,12 @@ impl Attempt {
             }
             return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
-        // The load comes first, on its own lanes.
+        // The load needs other lanes.
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections before the load");
         }
-        let (attachment, resume) = self.take_over_load_stream(context).await?;
-        Ok(Some((SelectedUnit::load(LoadUnit { added }), attachment, resume)))
+        let (attachment, resume) = self.take_over_for_load(context, follows).await?;
+        Ok(Some((SelectedUnit::load(added), attachment, resume)))
     }
 }
 

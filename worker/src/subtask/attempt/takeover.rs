@@ -1,4 +1,5 @@
 //! Takes over the target for a unit, or only to fence earlier writers.
+use dm_proto::UnitKind;
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
     checkpoint::lookalikes::restore_lookalikes,
@@ -9,6 +10,7 @@ use dm_worker_core::{
     verification,
 };
 use dm_worker_db::failure::Failure;
+use dm_worker_load::has_unfinished_load;
 use tracing::warn;
 
 use super::Attempt;
@@ -37,21 +39,29 @@ impl Attempt {
         let known = self.takeovers.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let taken = match known {
             Some(spec) => self.take_over(spec).await,
-            None => self.take_over_main_stream(&self.build_context().await?).await,
+            None => {
+                self.status.set_unit(Some(UnitKind::Check));
+                self.take_over_main_stream(&self.build_context().await?).await
+            }
         };
         Ok(taken?.0)
     }
 
-    /// Takes over the target for the full load, with `pool-size` lanes and without foreign key checks.
-    pub(super) async fn take_over_load_stream(
+    /// Takes over the target for a load. Its lanes also serve the stream, unless it reads dump files.
+    pub(super) async fn take_over_for_load(
         &self,
         context: &SubtaskContext,
+        has_stream: bool,
     ) -> Result<(Attachment, ResumeState), Failure> {
         let mut spec = target_spec(context);
-        spec.stream = LOAD_STREAM;
-        spec.lanes = lane_count(context.subtask.loader.pool_size);
-        // Tables are loaded in any order, and the snapshot is already consistent.
-        spec.foreign_key_checks = false;
+        spec.loads = true;
+        let writers = lane_count(context.subtask.loader.pool_size);
+        spec.lanes = if has_stream { spec.lanes.max(writers) } else { writers };
+        if context.subtask.task_mode.reads_files() && !has_stream {
+            spec.stream = LOAD_STREAM;
+            // Tables are loaded in any order, and the dump is already consistent.
+            spec.foreign_key_checks = false;
+        }
         self.take_over(spec).await
     }
 
@@ -66,7 +76,7 @@ impl Attempt {
             self.status
                 .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
             restore_lookalikes(context, checkpoint);
-            self.set_loaded(context, taken.1.load.as_ref().is_none_or(|load| load.finished));
+            self.set_loaded(context, !has_unfinished_load(&taken.1));
             verification::start_reporting(context);
         }
         Ok(taken)

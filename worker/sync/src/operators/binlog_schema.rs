@@ -68,7 +68,9 @@ pub fn edit_definition<'a>(
                 stored.tables.retain(|t| t.name() != name);
                 String::new()
             }
-            DefinitionOp::DefinitionInvalid => {
+            DefinitionOp::DefinitionInvalid
+            | DefinitionOp::DefinitionPreviewReload
+            | DefinitionOp::DefinitionReload => {
                 return Err(Failure::new(
                     Code::InvalidOperation,
                     "the binlog-schema request does not specify an operation",

@@ -43,8 +43,9 @@ impl Pipeline<'_> {
         self.state.poll_concurrent_ddl().await?;
         let location = TransactionLocation::from_transaction(&transaction);
         let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
+        let context = self.context;
         let stop =
-            |failure: Failure| with_stop_point(location.locate(failure), self.context, &start, gtid.as_ref());
+            |failure: Failure| with_stop_point(location.locate(failure), context, &start, gtid.as_ref());
         if let Some(statement) = &transaction.ddl {
             self.ddl.admit_lookalikes(&mut self.state, statement).await.map_err(stop)?;
         }
@@ -55,6 +56,9 @@ impl Pipeline<'_> {
             .check_statement_writes(self.state.tables_mut(), &transaction)
             .await
             .map_err(stop)?;
+        if let Some(load) = self.rows.load {
+            load.begin_transaction(&transaction);
+        }
         let prepare_txn = match transaction.xa.take() {
             // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
             Some(XaStep::Prepare(xid)) if !replaced => {
@@ -65,7 +69,11 @@ impl Pipeline<'_> {
             }
             Some(XaStep::Prepare(_)) | None => None,
             Some(xa) => {
-                let decided = self.prepared_xa.resolve(&xa, &mut transaction, replaced);
+                let is_unknown =
+                    matches!(&xa, XaStep::Commit(xid) if self.prepared_xa.start_of(xid).is_none());
+                let is_absorbed =
+                    is_unknown && self.rows.load.is_some_and(|load| load.absorbs_unknown_commit());
+                let decided = self.prepared_xa.resolve(&xa, &mut transaction, replaced || is_absorbed);
                 self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
                 decided.map_err(stop)?
             }
@@ -91,6 +99,8 @@ impl Pipeline<'_> {
                 .await
                 .map_err(stop)?;
         }
+        let affects_load =
+            transaction.ddl.is_some() && Box::pin(self.before_load_ddl(&txn, &transaction)).await?;
         let Self { state, rows, ddl, operators, .. } = self;
         let result = match (&operator, &transaction.ddl) {
             (Some(operator), _) => {
@@ -108,7 +118,11 @@ impl Pipeline<'_> {
             let open = ddl.iter().flatten().chain(self.prepared_xa.start_positions());
             self.operators.consume_passed(&transaction.end, operator.as_ref(), open);
         }
-        result.map_err(stop)
+        result.map_err(stop)?;
+        if affects_load {
+            Box::pin(self.after_load_ddl(&transaction)).await?;
+        }
+        Ok(())
     }
 
     /// Keeps a prepared XA transaction until its commit or rollback. It remains a gap in the executed set

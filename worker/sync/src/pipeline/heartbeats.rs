@@ -28,7 +28,7 @@ impl Pipeline<'_> {
 
     /// Advances the checkpoint to the end of an idle source's binlog, so that earlier files can be purged
     /// even if no transaction arrives.
-    fn advance_idle_position(&self, position: &BinlogPosition) {
+    pub(super) fn advance_idle_position(&self, position: &BinlogPosition) {
         let checkpoint = self.checkpoint;
         checkpoint
             .positions

@@ -5,6 +5,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     guards::loops::LoopGuard,
     metrics::SubtaskSyncMetrics,
+    online_load::{EventRouting, OnlineLoad, RowRouting},
     tables::table::ReplicatedTable,
     target_server::TargetCatalog,
     transaction::{
@@ -31,11 +32,13 @@ pub struct RowApplier<'a> {
     loops: LoopGuard<'a>,
     /// Set while [`Self::overwrite_rows`] runs.
     overwritable: Option<OverwritableTables>,
+    /// The unfinished load, which decides which changes the target needs.
+    pub load: Option<&'a dyn OnlineLoad>,
 }
 
 impl<'a> RowApplier<'a> {
     pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
-        Self { context, metrics, safe_mode, loops: LoopGuard::new(context), overwritable: None }
+        Self { context, metrics, safe_mode, loops: LoopGuard::new(context), overwritable: None, load: None }
     }
 
     pub fn safe_mode(&self) -> &SafeMode {
@@ -67,7 +70,8 @@ impl<'a> RowApplier<'a> {
             let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
             match held {
                 SpooledEvent::Rows(rows) => {
-                    total += self.convert_row_event(state, &rows, transaction, &mut changes, skip).await?
+                    total +=
+                        self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await?
                 }
                 SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }
@@ -112,6 +116,7 @@ impl<'a> RowApplier<'a> {
         &mut self,
         state: &mut ApplyState<'_>,
         held: &SpooledRows,
+        txn: &TxnId,
         transaction: &Transaction,
         changes: &mut TransactionChanges,
         already_applied: bool,
@@ -123,6 +128,10 @@ impl<'a> RowApplier<'a> {
             changes.skip_event(&rows);
             return Ok(0);
         };
+        if self.load.is_some_and(|load| load.discards(&rows.table)) {
+            changes.skip_event(&rows);
+            return Ok(0);
+        }
         changes.replay = replay;
         changes.resets_omitted = held.resets_omitted;
         if state.tables_mut().is_blocked_by_ddl(&rows.table)? && !is_ddl_ordering_disabled() {
@@ -150,6 +159,9 @@ impl<'a> RowApplier<'a> {
         }
         match table {
             Some(table) if !already_applied && !table.filter.skips_event(&rows, &table.source)? => {
+                if let Some(load) = self.load {
+                    changes.routings = Box::pin(route_rows(load, state, txn, changes, &rows, &table)).await?;
+                }
                 let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
                 if changes.origins.is_empty() {
                     changes.origins.extend(&transaction.marker.origins);
@@ -164,6 +176,11 @@ impl<'a> RowApplier<'a> {
                     self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
                 let (count, skipped) =
                     changes.encode_event(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
+                if let Some(load) = self.load
+                    && !changes.window_rows.is_empty()
+                {
+                    load.record_window_rows(&table.source, std::mem::take(&mut changes.window_rows));
+                }
                 if skipped > 0 {
                     self.context.status.sync.count_filtered(skipped);
                 }
@@ -177,6 +194,33 @@ impl<'a> RowApplier<'a> {
                     self.context.status.sync.count_filtered(count);
                 }
                 Ok(0)
+            }
+        }
+    }
+}
+
+/// Returns the load's decision on each row of an event, or an empty list if the target needs all of them.
+async fn route_rows(
+    load: &dyn OnlineLoad,
+    state: &mut ApplyState<'_>,
+    txn: &TxnId,
+    changes: &mut TransactionChanges,
+    rows: &RowsEvent<'_>,
+    table: &ReplicatedTable,
+) -> Result<Vec<RowRouting>, Failure> {
+    let mut already_reset = Vec::new();
+    loop {
+        match load.filter_rows(rows, table, &already_reset).await? {
+            EventRouting::Apply => return Ok(Vec::new()),
+            EventRouting::Rows(routings) => return Ok(routings),
+            EventRouting::Reset(tables, reason) => {
+                // The transaction's earlier changes would otherwise arrive after the tables are emptied.
+                if !changes.encoded.is_empty() {
+                    state.batcher_mut().submit_part(txn, changes).await?;
+                }
+                state.drain().await?;
+                load.reset(&tables, reason, state.catalog()).await?;
+                already_reset.extend(tables);
             }
         }
     }

@@ -4,15 +4,18 @@ use std::{collections::BTreeSet, sync::Arc};
 use dm_binlog::{DecodeError, RowsEvent, RowsKind, TableMap};
 use dm_proto::error::Code;
 use dm_schema::{EncodedChange, RowChange, RowImage, RowKind, SqlFragments, WriteError};
+use dm_target::Batch;
 use dm_worker_core::{
+    checkpoint::reload_advice::reload_table_steps,
     guards::loops::Origin,
+    online_load::{RowRouting, WindowRow},
     tables::{table::ReplicatedTable, tracked_definition_advice, unwritable_value_error},
     transaction::spool::ExcludedRows,
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::replay::ReplayMode;
+use super::{merge::Merger, replay::ReplayMode};
 
 /// One row change as SQL fragments.
 pub struct TableChange {
@@ -39,6 +42,10 @@ pub struct TransactionChanges {
     pub origins: BTreeSet<Origin>,
     /// For each row of the next event, the offset from UTC in which it is written. Empty if the table needs none.
     pub(super) offsets: Vec<Option<i16>>,
+    /// The load's decision on each row of the next event. Empty if the target needs all rows.
+    pub(super) routings: Vec<RowRouting>,
+    /// The rows of the last event that the load has asked for.
+    pub(super) window_rows: Vec<WindowRow>,
     /// Tables, and their copies that write with an offset. Changes merge only within one copy.
     zoned: Vec<(Arc<ReplicatedTable>, Arc<ReplicatedTable>)>,
     pub rows: u64,
@@ -97,10 +104,11 @@ impl TransactionChanges {
     ) -> Result<(u64, u64), Failure> {
         self.replay.check_table(table)?;
         let before = self.rows;
+        let routed = self.routings.len() as u64;
         let skipped = self.encode_rows(rows, table)?;
         let written = self.rows - before;
         // Filtered rows count too, so that a part is still recognised after the filters have changed.
-        self.count_event(rows, written + skipped);
+        self.count_event(rows, routed.max(written + skipped));
         Ok((written, skipped))
     }
 
@@ -109,8 +117,10 @@ impl TransactionChanges {
         let mut skipped = 0;
         let mut cursor = rows.cursor(&table.hints);
         let mut offsets = std::mem::take(&mut self.offsets).into_iter();
+        let mut routings = std::mem::take(&mut self.routings).into_iter();
         while let Some(row) = cursor.advance().map_err(|error| row_decode_failure(table, error))? {
             let offset = offsets.next().unwrap_or(Some(0));
+            let routing = routings.next();
             let Some(change) = change_from_images(row.before.as_deref(), row.after.as_deref()) else {
                 continue;
             };
@@ -133,19 +143,62 @@ impl TransactionChanges {
                 }
             };
             let cascades = rows.flags & NO_FOREIGN_KEY_CHECKS == 0 && table.triggers_cascade(change);
-            let written = if table.writer.has_extracted_columns() {
-                let before = row.before.as_deref().map(|image| table.writer.extend_image(image));
-                let after = row.after.as_deref().map(|image| table.writer.extend_image(image));
-                match change_from_images(before.as_deref(), after.as_deref()) {
-                    Some(change) => self.encode_change(change, table, cascades),
-                    None => continue,
-                }
-            } else {
-                self.encode_change(change, table, cascades)
+            let (before, after) = (row.before.as_deref(), row.after.as_deref());
+            let written = match routing {
+                Some(routing) => self.encode_routed(routing, before, after, table, cascades),
+                None => self.encode_images(before, after, table, cascades),
             };
             written.map_err(|error| row_write_failure(table, error))?;
         }
         Ok(skipped)
+    }
+
+    /// Encodes the part of a change that concerns copied rows, and keeps the images that the load needs.
+    fn encode_routed(
+        &mut self,
+        routing: RowRouting,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+        table: &Arc<ReplicatedTable>,
+        cascades: bool,
+    ) -> Result<(), WriteError> {
+        let replay = if routing.replaces { ReplayMode::Requested } else { self.replay };
+        self.window_rows.extend(routing.window_before.map(|key| (key, None)));
+        if let Some(key) = routing.window_after {
+            let mut insert = Self { replay, ..Self::default() };
+            insert.encode_images(None, after, table, false)?;
+            let mut merger = Merger::default();
+            merger.add_changes(&mut insert, 0);
+            let mut batch = Batch::new();
+            merger.move_into(&mut batch, false);
+            self.window_rows.push((key, Some(batch)));
+        }
+        // A row that only leaves the copied ranges still exists, so its deletion triggers no foreign key action.
+        let cascades = cascades && routing.needs_after == after.is_some();
+        let before = if routing.has_before { before } else { None };
+        let after = if routing.needs_after { after } else { None };
+        let usual = std::mem::replace(&mut self.replay, replay);
+        let encoded = self.encode_images(before, after, table, cascades);
+        self.replay = usual;
+        encoded
+    }
+
+    /// Encodes the change between two images, with the columns that the table's route adds.
+    fn encode_images(
+        &mut self,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+        table: &Arc<ReplicatedTable>,
+        cascades: bool,
+    ) -> Result<(), WriteError> {
+        if !table.writer.has_extracted_columns() {
+            return change_from_images(before, after)
+                .map_or(Ok(()), |change| self.encode_change(change, table, cascades));
+        }
+        let before = before.map(|image| table.writer.extend_image(image));
+        let after = after.map(|image| table.writer.extend_image(image));
+        change_from_images(before.as_deref(), after.as_deref())
+            .map_or(Ok(()), |change| self.encode_change(change, table, cascades))
     }
 
     /// Returns a cached copy of a table whose rows are written in a time zone `minutes` ahead of UTC.
@@ -296,12 +349,12 @@ pub fn row_write_failure(table: &ReplicatedTable, error: WriteError) -> Failure 
                 table.source
             ),
         )
-        .workaround(
+        .workaround(format!(
             "If the task file sets `safe-mode: true`, remove it and restart the task. If the task \
              started from a checkpoint of DM, stop it here, resume it in DM, and stop it there while \
-             it is running, so that DM writes an exact checkpoint. Otherwise reload the table, or \
-             exclude it with `block-allow-list`.",
-        )
+             it is running, so that DM writes an exact checkpoint. Otherwise {}.",
+            reload_table_steps(&table.source)
+        ))
         .cause(error),
         other => Failure::new(
             Code::ColumnCountMismatch,

@@ -2,7 +2,10 @@
 use std::sync::atomic::Ordering;
 
 use dm_proto::error::Code;
-use dm_worker_core::{checkpoint::reload_advice::reload_instructions, tables::table::ReplicatedTable};
+use dm_worker_core::{
+    checkpoint::reload_advice::{reload_instructions, reload_table_steps},
+    tables::table::ReplicatedTable,
+};
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
@@ -67,5 +70,11 @@ fn replay_failure(mode: ReplayMode, table: &ReplicatedTable, reason: &str) -> Fa
         ),
     );
     // The default workaround is for a task that started from an inexact checkpoint of DM.
-    if mode == ReplayMode::AfterLoad { failure.reload_workaround(reload_instructions()) } else { failure }
+    match mode {
+        ReplayMode::AfterLoad if table.shared => failure.reload_workaround(reload_instructions()),
+        ReplayMode::AfterLoad => {
+            failure.workaround(format!("To copy the table again, {}.", reload_table_steps(&table.source)))
+        }
+        _ => failure,
+    }
 }

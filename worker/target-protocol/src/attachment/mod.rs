@@ -22,14 +22,14 @@ use tokio::time::timeout;
 
 use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, remember_lane};
 use crate::{
-    batch::Batch,
+    batch::{Batch, FOREIGN_KEY_CHECKS_OFF},
     ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep},
     ddl_run::DdlLayout,
     error::TargetError,
     executed::ExecutedSet,
     lane::QueuedBatch,
     literal::quote_identifier,
-    load::LoadChunk,
+    load::{ChunkState, LoadChunk},
     resume::{AddedTables, CheckpointUpdate, ResumeState, StartPoint, TargetStats},
     round_trip::RoundTripTime,
     shared::{Shared, State},
@@ -319,15 +319,16 @@ impl Attachment {
         self.start(start, true).await
     }
 
-    /// Finishes the load of tables that were added to a running task. Unlike [`Self::finish_load`], it keeps
-    /// the main stream's executed set.
-    pub async fn finish_added_load(&self, added: AddedTables) -> Result<(), TargetError> {
-        let _order = self.shared.order.lock().await;
-        check_accepts_writes(&self.shared.state())?;
-        self.shared.drained().await?;
+    /// Adds tables to the main stream before it resumes. Its executed set is unchanged.
+    pub async fn add_tables(&self, added: AddedTables) -> Result<(), TargetError> {
         self.shared
             .with_control_lane(async |shared, control| shared.add_tables_to_main_stream(control, added).await)
             .await
+    }
+
+    /// Marks the load of a running main stream as finished. Fails unless every chunk is recorded as done.
+    pub async fn finish_online_load(&self) -> Result<(), TargetError> {
+        self.shared.with_control_lane(async |shared, control| shared.end_online_load(control).await).await
     }
 
     /// Drains all batches and starts a new generation of the main stream. With `finish`, it also finishes the
@@ -353,38 +354,39 @@ impl Attachment {
             .await
     }
 
-    /// Updates the plan of an interrupted load: inserts the `added` chunks, whose ids must be new, deletes
-    /// the `removed` ids and replaces the manifest. After a crash, the stored manifest matches the chunks
-    /// that it names.
+    /// Stores `chunks`, none of which may have a batch in flight. Without a `manifest`, that is one transaction.
+    ///
+    /// With a `manifest`, the chunks must be unknown to the previous manifest. A last transaction then replaces the
+    /// manifest, deletes the `removed` chunk IDs and marks the load as unfinished.
     pub async fn change_load(
         &self,
-        added: &[LoadChunk],
+        chunks: &[ChunkState],
         removed: &[Range<u64>],
-        manifest: &[u8],
+        manifest: Option<&[u8]>,
     ) -> Result<(), TargetError> {
-        let _order = self.shared.order.lock().await;
-        self.shared.drained().await?;
         self.shared
             .with_control_lane(async |shared, control| {
-                shared.change_plan(control, added, removed, manifest).await
+                shared.change_plan(control, chunks, removed, manifest).await
             })
             .await
     }
 
-    /// Truncates a table under the fence, to restart its interrupted load.
+    /// Drains all batches and truncates a table under the fence, to restart its load.
     pub async fn truncate_table(&self, schema: &str, table: &str) -> Result<(), TargetError> {
-        self.execute_ddl(DdlStep {
-            txn: None,
-            ordinal: 0,
-            last: false,
-            sql: format!("TRUNCATE TABLE {}.{}", quote_identifier(schema), quote_identifier(table))
-                .into_bytes(),
-            class: DdlClass::Repeatable,
-            objects: Vec::new(),
-            session: Vec::new(),
-            concurrent: false,
-        })
-        .await
+        self.shared.drained().await?;
+        self.shared
+            .run_ddl(DdlStep {
+                txn: None,
+                ordinal: 0,
+                last: false,
+                sql: format!("TRUNCATE TABLE {}.{}", quote_identifier(schema), quote_identifier(table))
+                    .into_bytes(),
+                class: DdlClass::Repeatable,
+                objects: Vec::new(),
+                session: vec![FOREIGN_KEY_CHECKS_OFF.to_owned()],
+                concurrent: false,
+            })
+            .await
     }
 
     /// Stores the executed set together with `update`. Meant to be called every second; sends nothing if

@@ -17,11 +17,12 @@
 use std::{fmt, time::Duration};
 
 use anyhow::{Context, Result};
-use dm_proto::worker::{CheckRequest, MetaStage, ProcessError, Stage, SubtaskReport};
-use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, TARGET_USER, within};
+use dm_proto::worker::{CheckRequest, LoadLimit, MetaStage, ProcessError, Stage, SubtaskReport};
+use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, TARGET_USER, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
+    changes_during_load,
     oracle::Oracle,
     snapshot::{Observer, Snapshot},
 };
@@ -91,6 +92,11 @@ impl Servers {
         let source = DatabaseOptions { gtid, ..DatabaseOptions::default() };
         let mut fixture = WorkerFixture::start_with(pair.0, source, pair.1).await?;
         fixture.load_first();
+        if changes_during_load() {
+            fixture.worker().kill9()?;
+            fixture.broken = "tiny_rounds";
+            fixture.start_worker()?;
+        }
         let mut source = Observer::open(&fixture.source, pair.0.flavor()).await?;
         let mut target = Observer::open(&fixture.target, pair.0.flavor()).await?;
         source.run(NAMED_ZONE).await?;
@@ -137,6 +143,7 @@ enum Side {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     NotStarted,
+    Loading,
     Running,
     Paused,
 }
@@ -211,11 +218,13 @@ impl<'a> Case<'a> {
             "task-file" => add_line(&mut self.task_lines, "", argument),
             "syncer" => add_line(&mut self.syncer_lines, "    ", argument),
             "route" => self.routed = true,
-            "start" => Box::pin(self.start()).await?,
+            "start" | "start-slowly" => Box::pin(self.start(word != "start")).await?,
+            "round" => self.wait_for_round().await?,
             "pause" => {
                 self.servers.fixture.pause(&self.servers.leader).await?;
                 self.phase = Phase::Paused;
             }
+            "compare" if self.phase == Phase::Loading => Box::pin(self.finish_load()).await?,
             "compare" => Box::pin(self.compare()).await?,
             "on-target" => self.servers.target.run(argument).await?,
             _ => Box::pin(self.execute(line)).await?,
@@ -342,7 +351,7 @@ impl<'a> Case<'a> {
         }
     }
 
-    async fn start(&mut self) -> Result<()> {
+    async fn start(&mut self, slowly: bool) -> Result<()> {
         let marker = "CREATE DATABASE marker; CREATE TABLE marker.m (n BIGINT PRIMARY KEY)";
         self.servers.source.run(marker).await?;
         self.configure();
@@ -364,9 +373,33 @@ impl<'a> Case<'a> {
                 self.script.push(format!("-- warning {}: {}", item.name, item.message.replace('\n', " ")));
             }
         }
+        sources[0].subtasks[0].load_limit =
+            slowly.then_some(LoadLimit { rows_per_second: 5, bytes_per_second: 0 });
         self.servers.leader.assign(sources).await?;
         self.phase = Phase::Running;
         self.states.drain(..self.states.len() - 1);
+        if slowly {
+            self.phase = Phase::Loading;
+            return self.wait_for_round().await;
+        }
+        self.finish_load().await
+    }
+
+    /// Waits until a slow load has copied more rows, or has ended.
+    async fn wait_for_round(&mut self) -> Result<()> {
+        let servers = &*self.servers;
+        let rows = || servers.report().and_then(|report| report.load).map_or(0, |load| load.rows_done);
+        let before = rows();
+        let has_ended =
+            || servers.stop_error().is_some() || servers.report().is_some_and(|report| report.unit == "Sync");
+        wait_until(STEP_TIMEOUT, "a round", async || Ok(rows() != before || has_ended())).await
+    }
+
+    async fn finish_load(&mut self) -> Result<()> {
+        let has_changed = std::mem::replace(&mut self.phase, Phase::Running) == Phase::Loading;
+        if has_changed {
+            self.servers.leader.update_subtask(|s| s.load_limit = None).await?;
+        }
         let servers = &*self.servers;
         let loaded = async {
             let mut reports = servers.leader.reports.clone();
@@ -385,7 +418,9 @@ impl<'a> Case<'a> {
             return self.compare().await;
         };
         let target = self.target_snapshot().await?;
-        self.outcome = Some(stop_outcome(error, Oracle::load_damage(self.source(), &target)));
+        // A stream that has stopped during the load leaves parts of an earlier state.
+        let damage = if has_changed { Vec::new() } else { Oracle::load_damage(self.source(), &target) };
+        self.outcome = Some(stop_outcome(error, damage));
         Ok(())
     }
 

@@ -133,6 +133,9 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         max_bytes_per_second,
         max_target_latency,
         max_history_length,
+        max_source_threads_running,
+        max_replica_lag,
+        target_replicas,
         dir,
         requests_physical_import: _,
     } = loader;
@@ -144,6 +147,9 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("max-bytes-per-second", *max_bytes_per_second != other.max_bytes_per_second),
         ("max-target-latency", *max_target_latency != other.max_target_latency),
         ("max-history-length", *max_history_length != other.max_history_length),
+        ("max-source-threads-running", *max_source_threads_running != other.max_source_threads_running),
+        ("max-replica-lag", *max_replica_lag != other.max_replica_lag),
+        ("target-replicas", *target_replicas != other.target_replicas),
         ("different `dir` per source", *dir != other.dir),
     ]));
     let SyncerConfig {

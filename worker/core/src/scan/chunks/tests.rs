@@ -1,10 +1,10 @@
 //! Checks for each type of key that every row belongs to exactly one chunk.
-use dm_schema::{SqlMode, TableDefaults, TableName};
-use dm_tests::{Database, DatabaseOptions};
-use dm_worker_db::source::connect_for_scan;
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
+use dm_tests::{Database, DatabaseOptions, ServerChoice};
+use dm_worker_db::{connection::SharedConnection, source::connect_for_scan};
 
 use super::*;
-use crate::scan::show_create;
+use crate::scan::{KeyComparer, show_create};
 
 /// Column definitions with a key, and the values of row `i` of 300. Rows 0 and 301 are inserted after the
 /// table is split.
@@ -65,6 +65,49 @@ async fn scanned_keys(conn: &mut Conn) -> u64 {
     counters.iter().map(|(_, count)| count).sum()
 }
 
+/// Asserts that the comparer places each key of a table where the server has it.
+async fn assert_keys_rank_like_rows(source: &Database, key: &SplitKey, table: &str) {
+    let config = source.source_config().unwrap();
+    let sql = format!("SELECT {0} FROM {table} ORDER BY {0}", key.column_list());
+    let rows: Vec<Row> = connect_for_scan(&config).await.unwrap().query(sql).await.unwrap();
+    let bound =
+        |row: &Row| key.bound(&Vec::from_iter((0..row.len()).filter_map(|i| column_bytes(row, i)))).unwrap();
+    let keys: Vec<KeyBound> = rows.iter().map(bound).collect();
+    let comparer = KeyComparer(SharedConnection::new(config.from));
+    let ranks = comparer.ranks(key, &Vec::from_iter(&keys), &keys).await.unwrap();
+    assert!(ranks.into_iter().eq(0..keys.len()), "{key:?}");
+}
+
+#[tokio::test]
+async fn text_keys_are_ranked_by_their_collation() {
+    for server in [dm_tests::Server::MariaDb, dm_tests::Server::MySql57, dm_tests::Flavor::MySql.as_source()]
+    {
+        let source = Database::start(server, DatabaseOptions::default()).await.unwrap();
+        let mut conn = source.conn().await.unwrap();
+        conn.query_drop(
+            "SET NAMES utf8mb4; CREATE DATABASE d CHARACTER SET utf8mb4; CREATE TABLE d.c (c VARCHAR(1))",
+        )
+        .await
+        .unwrap();
+        let characters = Vec::from_iter("aAchvwyjZ09_- \täßж".chars().map(|c| format!("('{c}')"))).join(",");
+        conn.query_drop(format!("INSERT INTO d.c VALUES (''), {characters}")).await.unwrap();
+        let listing = "SELECT COLLATION_NAME FROM information_schema.COLLATIONS WHERE CHARACTER_SET_NAME IN ('latin1', 'utf8mb4', 'utf8', \
+            'utf8mb3') AND COLLATION_NAME RLIKE '_bin|general_c|swedish|unicode|mb4_0900|czech|danish'";
+        for collation in conn.query::<String, _>(listing).await.unwrap() {
+            let table = format!("d.{collation}");
+            let sql = format!(
+                "CREATE TABLE {table} (s VARCHAR(2), t TIME, PRIMARY KEY (s, t)) COLLATE {collation}; \
+                 INSERT IGNORE INTO {table} SELECT CONCAT(a.c, b.c), SEC_TO_TIME(ASCII(a.c) - 98) FROM d.c a, d.c b"
+            );
+            conn.query_drop(sql).await.unwrap();
+            let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
+            let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default())
+                .unwrap();
+            assert_keys_rank_like_rows(&source, &SplitKey::choose(&model).unwrap(), &table).await;
+        }
+    }
+}
+
 async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) {
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
@@ -87,26 +130,41 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
         let model =
             TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
         let scanned_before = scanned_keys(&mut conn).await;
-        let plan = ChunkPlan::split(&mut conn, family, &table, &model, 300, ROWS_PER_CHUNK).await.unwrap();
+        let mut conditions = Vec::new();
+        let mut remaining = SplitKey::choose(&model).map(KeyRange::full);
+        if let Some(range) = &mut remaining {
+            let plan = ChunkPlan::split(&mut conn, family, &table, range.clone(), 300, ROWS_PER_CHUNK, None)
+                .await
+                .unwrap();
+            for bound in plan.bounds {
+                let (chunk, rest) = range.clone().split_at(bound);
+                conditions.push(chunk.where_clause());
+                *range = rest;
+            }
+        }
+        conditions.push(remaining.map(|range| range.where_clause()).unwrap_or_default());
         if DENSE_TABLES.contains(case) {
             assert_eq!(scanned_keys(&mut conn).await, scanned_before, "{columns}: the key was scanned");
         }
-        let chunks = plan.conditions.len();
+        let chunks = conditions.len();
         if UNSPLITTABLE_TABLES.contains(case) {
-            assert_eq!(plan.conditions, [""], "{columns}");
+            assert_eq!(conditions, [""], "{columns}");
         } else {
-            assert!((9..=20).contains(&chunks), "{columns}: {chunks} chunks: {:?}", plan.conditions);
+            assert!((9..=20).contains(&chunks), "{columns}: {chunks} chunks: {conditions:?}");
         }
         // Insert rows beyond the previous minimum and maximum.
         for sql in [fill(0, 0), fill(301, 301)] {
             writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
         }
+        if let Some(key) = SplitKey::choose(&model).filter(|key| key.is_ordered) {
+            assert_keys_rank_like_rows(&source, &key, &table).await;
+        }
         let mut read = 0;
-        for condition in &plan.conditions {
+        for condition in &conditions {
             read += query_count(&mut conn, format!("SELECT COUNT(*) FROM {table}{condition}")).await;
         }
-        assert_eq!(read, 302, "{columns}: rows in all chunks: {:?}", plan.conditions);
-        let fits = plan.conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
+        assert_eq!(read, 302, "{columns}: rows in all chunks: {conditions:?}");
+        let fits = conditions.iter().map(|c| c.strip_prefix(" WHERE ").unwrap_or("TRUE"));
         let fits: Vec<String> = fits.map(|c| format!("(({c}) IS TRUE)")).collect();
         let misplaced = format!("SELECT COUNT(*) FROM {table} WHERE {} <> 1", fits.join(" + "));
         assert_eq!(

@@ -5,14 +5,21 @@
 use std::sync::Arc;
 
 use dm_dial::Query as _;
-use dm_proto::config::SourceConfig;
-use dm_worker_db::{connection::read_connection_usage, failure::Failure, source::connect_for_scan};
+use dm_proto::{
+    config::SourceConfig,
+    error::{Code, Scope},
+};
+use dm_worker_db::{
+    connection::{BatchQuery, convert_rows, read_connection_usage},
+    failure::{Failure, RetryPolicy},
+    source::connect_for_scan,
+};
 use futures::future::{TryJoinAll, join_all, try_join_all};
 use mysql_async::Conn;
 use tokio::sync::Semaphore;
 use tracing::info;
 
-use crate::scan::QUERY_TIMEOUT;
+use crate::{context::SubtaskContext, scan::QUERY_TIMEOUT};
 
 const TABLES_PER_CONNECTION: usize = 500;
 const MAX_CONNECTIONS_PER_THREAD: usize = 5;
@@ -60,4 +67,23 @@ pub fn join_readers<T, F: Future<Output = Result<T, Failure>>>(
             reader.await
         }
     }))
+}
+
+/// Opens a connection for scans with additional session `settings`. Fails if the source's address no longer leads to
+/// the attempt's server, because binlog positions and connection IDs are valid only there.
+pub async fn connect_to_same_server(context: &SubtaskContext, settings: &str) -> Result<Conn, Failure> {
+    let mut conn = connect_for_scan(&context.source).await?;
+    let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_id', 'server_uid', 'server_uuid')";
+    let reading = async {
+        let mut results = conn.query_batch(&[format!("SET SESSION {settings}"), sql.to_owned()]).await?;
+        convert_rows::<(String, String)>(results.pop().flatten().unwrap_or_default())
+    };
+    let variables = QUERY_TIMEOUT.query("cannot identify the source server", reading).await?;
+    if variables.iter().all(|(name, value)| context.identity.variable(name) == value) {
+        return Ok(conn);
+    }
+    Err(Failure::new(Code::LoadFailed, "the source's address has moved to another server during the copy")
+        .scope(Scope::Upstream)
+        .workaround("The task retries on the new server. If the address leads to a load balancer, use the address of one server, then run `resume-task`.")
+        .retry_policy(RetryPolicy::Retry))
 }

@@ -1,5 +1,4 @@
 //! Opens a snapshot on MariaDB, which reports the exact binlog position without a lock or a privilege.
-use std::iter;
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_dial::Query as _;
@@ -7,9 +6,7 @@ use dm_worker_db::failure::Failure;
 use futures::future::try_join_all;
 use mysql_async::Conn;
 
-use super::{
-    Snapshot, begin_snapshot, no_binlog_position_error, source_error, table_fingerprints::TableFingerprints,
-};
+use super::{Snapshot, begin_snapshot, no_binlog_position_error, source_error};
 use crate::scan::QUERY_TIMEOUT;
 
 /// The maximum number of attempts to start all connections' snapshots without a commit between them.
@@ -17,49 +14,36 @@ const MAX_ATTEMPTS: usize = 50;
 /// On a busy source, many connections rarely agree. Later attempts use only one connection per thread.
 const ATTEMPTS_WITH_OPTIONAL_CONNECTIONS: usize = 10;
 
-/// Starts a snapshot on all connections, and retries until they report the same binlog position. If they
-/// never do, keeps only the connections that agree with `conn`.
-pub async fn open(mut conn: Conn, mut extra_conns: Vec<Conn>, threads: usize) -> Result<Snapshot, Failure> {
+/// Starts a snapshot on all connections, and retries until they report the same binlog position. If they never do,
+/// keeps only the connections that agree with the first.
+pub async fn open(snapshot: &mut Snapshot) -> Result<(), Failure> {
+    let conns = &mut snapshot.conns;
     let mut positions = Vec::new();
     for attempt in 0..MAX_ATTEMPTS {
         if attempt == ATTEMPTS_WITH_OPTIONAL_CONNECTIONS {
-            extra_conns.truncate(threads - 1);
+            conns.truncate(snapshot.threads);
         }
-        let opening = iter::once(&mut conn).chain(&mut extra_conns).map(begin_with_position);
+        let opening = conns.iter_mut().map(begin_with_position);
         positions = QUERY_TIMEOUT.run("cannot open a snapshot on the source", try_join_all(opening)).await?;
         if positions.iter().all(|position| position == &positions[0]) {
             break;
         }
     }
-    let mut others = positions.iter().skip(1);
-    extra_conns.retain(|_| others.next() == positions.first());
+    let mut each = positions.iter();
+    conns.retain(|_| each.next() == positions.first());
     let position = positions.into_iter().next().ok_or_else(no_binlog_position_error)?;
-    let location =
-        QUERY_TIMEOUT.run("cannot open a snapshot on the source", with_gtids(&mut conn, position)).await?;
-    let method = "MariaDB consistent snapshot, no lock";
-    Ok(Snapshot {
-        conn,
-        extra_conns,
-        location,
-        upper_bound: None,
-        method,
-        fingerprints: TableFingerprints::default(),
-        threads: 1,
-    })
+    snapshot.location = QUERY_TIMEOUT
+        .run("cannot open a snapshot on the source", with_gtids(&mut conns[0], position))
+        .await?;
+    snapshot.method = "MariaDB consistent snapshot, no lock".to_owned();
+    Ok(())
 }
 
 /// Starts a snapshot on a single connection. Without a binlog, nothing shows whether two snapshots are equal.
-pub async fn open_without_binlog(mut conn: Conn) -> Result<Snapshot, Failure> {
-    QUERY_TIMEOUT.run("cannot open a snapshot on the source", begin_snapshot(&mut conn)).await?;
-    Ok(Snapshot {
-        conn,
-        extra_conns: Vec::new(),
-        location: BinlogLocation::default(),
-        upper_bound: None,
-        method: "MariaDB consistent snapshot, one reader",
-        fingerprints: TableFingerprints::default(),
-        threads: 1,
-    })
+pub async fn open_without_binlog(snapshot: &mut Snapshot) -> Result<(), Failure> {
+    snapshot.conns.truncate(1);
+    snapshot.method = "MariaDB consistent snapshot, one reader".to_owned();
+    QUERY_TIMEOUT.run("cannot open a snapshot on the source", begin_snapshot(&mut snapshot.conns[0])).await
 }
 
 /// Starts a consistent snapshot on one connection, and returns its binlog position.

@@ -1,14 +1,15 @@
 //! A consistent snapshot of the source on several connections, and its binlog position.
+pub mod bounds;
 pub mod connections;
+pub mod guard;
 mod locked;
 mod mariadb;
 pub mod read_lock;
 pub mod table_fingerprints;
-pub mod unlocked;
+mod unlocked;
+pub mod write_lock;
 
-use std::iter;
-
-use dm_binlog::{BinlogLocation, Flavor};
+use dm_binlog::{BinlogLocation, BinlogPosition, Flavor};
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
@@ -19,25 +20,25 @@ use dm_worker_db::{
 use futures::future::try_join_all;
 use mysql_async::Conn;
 
-use self::{read_lock::ReadLock, table_fingerprints::TableFingerprints};
+use self::{
+    guard::{GuardConnections, SnapshotGuard},
+    read_lock::ReadLock,
+    table_fingerprints::TableFingerprints,
+};
 use super::{QUERY_TIMEOUT, definitions::lock_definition};
 use crate::context::SubtaskContext;
 
 /// An open snapshot: every read on its connections sees the source as it was at one moment.
+#[derive(Default)]
 pub struct Snapshot {
-    pub conn: Conn,
-    /// Further connections with the same read view.
-    pub extra_conns: Vec<Conn>,
+    /// The connections, of which there is at least one.
+    pub conns: Vec<Conn>,
     /// The number of connections that may execute a statement at the same time.
     pub threads: usize,
-    /// The snapshot contains every transaction up to this position. Unless `upper_bound` is set, it contains
-    /// no later one.
+    /// The binlog position to which the rows correspond.
     pub location: BinlogLocation,
-    /// Set if the position is inexact because the source could not be locked. The read view is then between
-    /// `location` and this position.
-    pub upper_bound: Option<BinlogLocation>,
     /// The locking method, as the progress report shows it.
-    pub method: &'static str,
+    pub method: String,
     /// The table definitions from before the snapshot was opened.
     pub fingerprints: TableFingerprints,
 }
@@ -52,24 +53,30 @@ impl Snapshot {
         readers: u32,
         wanted: impl Fn(&TableName) -> Result<bool, Failure> + Send,
         lock: &ReadLock,
-    ) -> Result<Self, Failure> {
-        let mut fingerprints = TableFingerprints::read(context, readers, wanted).await?;
+    ) -> Result<(Self, SnapshotGuard), Failure> {
+        let fingerprints = TableFingerprints::read(context, readers, wanted).await?;
         let source = &context.source;
-        let mut conn = connect_for_scan(source).await?;
-        let mut extra_conns = try_join_all((1..readers).map(|_| connect_for_scan(source))).await?;
-        let (threads, tables) = (1 + extra_conns.len(), fingerprints.names().count());
-        extra_conns.extend(connections::open_optional(source, &mut conn, threads, tables).await?);
-        let opened = match context.identity.flavor {
+        let (mut conns, guard) = tokio::try_join!(
+            try_join_all((0..readers.max(1)).map(|_| connect_for_scan(source))),
+            GuardConnections::open(context)
+        )?;
+        let threads = conns.len();
+        let optional =
+            connections::open_optional(source, &mut conns[0], threads, fingerprints.names().count()).await?;
+        conns.extend(optional);
+        let mut snapshot = Self { conns, threads, fingerprints, ..Self::default() };
+        match context.identity.flavor {
             Flavor::MariaDb => {
                 lock.acquire(source).await?;
                 match needs_no_position(context) {
-                    true => mariadb::open_without_binlog(conn).await?,
-                    false => mariadb::open(conn, extra_conns, threads).await?,
+                    true => mariadb::open_without_binlog(&mut snapshot).await?,
+                    false => mariadb::open(&mut snapshot).await?,
                 }
             }
-            Flavor::MySql => locked::open(context, conn, extra_conns, &mut fingerprints, lock).await?,
-        };
-        Ok(Self { fingerprints, threads, ..opened })
+            Flavor::MySql => locked::open(context, &mut snapshot, lock).await?,
+        }
+        let guard = guard.guard(snapshot.conns.iter().map(Conn::id).collect(), snapshot.fingerprints.names());
+        Ok((snapshot, guard))
     }
 
     /// Describes the locking method and the binlog position for the progress report.
@@ -77,33 +84,17 @@ impl Snapshot {
         format!("{}: {}, gtid-set: {}", self.method, self.location.position.text(), self.location.gtids)
     }
 
-    /// Returns all connections, starting with `conn`.
-    pub fn conns(&mut self) -> impl Iterator<Item = &mut Conn> + Send {
-        iter::once(&mut self.conn).chain(&mut self.extra_conns)
-    }
-
     /// Takes the metadata locks of `tables` on every connection. A connection that opened a table later would
     /// queue behind an `ALTER TABLE` that is itself waiting for another connection of the snapshot.
     pub async fn lock_definitions(&mut self, tables: &[TableName]) -> Result<(), Failure> {
         let threads = self.threads;
-        let locking = self.conns().map(async |conn| {
+        let locking = self.conns.iter_mut().map(async |conn| {
             for table in tables {
                 lock_definition(conn, table, 0).await?;
             }
             Ok::<_, Failure>(())
         });
         connections::join_readers(locking, threads).await.map(drop)
-    }
-
-    /// Returns the connections in the order of [`Self::conns`].
-    pub fn into_conns(self) -> Vec<Conn> {
-        iter::once(self.conn).chain(self.extra_conns).collect()
-    }
-
-    /// Closes the connections of a snapshot, which releases its read view and metadata locks.
-    pub async fn close(conns: Vec<Conn>) -> Result<(), Failure> {
-        let message = "cannot close the snapshot's connections to the source";
-        QUERY_TIMEOUT.query(message, try_join_all(conns.into_iter().map(Conn::disconnect))).await.map(drop)
     }
 }
 
@@ -136,6 +127,21 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
     // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(end)
+}
+
+/// Adds GTIDs to a position whose transactions are all visible. On MySQL, they may include later transactions.
+pub async fn with_executed_gtids(
+    conn: &mut Conn,
+    flavor: Flavor,
+    position: BinlogPosition,
+) -> Result<BinlogLocation, Failure> {
+    let reading = async {
+        match flavor {
+            Flavor::MariaDb => mariadb::with_gtids(conn, position).await,
+            Flavor::MySql => Ok(BinlogLocation { position, ..mysql_position(conn).await? }),
+        }
+    };
+    QUERY_TIMEOUT.run("cannot read the executed GTIDs from the source", reading).await
 }
 
 /// Starts a transaction with a consistent snapshot.

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How long to wait for the lock. Other sessions queue behind the request during this time.
-const LOCK_WAIT_SECONDS: u32 = 5;
+const LOCK_WAIT_SECONDS: u32 = 1;
 /// The source releases the lock if the worker sends nothing for this long.
 const IDLE_TIMEOUT_SECONDS: u32 = 60;
 const PING_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,6 +5,7 @@ use dm_schema::{
     lex::{TokenKind, tokenize},
 };
 use dm_target::DdlStep;
+use dm_worker_core::checkpoint::reload_advice::reload_table_steps;
 
 use crate::ddl::{
     facts::{Facts, RuleError},
@@ -54,9 +55,9 @@ pub fn check_new_column_values(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(
         );
         return Err(ddl_rejection(&message)
             .workaround(format!(
-                "Exclude the table from this task with `block-allow-list`, drop {target} on the target, \
-                 and load it again with a separate task. If the values may differ, use binlog replace \
-                 to replace the statement with itself."
+                "To copy the table again with the source's values, {}. If the values may differ, use \
+                 binlog replace to replace the statement with itself.",
+                reload_table_steps(&target)
             ))
             .into());
     }

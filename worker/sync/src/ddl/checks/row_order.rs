@@ -8,7 +8,7 @@ use dm_schema::{
     quote_identifier,
 };
 use dm_target::DdlStep;
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::{checkpoint::reload_advice::reload_table_steps, transaction::assembler::Statement};
 use dm_worker_db::failure::Failure;
 
 use super::partitions::sorts_alike;
@@ -37,9 +37,9 @@ pub fn check_row_order(facts: &Facts<'_>, steps: &[DdlStep], statement: &Stateme
             continue;
         };
         let advice = format!(
-            "Exclude the table from this task with `block-allow-list`, drop {table} on the target, and \
-             load it again with a separate task. If the rows may differ, use binlog replace to replace \
-             the statement with itself."
+            "To copy the table again with the source's values, {}. If the rows may differ, use binlog \
+             replace to replace the statement with itself.",
+            reload_table_steps(&table)
         );
         return Err(Failure::new(Code::DdlContext, reason).workaround(advice).into());
     }

@@ -7,7 +7,10 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredTable},
+    checkpoint::{
+        reload_advice::reload_command,
+        stored::{PendingDdl, StoredTable},
+    },
     tables::schema_tracker::SchemaTracker,
     transaction::assembler::{Statement, Transaction, abbreviate_sql},
     translation::translate,
@@ -258,11 +261,12 @@ fn is_blocked(part: &DdlStatement, catalog: &SchemaTracker) -> Result<bool, Fail
                 abbreviate_sql(part.canonical())
             ),
         )
-        .workaround(
+        .workaround(format!(
             "If the table leaves the task, rename or drop it on the target as needed, then skip the \
-             statement with `binlog skip`. If it enters the task, the target lacks its rows: exclude the \
-             new name with `block-allow-list`, and migrate the table in a separate task.",
-        ));
+             statement with `binlog skip`. If it enters the task, the target lacks its rows: run {}, \
+             then `binlog skip`.",
+            reload_command(part.new_name.as_ref().map_or(subject, |new| &new.name))
+        )));
     }
     Ok(out)
 }

@@ -1,7 +1,6 @@
-//! The last phase of a load: hands the copied tables over to the sync unit.
+//! Stores the checkpoint from which the binlog stream follows the tables of a load.
 use dm_binlog::BinlogLocation;
-use dm_proto::error::Code;
-use dm_target::{AddedTables, Attachment, CheckpointRow, StartPoint};
+use dm_target::{AddedTables, Attachment, CheckpointRow, ResumeState, StartPoint};
 use dm_worker_core::{
     added::RuleChange,
     checkpoint::{
@@ -19,70 +18,66 @@ use dm_worker_core::{
     verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;
-use tracing::info;
 
-use super::{
-    errors::target_error,
-    manifest::{LoadManifest, SnapshotPoint},
-    start_location::report_start_location,
+use crate::{
+    errors::{invalid_manifest_error, target_error},
+    manifest::LoadManifest,
 };
 
-/// Marks the load as finished, and stores which snapshots each table was read from.
-///
-/// Replication starts at the first snapshot or, after a load of added tables, resumes from `checkpoint`.
-/// `copy_end` is the binlog position up to which unlocked non-transactional tables may contain changes.
-pub async fn finish_load(
+/// Returns the first checkpoint of a stream that starts at the manifest's first position.
+pub async fn first_checkpoint(
     context: &SubtaskContext,
     attachment: &Attachment,
-    added: Option<&BaseStream>,
-    mut manifest: LoadManifest,
-    copy_end: Option<BinlogLocation>,
-    checkpoint: Option<&CheckpointRow>,
-) -> Result<(), Failure> {
+    manifest: &LoadManifest,
+) -> Result<StartPoint, Failure> {
     let (Some(first), Some(last)) = (manifest.snapshots.first(), manifest.snapshots.last()) else {
-        return Err(Failure::new(
-            Code::CheckpointBroken,
-            "the load manifest in the target's meta schema contains no snapshot position",
-        ));
+        return Err(invalid_manifest_error("it contains no snapshot position"));
     };
-    // The source's binlog may have been reset while the tables were read.
+    // The source's binlog may have been reset since.
     check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
-    // With GTIDs, the first snapshot's binlog file may belong to another server.
-    let with_file = if context.gtid_mode() { last } else { first };
+    // With GTIDs, the first position may belong to another server.
+    let with_file = if first.point.server == context.identity.unique_id() { first } else { last };
     let begin =
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
-    let first = first.point.clone();
-    if let Some(until) = copy_end {
-        manifest.record_copy_end(SnapshotPoint::new(context, &until));
-        report_start_location(context, &manifest);
+    let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
+    let mut start = build_start_point(context, attachment, &begin, models).await?;
+    let overlap = manifest.applied_before_text();
+    if !overlap.is_empty() {
+        start.windows = overlap;
     }
-    if let Some((added, checkpoint)) = added.zip(checkpoint) {
-        add_tables_to_checkpoint(context, attachment, &manifest, added, checkpoint).await?;
+    if first.point.server == start.source_identity {
+        set_first_resume_location(context, &mut start, &first.point.at)?;
+    }
+    Ok(start)
+}
+
+/// Starts the stream, or adds the manifest's tables to the existing stream, and updates `resume` accordingly.
+pub async fn start_stream(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    manifest: &LoadManifest,
+    resume: &mut ResumeState,
+) -> Result<(), Failure> {
+    if let Some((added, checkpoint)) = manifest.added.as_ref().zip(resume.checkpoint.as_ref()) {
+        let tables = added_tables(context, attachment, manifest, added, checkpoint).await?;
+        attachment.add_tables(tables.clone()).await.map_err(|e| target_error(context, &e))?;
+        resume.record_added_tables(tables);
     } else {
-        let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
-        let mut start: StartPoint = build_start_point(context, attachment, &begin, models).await?;
-        let overlap = manifest.applied_before_text();
-        if !overlap.is_empty() {
-            start.windows = overlap;
-        }
-        if first.server == start.source_identity {
-            set_first_resume_location(context, &mut start, &first.at)?;
-        }
-        attachment.finish_load(start).await.map_err(|e| target_error(context, &e))?;
+        let start = first_checkpoint(context, attachment, manifest).await?;
+        let generation = attachment.begin(start.clone()).await.map_err(|e| target_error(context, &e))?;
+        resume.record_start(start, generation);
     }
-    info!(snapshots = manifest.snapshots.len(), "load finished");
     Ok(())
 }
 
-/// Atomically adds to the checkpoint the new rules, the definitions of the added tables, and the ranges of
-/// their changes that replication must skip.
-async fn add_tables_to_checkpoint(
+/// Returns the new rules, the definitions of the added tables, and the position up to which the stream must skip their DDL.
+async fn added_tables(
     context: &SubtaskContext,
     attachment: &Attachment,
     manifest: &LoadManifest,
     added: &BaseStream,
     checkpoint: &CheckpointRow,
-) -> Result<(), Failure> {
+) -> Result<AddedTables, Failure> {
     let subtask = &context.subtask;
     let addition =
         RuleChange::parse(&added.rules, &rules_text(subtask))?.with_lookalikes(&context.status.lookalikes);
@@ -102,12 +97,11 @@ async fn add_tables_to_checkpoint(
     let loaded =
         manifest.tables.iter().map(|table| TableEvent::RowsReceived { from: None, to: table.target() });
     verification::begin_events(context, &loaded.collect::<Vec<_>>()).await?;
-    let tables = AddedTables {
+    Ok(AddedTables {
         schemas: compress_if_large(stored.encode(), attachment.max_packet()),
         windows: format!("{}\n{}", checkpoint.windows, manifest.applied_before_text())
             .trim_start()
             .to_owned(),
         rules: StoredRules::from_config(subtask).encode(),
-    };
-    attachment.finish_added_load(tables).await.map_err(|e| target_error(context, &e))
+    })
 }

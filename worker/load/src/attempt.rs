@@ -1,0 +1,119 @@
+//! The state that all phases of one attempt share.
+use dm_binlog::BinlogLocation;
+use dm_proto::config::OnDuplicate;
+use dm_target::{Attachment, ResumeState};
+use dm_worker_core::{
+    checkpoint::rule_history::BaseStream,
+    context::SubtaskContext,
+    rules::Rules,
+    scan::{KeyComparer, ReadLock, Snapshot, Throttle},
+};
+use dm_worker_db::{connection::SharedConnection, failure::Failure};
+use dm_worker_objects::{copy_objects, refresh_statistics};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use crate::{
+    copy::Copier,
+    deferred_indexes::IndexBuilder,
+    duplicates::{keeps_target_rows, report_keeping_tables},
+    ledger::{Ledger, table::TableState},
+};
+
+pub struct Load<'a> {
+    pub context: &'a SubtaskContext,
+    pub attachment: &'a Attachment,
+    pub rules: &'a Rules,
+    pub ledger: &'a Ledger<'a>,
+    pub throttle: Throttle,
+    pub indexes: IndexBuilder<'a>,
+    pub comparer: KeyComparer,
+    /// Whether loaded rows may replace target rows that have the same key. The operator has either configured this,
+    /// or deleted the checkpoint of the previous run that wrote those rows.
+    pub replaces: bool,
+    /// Set if the task's rules add tables to an existing stream.
+    pub added: Option<BaseStream>,
+    /// The target's `max_allowed_packet`.
+    pub max_packet: usize,
+    is_resumed: bool,
+}
+
+impl<'a> Load<'a> {
+    pub fn new(
+        ledger: &'a Ledger<'a>,
+        rules: &'a Rules,
+        resume: &ResumeState,
+        added: Option<BaseStream>,
+    ) -> Self {
+        let Ledger { context, attachment, .. } = *ledger;
+        let replace_configured = context.subtask.loader.on_duplicate == OnDuplicate::Replace;
+        Self {
+            context,
+            attachment,
+            rules,
+            ledger,
+            throttle: Throttle::new(context).blocked_until_probed(),
+            indexes: IndexBuilder { context, attachment, rules, ledger, turn: tokio::sync::Mutex::default() },
+            comparer: KeyComparer(SharedConnection::new(context.source.from.clone())),
+            replaces: replace_configured || (resume.meta_was_removed && !keeps_target_rows(context)),
+            added,
+            max_packet: resume.max_allowed_packet,
+            is_resumed: resume.load.as_ref().is_some_and(|load| !load.finished),
+        }
+    }
+
+    /// Returns a copier for tables that exist on the target.
+    pub fn copier<'c>(&'c self, lock: &'c ReadLock, ending: &'c CancellationToken) -> Copier<'c> {
+        let Self { context, attachment, rules, ledger, max_packet, is_resumed, .. } = *self;
+        let created_tables = watch::channel(usize::MAX).1;
+        Copier {
+            context,
+            attachment,
+            ledger,
+            comparer: &self.comparer,
+            max_packet,
+            throttle: &self.throttle,
+            rules,
+            is_resumed,
+            lock,
+            ending,
+            created_tables,
+        }
+    }
+
+    pub fn announce_snapshot(&self, snapshot: &Snapshot) {
+        let BinlogLocation { position, gtids } = &snapshot.location;
+        let readers = snapshot.conns.len();
+        info!(file = %position.file, pos = position.pos, gtid = %gtids, method = snapshot.method, readers, "snapshot opened");
+        self.ledger.progress.set_snapshot(snapshot.describe());
+    }
+
+    /// Keeps the throttle and its status current until a probe fails.
+    pub async fn watch_servers(&self) -> Failure {
+        self.throttle.pause_while_overloaded(|reason| self.ledger.progress.set_throttled(reason)).await
+    }
+
+    /// Records the incomplete tables whose existing rows take precedence over the copied rows.
+    pub async fn report_keeping_tables(&self) -> Result<(), Failure> {
+        let keeps = |table: &TableState| keeps_target_rows(self.context) && !table.entry.may_empty;
+        let targets = self
+            .ledger
+            .lock()
+            .incomplete()
+            .filter(|(_, table)| keeps(table))
+            .map(|(_, table)| table.entry.target())
+            .collect();
+        report_keeping_tables(self.context, targets).await
+    }
+
+    /// Runs the steps that follow the last row. No later attempt would repeat them for a finished load.
+    pub async fn complete_target(&self) -> Result<(), Failure> {
+        let tables = self.ledger.lock().tables.keys().cloned().collect();
+        refresh_statistics(self.context, &Rules::for_attempt(self.context)?.loading_only(tables)).await;
+        if !self.context.subtask.task_mode.syncs() {
+            copy_objects(self.context).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,109 @@
+//! Chooses how the rows of a table are selected and written.
+use dm_binlog::Flavor;
+use dm_proto::{config::OnDuplicate, error::Code};
+use dm_schema::{LoadWriter, quote_identifier};
+use dm_worker_core::{
+    context::SubtaskContext,
+    rules::Rules,
+    scan::{KeyBound, RowQuery, SplitKey, text_values},
+    tables::check_replicable,
+    target_server::TargetCatalog,
+};
+use dm_worker_db::failure::Failure;
+use mysql_async::Row;
+
+use super::batches::RowWriters;
+use crate::{
+    errors::table_write_error,
+    plan::{Chunk, LoadTable},
+};
+
+pub struct RowFormat {
+    pub writers: RowWriters,
+    /// The SQL conditions that select the rows to copy.
+    conditions: Vec<String>,
+    /// The key's columns that are selected before all others, because the target generates them.
+    pub extra_key_columns: Vec<String>,
+    /// The positions of the key's columns in a selected row.
+    key_positions: Vec<usize>,
+}
+
+impl RowFormat {
+    /// Checks that a table is compatible with its target table, and chooses how to write its rows.
+    pub async fn new(
+        context: &SubtaskContext,
+        rules: &Rules,
+        table: &LoadTable,
+        has_concurrent_writers: bool,
+        definitions: &mut TargetCatalog,
+    ) -> Result<Self, Failure> {
+        let target = definitions.read_existing_model(&table.target).await?;
+        check_replicable(table.model(), &target)?;
+        let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
+            .map_err(|e| table_write_error(table, &e))?;
+        if writer.has_auto_datetimes() {
+            let wanted = context.subtask.timezone.as_deref();
+            writer = writer.with_time_zone(&definitions.resolve_time_zone(wanted).await?);
+        }
+        if table.keeps_rows {
+            writer = writer.keeping_existing_rows();
+        }
+        // Concurrent LOAD DATA statements would be serialised by the table's AUTO-INC lock.
+        let contends = context.profile.load_data_locks
+            && has_concurrent_writers
+            && target.columns.iter().any(|column| column.auto_increment);
+        // LOAD DATA costs the target less than INSERT.
+        let use_load_data =
+            context.profile.load_data == Some(true) && !context.retry_hints.loads_with_inserts();
+        let key_columns: Vec<String> =
+            table.order.iter().flat_map(SplitKey::column_names).map(str::to_owned).collect();
+        let (key_positions, extra_key_columns) =
+            match key_columns.iter().map(|name| writer.position_of(name)).collect() {
+                Some(positions) => (positions, Vec::new()),
+                None => ((0..key_columns.len()).collect(), key_columns),
+            };
+        let writers = RowWriters {
+            replacing: writer.replacing(),
+            replaces: table.replaces
+                || context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.defers_indexes,
+            load_data: if use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
+                writer.load_data_writer()
+            } else {
+                None
+            },
+            inserting: writer,
+        };
+        Ok(Self {
+            writers,
+            conditions: rules.load_conditions(table.model())?,
+            extra_key_columns,
+            key_positions,
+        })
+    }
+
+    /// Returns the query for the rows of a chunk.
+    pub fn query<'a>(&'a self, flavor: Flavor, table: &'a LoadTable, chunk: &'a Chunk) -> RowQuery<'a> {
+        let writer = &self.writers.inserting;
+        let keys: String = self.extra_key_columns.iter().map(|name| quote_identifier(name) + ",").collect();
+        RowQuery {
+            flavor,
+            table: &table.source,
+            select_list: format!("{keys}{}{}", writer.select_list(), writer.extra_select_items()),
+            range: &chunk.condition,
+            filters: &self.conditions,
+            order: table.order.as_ref(),
+            limit: None,
+            timeout_code: Code::LoadFailed,
+        }
+    }
+
+    /// Returns the key of a selected row, or `None` if the table is not read in key order.
+    pub fn key_of(&self, table: &LoadTable, row: &Row) -> Result<Option<KeyBound>, Failure> {
+        let Some(key) = &table.order else { return Ok(None) };
+        let values = text_values(row, &table.source)?;
+        let values: Vec<&[u8]> = self.key_positions.iter().filter_map(|position| values[*position]).collect();
+        key.bound(&values)
+            .map(Some)
+            .ok_or_else(|| Failure::internal(format!("a row of {} has an incomplete key", table.source)))
+    }
+}

@@ -1,0 +1,223 @@
+//! The progress of a load, in memory and in the target's meta schema.
+//!
+//! The memory may be ahead of the target by the requests in flight. That is safe, because a failed request ends the
+//! attempt, and the next attempt reads the target.
+pub mod ranges;
+pub mod table;
+
+use std::{collections::BTreeMap, ops::Range};
+
+use dm_schema::TableName;
+use dm_target::{Attachment, ChunkMark, ChunkState};
+use dm_worker_core::{
+    context::SubtaskContext,
+    scan::{KeyBound, Progress},
+    verification::{self, TableEvent},
+};
+use dm_worker_db::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use self::{ranges::Ranges, table::TableState};
+use crate::{
+    errors::{ddl_error, missing_chunks_error, shared_table_error, target_error},
+    manifest::{LoadManifest, ManifestTable},
+};
+
+/// The tables of a load. Replication treats a table that is not listed as complete.
+#[derive(Default)]
+pub struct LedgerState {
+    /// The manifest. Its list has only the tables that an earlier release has recorded as dropped.
+    pub header: LoadManifest,
+    pub tables: BTreeMap<TableName, TableState>,
+    /// The number of batches that this attempt has submitted.
+    pub batches: u64,
+    /// The records that the next [`Ledger::store`] inserts and deletes.
+    added: Vec<ChunkState>,
+    removed: Vec<Range<u64>>,
+}
+
+impl LedgerState {
+    pub fn manifest(&self) -> LoadManifest {
+        let mut manifest = self.header.clone();
+        manifest.tables.extend(self.tables.values().map(|table| table.entry.clone()));
+        manifest
+    }
+
+    pub fn incomplete(&self) -> impl Iterator<Item = (&TableName, &TableState)> {
+        self.tables.iter().filter(|(_, table)| !table.ranges.is_complete())
+    }
+
+    pub fn table_mut(&mut self, name: &TableName) -> Result<&mut TableState, Failure> {
+        self.tables
+            .get_mut(name)
+            .ok_or_else(|| Failure::internal(format!("table {name} is not part of the load")))
+    }
+}
+
+/// A submitted batch of one table.
+pub struct CopiedBatch {
+    pub table: TableName,
+    pub mark: ChunkMark,
+    pub last_key: Option<KeyBound>,
+    /// The size of the values as the source sent them.
+    pub bytes: u64,
+}
+
+pub struct Ledger<'a> {
+    pub context: &'a SubtaskContext,
+    pub attachment: &'a Attachment,
+    pub progress: &'a Progress,
+    /// Notified when a table with deferred indexes is complete.
+    pub table_completed: Notify,
+    state: Mutex<LedgerState>,
+}
+
+impl<'a> Ledger<'a> {
+    pub fn new(context: &'a SubtaskContext, attachment: &'a Attachment, progress: &'a Progress) -> Self {
+        Self { context, attachment, progress, table_completed: Notify::new(), state: Mutex::default() }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, LedgerState> {
+        self.state.lock()
+    }
+
+    /// Continues the stored load.
+    pub fn restore(&self, mut manifest: LoadManifest, chunks: &[ChunkState]) -> Result<(), Failure> {
+        let mut state = self.lock();
+        for entry in manifest.tables.extract_if(.., |entry| !entry.dropped) {
+            let ranges = Ranges::from_records(entry.chunk_ids().start, entry.own_chunks(chunks));
+            let ranges = ranges.ok_or_else(|| missing_chunks_error(&entry.source()))?;
+            state.tables.insert(entry.source(), TableState::new(entry, ranges, self.progress));
+        }
+        // A crash can leave the chunks of a manifest that was never stored.
+        let highest = highest_copy_id(chunks);
+        if highest > manifest.last_copy_id {
+            state.removed.push((manifest.last_copy_id + 1) << u32::BITS..(highest + 1) << u32::BITS);
+            manifest.last_copy_id = highest;
+        }
+        state.header = manifest;
+        Ok(())
+    }
+
+    /// Starts an empty load, which replaces the stored `chunks` and the `previous` manifest.
+    pub fn replace(&self, previous: Option<LoadManifest>, chunks: &[ChunkState]) {
+        let shared_targets = previous.unwrap_or_default().all_shared_targets();
+        let last_copy_id = highest_copy_id(chunks);
+        let mut state = self.lock();
+        state.header =
+            LoadManifest { has_ranges: true, last_copy_id, shared_targets, ..LoadManifest::default() };
+        state.removed.push(0..(last_copy_id + 1) << u32::BITS);
+    }
+
+    /// Adds a table of which nothing is copied, in place of any table with the same name.
+    pub fn insert(&self, entry: ManifestTable) {
+        let name = entry.source();
+        self.insert_with(entry, |ranges| vec![ranges.record(&name, &ranges.chunks[0])]);
+    }
+
+    /// Adds a table. `initialise` sets its progress, and returns its chunk records.
+    pub fn insert_with(
+        &self,
+        mut entry: ManifestTable,
+        initialise: impl FnOnce(&mut Ranges) -> Vec<ChunkState>,
+    ) {
+        self.remove(&entry.source());
+        let mut state = self.lock();
+        state.header.last_copy_id += 1;
+        entry.copy_id = state.header.last_copy_id;
+        let mut ranges = Ranges::new(entry.chunk_ids().start);
+        state.added.extend(initialise(&mut ranges));
+        state.tables.insert(entry.source(), TableState::new(entry, ranges, self.progress));
+    }
+
+    pub fn remove(&self, name: &TableName) {
+        let mut state = self.lock();
+        if let Some(table) = state.tables.remove(name) {
+            self.progress.remove_table(table.progress_index);
+            state.removed.push(table.entry.chunk_ids());
+        }
+    }
+
+    /// Forgets the progress of a table. Its rows stay on the target until [`Self::empty_tables`] runs. Fails if they
+    /// can neither be deleted nor be written again.
+    pub fn reset(&self, name: &TableName, reason: &str) -> Result<(), Failure> {
+        let (mut entry, is_started) =
+            self.lock().table_mut(name).map(|table| (table.entry.clone(), table.ranges.is_started))?;
+        if is_started {
+            if !entry.may_overwrite() {
+                return Err(shared_table_error(self.context, &entry, reason));
+            }
+            warn!(table = %name, reason, "copying a table again from scratch");
+            entry.must_empty = entry.may_empty;
+        }
+        self.insert(ManifestTable { changes_during_read: false, ..entry });
+        Ok(())
+    }
+
+    /// Atomically stores the manifest, with the tables that were inserted and removed since the last call.
+    pub async fn store(&self) -> Result<(), Failure> {
+        let (manifest, added, removed) = {
+            let mut state = self.lock();
+            (state.manifest(), std::mem::take(&mut state.added), std::mem::take(&mut state.removed))
+        };
+        let manifest = manifest.encode(self.attachment.max_packet())?;
+        self.attachment
+            .change_load(&added, &removed, Some(&manifest))
+            .await
+            .map_err(|e| target_error(self.context, &e))
+    }
+
+    /// Stores the pending changes, and truncates the tables that were reset. After a crash in between, the next attempt
+    /// repeats the step.
+    pub async fn empty_tables(&self) -> Result<(), Failure> {
+        if !self.lock().removed.is_empty() {
+            self.store().await?;
+        }
+        let targets: Vec<TableName> = self
+            .lock()
+            .tables
+            .values()
+            .filter(|table| table.entry.must_empty)
+            .map(|table| table.entry.target())
+            .collect();
+        if targets.is_empty() {
+            return Ok(());
+        }
+        // The earlier risks of a table end with its rows, and no diff has compared the new rows.
+        let events = targets.iter().flat_map(|to| {
+            [TableEvent::Truncated(to.clone()), TableEvent::RowsReceived { from: None, to: to.clone() }]
+        });
+        let events = verification::begin_events(self.context, &Vec::from_iter(events)).await?;
+        for target in &targets {
+            let truncated = self.attachment.truncate_table(&target.schema, &target.table).await;
+            truncated.map_err(|e| {
+                ddl_error(self.context, &e, format!("cannot empty table {target} on the target"))
+            })?;
+        }
+        verification::finish_events(&self.context.status, events);
+        self.lock().tables.values_mut().for_each(|table| table.entry.must_empty = false);
+        self.store().await
+    }
+
+    /// Records a submitted batch, and returns whether it completes its table.
+    pub fn advance(&self, batch: CopiedBatch) -> Result<bool, Failure> {
+        let mut state = self.lock();
+        state.batches += 1;
+        let table = state.table_mut(&batch.table)?;
+        self.progress.add_read_rows(table.progress_index, batch.mark.rows, batch.bytes);
+        table.ranges.advance(&batch.mark, batch.last_key);
+        if table.ranges.is_complete() {
+            self.progress.mark_fully_read(table.progress_index);
+            if table.lacks_indexes {
+                self.table_completed.notify_one();
+            }
+        }
+        Ok(table.ranges.is_complete())
+    }
+}
+
+fn highest_copy_id(chunks: &[ChunkState]) -> u64 {
+    chunks.last().map_or(0, |state| state.chunk.id >> u32::BITS)
+}

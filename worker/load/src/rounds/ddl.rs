@@ -1,0 +1,173 @@
+//! Keeps the ledger valid across the DDL that the stream applies to partly copied tables.
+use dm_schema::{
+    SqlMode, TableName,
+    ddl::{DdlKind, DdlStatement},
+    lex::tokenize,
+};
+use dm_target::TxnId;
+use dm_worker_core::{
+    checkpoint::unapplied_ddl::NamedObjects,
+    rules::{OnlineDdlRole, Rules},
+    tables::schema_tracker::SchemaTracker,
+    transaction::assembler::Statement,
+};
+use dm_worker_db::failure::Failure;
+
+use super::Rounds;
+use crate::{
+    attempt::Load,
+    manifest::{PendingMoves, StoredName},
+};
+
+impl Rounds<'_> {
+    /// Returns whether a statement may change a table of the load, or the foreign keys that order the load.
+    pub(super) fn concerns(&self, statement: &Statement) -> bool {
+        let named = NamedObjects::of(&statement.statements);
+        let names_table = |name: &TableName| {
+            let state = self.load.ledger.lock();
+            state.tables.contains_key(name)
+                || (name.is_schema() && state.tables.keys().any(|table| table.schema == name.schema))
+        };
+        named.iter().any(names_table) || self.may_change_foreign_keys(statement)
+    }
+
+    fn may_change_foreign_keys(&self, statement: &Statement) -> bool {
+        // The rename that ends an online schema change executes its recorded statements.
+        let may_add_key =
+            statement.statements.iter().any(|part| part.new_name.is_some() || part.tables.len() > 1)
+                || statement.sql.to_ascii_uppercase().contains("REFERENCES");
+        let order = self.order.lock();
+        let named = NamedObjects::of(&statement.statements);
+        let mut targets = named.iter().filter_map(|name| self.load.rules.target_of(name).ok()?);
+        targets
+            .any(|target| may_add_key || target.is_schema() || !order.related.neighbours(&target).is_empty())
+    }
+
+    /// Makes the statement's tables ready for it, and stores how it will change their names.
+    pub(super) async fn prepare_ddl(
+        &self,
+        txn: &TxnId,
+        statement: &Statement,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        let Load { ledger, rules, .. } = *self.load;
+        let keeps_indexes = |part: &&DdlStatement| {
+            matches!(part.kind, DdlKind::TruncateTable | DdlKind::CreateDatabase | DdlKind::AlterDatabase)
+        };
+        let named = NamedObjects::of(&Vec::from_iter(
+            statement.statements.iter().filter(|part| !keeps_indexes(part)).cloned(),
+        ));
+        // The statement may refer to a deferred index, or change the columns by which the manifest defines it.
+        self.load.indexes.build(|table| named.contains(&table.entry.source())).await?;
+        for part in statement.statements.iter().filter(|part| needs_all_rows(part)) {
+            let tables = &part.tables;
+            if ledger.lock().incomplete().any(|(name, _)| tables.contains(name)) {
+                for name in tables {
+                    self.reset_table(name, "a DDL statement needs all of its rows", definitions)?;
+                }
+            }
+        }
+        self.settle(definitions).await?;
+        let has_changed = {
+            let mut state = ledger.lock();
+            let mut has_changed = false;
+            for (_, table) in state
+                .tables
+                .iter_mut()
+                .filter(|(name, table)| table.entry.defers_indexes && named.contains(name))
+            {
+                table.entry.defers_indexes = false;
+                table.lacks_indexes = false;
+                ledger.progress.mark_indexes_built(table.progress_index);
+                has_changed = true;
+            }
+            let names = moved_tables(state.tables.keys(), &statement.statements, rules);
+            state.header.pending =
+                (!names.is_empty()).then(|| PendingMoves { transaction: txn.to_string(), names });
+            has_changed || state.header.pending.is_some()
+        };
+        if has_changed { ledger.store().await } else { Ok(()) }
+    }
+
+    pub(super) async fn complete_ddl(
+        &self,
+        statement: &Statement,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        self.resolve_moves().await?;
+        for name in NamedObjects::of(&statement.statements).iter() {
+            if self.load.ledger.lock().tables.contains_key(name) {
+                self.describe(name, definitions)?;
+            }
+        }
+        if self.may_change_foreign_keys(statement) {
+            self.read_foreign_keys().await?;
+        }
+        self.settle(definitions).await
+    }
+
+    /// Applies the pending moves if their statement is executed. Otherwise the stream reaches the statement again.
+    pub(super) async fn resolve_moves(&self) -> Result<(), Failure> {
+        let Load { attachment, ledger, rules, .. } = *self.load;
+        let pending = ledger
+            .lock()
+            .header
+            .pending
+            .take_if(|pending| attachment.executed().contains_text(&pending.transaction));
+        let Some(pending) = pending else { return Ok(()) };
+        let mut renamed = Vec::new();
+        for (old, new) in pending.names {
+            let old = TableName::new(old.0, old.1);
+            let new = new.map(|(schema, table)| TableName::new(schema, table));
+            let target = new.as_ref().map(|new| rules.target_of(new)).transpose()?.flatten();
+            match new.zip(target) {
+                Some(names) => renamed.extend(ledger.lock().tables.remove(&old).map(|table| (table, names))),
+                None => ledger.remove(&old),
+            }
+        }
+        for (mut table, (source, target)) in renamed {
+            table.entry.set_names(&source, &target);
+            ledger.progress.rename_table(table.progress_index, &source);
+            ledger.remove(&source);
+            ledger.lock().tables.insert(source, table);
+        }
+        ledger.store().await
+    }
+}
+
+/// Returns whether a statement's result for one row depends on rows that may not be copied yet.
+fn needs_all_rows(part: &DdlStatement) -> bool {
+    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
+    let has = |first: &str, second: &str| {
+        tokens.windows(2).any(|pair| pair[0].is_word(first) && pair[1].is_word(second))
+    };
+    let moves_partition =
+        has("EXCHANGE", "PARTITION") || has("CONVERT", "PARTITION") || has("TO", "PARTITION");
+    part.kind == DdlKind::AlterTable && (has("IGNORE", "TABLE") || moves_partition)
+}
+
+/// Returns the `tables` that a statement renames or drops, each with its name afterwards.
+fn moved_tables<'t>(
+    tables: impl Iterator<Item = &'t TableName>,
+    parts: &[DdlStatement],
+    rules: &Rules,
+) -> Vec<(StoredName, Option<StoredName>)> {
+    let stored = |name: &TableName| (name.schema.clone(), name.table.clone());
+    let mut moved = Vec::new();
+    for table in tables {
+        let after = parts.iter().try_fold(table, |name, part| match (part.subject(), &part.new_name) {
+            (Some(database), _) if part.kind == DdlKind::DropDatabase && database.schema == name.schema => {
+                None
+            }
+            (subject, _) if subject != Some(name) => Some(name),
+            _ if part.kind == DdlKind::DropTable => None,
+            // An online schema change replaces the source's table, but only alters the target's.
+            (_, Some(new)) if rules.online_ddl_role(&new.name) == OnlineDdlRole::Ordinary => Some(&new.name),
+            _ => Some(name),
+        });
+        if after != Some(table) {
+            moved.push((stored(table), after.map(stored)));
+        }
+    }
+    moved
+}

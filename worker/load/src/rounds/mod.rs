@@ -1,0 +1,249 @@
+//! Alternates between copying key ranges and following the binlog (docs/decisions/011-load-in-rounds.md).
+//!
+//! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile, `row_filter` and `ddl` keep the stream
+//! within the copied ranges. `settle` resets the tables for which that is impossible.
+mod ddl;
+mod open;
+pub mod order;
+mod round;
+pub mod row_filter;
+mod settle;
+
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+
+use dm_binlog::{BinlogPosition, RowsEvent, TableMap};
+use dm_schema::TableName;
+use dm_target::TxnId;
+use dm_worker_core::{
+    online_load::{EventRouting, LoadHalt, LoadStream, OnlineLoad, Until, WindowRow},
+    scan::{connect_to_same_server, read_binlog_end},
+    tables::{schema_tracker::SchemaTracker, table::ReplicatedTable},
+    transaction::assembler::{Statement, Transaction},
+};
+use dm_worker_db::failure::Failure;
+use mysql_async::Conn;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use self::{order::ForeignKeyOrder, round::Setbacks, row_filter::OpenWindow};
+use crate::{
+    attempt::Load, errors::target_error, ledger::table::TableState, manifest::SnapshotPoint,
+    start_location::report_start_location, window::TableWindow,
+};
+
+/// The stream has caught up if it takes less than this to reach the previous end of the binlog.
+const CAUGHT_UP_TIME: Duration = Duration::from_secs(1);
+/// The longest pause before another attempt to open a round.
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The part of a round that the stream is in.
+#[derive(Default)]
+enum Phase {
+    #[default]
+    Between,
+    /// The snapshots are open, and the stream advances to their upper bound.
+    Window(OpenWindow),
+    /// The stream continues until it reaches a change of these source tables, or of the `related` target tables.
+    Copying { tables: BTreeSet<TableName>, related: BTreeSet<TableName> },
+}
+
+/// A load that runs with the binlog stream.
+pub struct Rounds<'a> {
+    load: &'a Load<'a>,
+    /// The lock order is `phase`, `order`, then the ledger.
+    phase: Mutex<Phase>,
+    order: Mutex<ForeignKeyOrder>,
+    /// When the stream last passed a change that may have been logged before it was visible.
+    last_late_change: Mutex<Option<Instant>>,
+}
+
+impl<'a> Rounds<'a> {
+    pub fn new(load: &'a Load<'a>) -> Self {
+        Self { load, phase: Mutex::default(), order: Mutex::default(), last_late_change: Mutex::default() }
+    }
+
+    /// Runs rounds until all tables are complete and indexed.
+    async fn copy_all(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
+        let Load { context, ledger, indexes, throttle, .. } = self.load;
+        let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
+        let mut setbacks = Setbacks::default();
+        let is_complete = || ledger.lock().incomplete().next().is_none();
+        // Even complete tables of an earlier release are consistent only after their last snapshot.
+        let mut position = self.catch_up(stream, &mut conn).await?;
+        loop {
+            if !is_complete() {
+                setbacks = Box::pin(self.run_round(stream, &mut conn, &position, setbacks)).await?;
+                self.settle(&stream.tables().tracker).await?;
+            }
+            if context.retry_hints.builds_indexes_by_table_copy() {
+                // A table copy blocks writes, so the stream must not run meanwhile.
+                stream.commit().await?;
+                indexes.build(|table| table.ranges.is_complete()).await?;
+            }
+            if is_complete() {
+                let completing = async {
+                    indexes.build(|table| table.ranges.is_complete()).await?;
+                    self.load.complete_target().await
+                };
+                self.follow_during(stream, completing).await?;
+                // The sync unit opens the binlog again, and the source may have purged what this stream has buffered.
+                stream.apply(Until::Position(&read_binlog_end(&mut conn).await?)).await?;
+                return Ok(());
+            }
+            let pause = async {
+                sleep(setbacks.retry_delay().min(MAX_RETRY_DELAY)).await;
+
+                throttle.wait().await;
+                Ok(())
+            };
+            self.follow_during(stream, pause).await?;
+            position = self.catch_up(stream, &mut conn).await?;
+        }
+    }
+
+    /// Applies the binlog until little of it remains, so that the next window is short. Returns the position.
+    async fn catch_up(
+        &self,
+        stream: &mut dyn LoadStream,
+        conn: &mut Conn,
+    ) -> Result<BinlogPosition, LoadHalt> {
+        loop {
+            let started = Instant::now();
+            stream.apply(Until::Position(&read_binlog_end(conn).await?)).await?;
+            let location = stream.commit().await?;
+            if started.elapsed() < CAUGHT_UP_TIME {
+                return Ok(location.position);
+            }
+            let text = format!("none, until replication has caught up from {}", location.position.text());
+            self.load.ledger.progress.set_snapshot(text);
+        }
+    }
+
+    /// Applies the binlog while `work` runs.
+    async fn follow_during(
+        &self,
+        stream: &mut dyn LoadStream,
+        work: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(), LoadHalt> {
+        let done = CancellationToken::new();
+        let working = async {
+            let _done = done.drop_guard_ref();
+            Ok(self.load.context.drain.run_until_cancelled(work).await.transpose()?)
+        };
+        let (worked, ()) = tokio::try_join!(working, stream.apply(Until::Cancelled(&done)))?;
+        worked.ok_or(LoadHalt::Stopped)
+    }
+
+    /// Marks the load as finished. The target is consistent at the stream's position.
+    async fn finish(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
+        let Load { context, attachment, ledger, .. } = *self.load;
+        if !context.subtask.task_mode.syncs() {
+            let end = stream.commit().await?;
+            {
+                let mut state = ledger.lock();
+                state.header.snapshots = vec![SnapshotPoint::new(context, &end)];
+                state.header.tables.clear();
+                for TableState { entry, .. } in state.tables.values_mut() {
+                    (entry.first_snapshot, entry.last_snapshot, entry.changes_during_read) = (0, 0, false);
+                }
+                report_start_location(context, &state.manifest());
+            }
+            ledger.store().await?;
+        }
+        // The stream may have discarded changes of a table that it has since dropped.
+        stream.commit().await?;
+        attachment.finish_online_load().await.map_err(|e| target_error(context, &e))?;
+        info!("load finished");
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl OnlineLoad for Rounds<'_> {
+    async fn run(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
+        self.recover(&stream.tables().tracker).await?;
+        let background_indexes = async {
+            if !self.load.context.retry_hints.builds_indexes_by_table_copy() {
+                self.load.indexes.run(&CancellationToken::new()).await?;
+            }
+            std::future::pending::<Result<Infallible, Failure>>().await
+        };
+        tokio::select! {
+            biased;
+            Err(failure) = Box::pin(background_indexes) => return Err(failure.into()),
+            failure = Box::pin(self.load.watch_servers()) => return Err(failure.into()),
+            copied = Box::pin(self.copy_all(stream)) => copied?,
+        }
+        self.finish(stream).await
+    }
+
+    fn blocks(&self, transaction: &Transaction) -> Result<bool, Failure> {
+        self.changes_copied_tables(transaction)
+    }
+
+    fn begin_transaction(&self, transaction: &Transaction) {
+        self.place_transaction(transaction);
+    }
+
+    fn absorbs_unknown_commit(&self) -> bool {
+        if let Phase::Window(window) = &mut *self.phase.lock() {
+            window.tables.values_mut().for_each(TableWindow::spoil);
+        }
+        let state = self.load.ledger.lock();
+        !state.header.is_live && state.tables.values().all(|table| !table.ranges.is_started)
+    }
+
+    fn discards(&self, table: &TableMap) -> bool {
+        self.has_no_use_for(&TableName::new(table.schema_lossy(), table.table_lossy()))
+    }
+
+    async fn filter_rows(
+        &self,
+        rows: &RowsEvent<'_>,
+        table: &ReplicatedTable,
+        already_reset: &[TableName],
+    ) -> Result<EventRouting, Failure> {
+        self.route_event(rows, table, already_reset).await
+    }
+
+    fn record_window_rows(&self, table: &TableName, rows: Vec<WindowRow>) {
+        if let Phase::Window(window) = &mut *self.phase.lock() {
+            window.record(table, rows, self.load.max_packet);
+        }
+    }
+
+    async fn reset(
+        &self,
+        tables: &[TableName],
+        reason: &str,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        for target in tables {
+            for name in self.reset_target(target, reason, definitions)? {
+                self.load.ledger.lock().table_mut(&name)?.entry.resets += 1;
+                self.describe(&name, definitions)?;
+            }
+        }
+        self.read_foreign_keys().await?;
+        self.settle(definitions).await
+    }
+
+    fn is_affected_by(&self, statement: &Statement) -> bool {
+        self.concerns(statement)
+    }
+
+    async fn before_ddl(
+        &self,
+        txn: &TxnId,
+        statement: &Statement,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        self.prepare_ddl(txn, statement, definitions).await
+    }
+
+    async fn after_ddl(&self, statement: &Statement, definitions: &SchemaTracker) -> Result<(), Failure> {
+        self.complete_ddl(statement, definitions).await
+    }
+}

@@ -1,0 +1,259 @@
+//! Opens the snapshots of a round, and finds the tables that no DDL separates from the stream's position.
+use std::{collections::BTreeSet, time::Duration};
+
+use dm_binlog::{BinlogPosition, Flavor};
+use dm_target::strip_auto_increment;
+use dm_worker_core::{
+    checkpoint::{
+        stored::{PendingDdl, StoredTable},
+        unapplied_ddl::NamedObjects,
+    },
+    context::SnapshotBounds,
+    scan::{
+        ChunkPlan, GuardConnections, LockMethod, ReadLock, Snapshot, SnapshotGuard, SourceSnapshot,
+        WriteLock, connect_to_same_server, read_binlog_end, wait_for_commits,
+    },
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    target_server::TargetCatalog,
+    transaction::binlog_range::BinlogRange,
+};
+use dm_worker_db::failure::Failure;
+use futures::future::try_join_all;
+use mysql_async::Conn;
+use tokio::time::{Instant, sleep_until};
+use tracing::info;
+
+use super::{
+    Rounds,
+    order::{Candidate, Group, RoundKind},
+};
+use crate::{
+    attempt::Load,
+    copy::{
+        chunk_reader::{BufferedRows, MAX_BUFFERED_BYTES},
+        row_format::RowFormat,
+    },
+    ledger::table::ReadMethod,
+    plan::LoadPlan,
+    switches::{hold, widen_window},
+};
+
+/// Servers report an XA COMMIT or a concurrent insert just before its rows are visible. Snapshots wait this long for them.
+const VISIBILITY_DELAY: Duration = Duration::from_millis(500);
+/// The global read lock remains for an account that has RELOAD, but not LOCK TABLES.
+const LOCK_METHODS: [LockMethod; 3] = [LockMethod::Tables, LockMethod::FlushTables, LockMethod::Global];
+
+pub struct RoundRequest<'a> {
+    pub kind: RoundKind,
+    pub groups: Vec<Group>,
+    pub readers: usize,
+    /// Whether to block writes to the tables and their parents, which makes the window empty.
+    pub locks: bool,
+    /// The stream's position.
+    pub position: &'a BinlogPosition,
+}
+
+/// The open snapshots of a round.
+pub struct OpenRound {
+    pub kind: RoundKind,
+    pub snapshot: Snapshot,
+    pub guard: SnapshotGuard,
+    pub read_lock: ReadLock,
+    pub plan: LoadPlan,
+    pub bounds: Vec<SnapshotBounds>,
+    pub was_locked: bool,
+    pub started: Instant,
+}
+
+pub enum Opening {
+    Open(Box<OpenRound>),
+    /// DDL has changed the tables, or is waiting for them.
+    Disturbed,
+    /// The source does not show which of its transactions are visible.
+    NeedsLock,
+}
+
+impl Rounds<'_> {
+    pub(super) async fn open(
+        &self,
+        conn: &mut Conn,
+        request: RoundRequest<'_>,
+        registry: &mut TableRegistry,
+    ) -> Result<Opening, Failure> {
+        let Load { context, ledger, rules, .. } = *self.load;
+        let RoundRequest { kind, readers, .. } = request;
+        let tables: Vec<&Candidate> = request.groups.iter().flat_map(|group| &group.tables).collect();
+        // The source closes the snapshots of a frozen worker, unless a table may need them for longer.
+        let is_brief = request.groups.iter().all(Group::is_divisible);
+        let settings = if is_brief { "wait_timeout = 30, net_write_timeout = 30" } else { "autocommit = 1" };
+        let connecting = try_join_all((0..readers).map(|_| connect_to_same_server(context, settings)));
+        let (mut conns, guard) = tokio::try_join!(connecting, GuardConnections::open(context))?;
+
+        let read_lock = ReadLock::new(
+            tables
+                .iter()
+                .filter(|table| table.method == ReadMethod::Locked)
+                .map(|table| table.source.clone())
+                .collect(),
+        );
+        read_lock.acquire(&context.source).await?;
+        let mut write_lock =
+            if request.locks { Some(self.lock_tables(&tables, &registry.tracker).await?) } else { None };
+        let was_locked = request.locks || kind == RoundKind::Locked;
+        let Some(visible) = self.wait_until_visible(conn, was_locked).await? else {
+            return Ok(Opening::NeedsLock);
+        };
+        let started = Instant::now();
+        let mut bounds =
+            try_join_all(conns.iter_mut().map(|conn| SourceSnapshot::begin(conn, &context.identity))).await?;
+        for bounds in &mut bounds {
+            bounds.lower.get_or_insert_with(|| visible.clone());
+        }
+        if !was_locked && widen_window(readers).await {
+            bounds[0].upper = read_binlog_end(conn).await?;
+        }
+        let method = match &write_lock {
+            Some(lock) => format!("{} while the snapshot was opened", lock.method.name()),
+            None if was_locked => "LOCK TABLES ... READ on non-transactional tables".to_owned(),
+            None if context.identity.flavor == Flavor::MariaDb => {
+                "MariaDB consistent snapshot, no lock".to_owned()
+            }
+            None => "consistent snapshot, no lock".to_owned(),
+        };
+        if let Some(lock) = write_lock.take_if(|_| kind != RoundKind::Buffered) {
+            lock.release().await?;
+        }
+        hold("load_snapshots").await;
+
+        let guard =
+            guard.guard(conns.iter().map(Conn::id).collect(), tables.iter().map(|table| &table.source));
+        let mut snapshot = Snapshot { conns, threads: readers, method, ..Snapshot::default() };
+        let mut sizes = Vec::new();
+        for table in &tables {
+            sizes.push(
+                ledger
+                    .lock()
+                    .table_mut(&table.source)
+                    .map(|state| (state.entry.size(), state.entry.target()))?,
+            );
+        }
+        let Some(mut plan) = guard.run(LoadPlan::from_snapshot(&mut snapshot, rules, &sizes)).await? else {
+            return Ok(Opening::Disturbed);
+        };
+        // From now on, the metadata locks prevent DDL. A snapshot would silently read a table that was swapped before.
+        let altered = NamedObjects::between(context, request.position, &read_binlog_end(conn).await?).await?;
+        plan.tables.retain(|table| !altered.contains(&table.source));
+        self.adopt_definitions(&mut plan, registry)?;
+        if kind == RoundKind::Buffered {
+            if guard.run(self.buffer_rows(&mut snapshot, &mut plan)).await?.is_none() {
+                return Ok(Opening::Disturbed);
+            }
+            bounds[0].upper = read_binlog_end(conn).await?;
+        }
+        if let Some(lock) = write_lock {
+            lock.release().await?;
+        }
+        if plan.tables.is_empty() {
+            return guard.close(snapshot.conns).await.map(|()| Opening::Disturbed);
+        }
+        Ok(Opening::Open(Box::new(OpenRound {
+            kind,
+            snapshot,
+            guard,
+            read_lock,
+            plan,
+            bounds,
+            was_locked,
+            started,
+        })))
+    }
+
+    /// Waits until a snapshot would contain everything that the stream has passed. Returns a position before which
+    /// every change of the round's tables is visible, or `None` if only a lock can provide one.
+    async fn wait_until_visible(
+        &self,
+        conn: &mut Conn,
+        is_locked: bool,
+    ) -> Result<Option<BinlogPosition>, Failure> {
+        let context = self.load.context;
+        if is_locked {
+            return read_binlog_end(conn).await.map(Some);
+        }
+        let last_late_change = *self.last_late_change.lock();
+        if let Some(at) = last_late_change {
+            sleep_until(at + VISIBILITY_DELAY).await;
+        }
+        wait_for_commits(conn, &context.identity, |at, end| BinlogRange::of_subtask(context, at, end)).await
+    }
+
+    /// Blocks writes to `tables`, and to the parents whose changes cascade into them.
+    async fn lock_tables(
+        &self,
+        tables: &[&Candidate],
+        definitions: &SchemaTracker,
+    ) -> Result<WriteLock, Failure> {
+        let mut names = BTreeSet::new();
+        for table in tables {
+            names.insert(table.source.clone());
+            names.extend(
+                self.order
+                    .lock()
+                    .prerequisites
+                    .reachable(&table.target)
+                    .into_iter()
+                    .flat_map(|parent| self.sources_of(parent, definitions)),
+            );
+        }
+        let table = &tables[0].source;
+        info!(%table, "briefly blocking writes, because the table has changed whenever a snapshot was opened");
+        let locked = WriteLock::acquire(self.load.context, &LOCK_METHODS, &Vec::from_iter(names)).await;
+        locked.map_err(|failure| failure.context(format!("table {table} needs a moment without writes")))
+    }
+
+    /// Makes the ledger and the stream use the definitions that the source has at the stream's position. Removes the
+    /// tables from the plan that turn out to need another kind of round, or a reset.
+    fn adopt_definitions(&self, plan: &mut LoadPlan, registry: &mut TableRegistry) -> Result<(), Failure> {
+        let mut state = self.load.ledger.lock();
+        for table in std::mem::take(&mut plan.tables) {
+            let copy = state.table_mut(&table.source)?;
+            let method = copy.shape.method;
+            copy.set_definition(table.model(), self.load.rules);
+            // A reload also repairs a tracked definition. A merged table's definition is compared with other shards.
+            let is_current = |stored: &StoredTable| {
+                registry.tracker.is_merged(&table.target)
+                    || (stored.altered.is_empty()
+                        && strip_auto_increment(&stored.create)
+                            == strip_auto_increment(&table.definition.create))
+            };
+            if !registry.tracker.get(&table.source).is_some_and(is_current) {
+                registry
+                    .tracker
+                    .confirm(StoredTable::from_create(&table.source, table.definition.create.clone()));
+                registry.apply_ddl(PendingDdl::default());
+            }
+            if copy.shape.method == method && copy.invalid_ranges_reason().is_none() {
+                plan.tables.push(table);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads the next range of each non-transactional table into memory.
+    async fn buffer_rows(&self, snapshot: &mut Snapshot, plan: &mut LoadPlan) -> Result<(), Failure> {
+        let Load { context, ledger, rules, .. } = *self.load;
+        plan.assign_chunks(ledger)?;
+        let mut targets = TargetCatalog::new(context);
+        let mut budget = MAX_BUFFERED_BYTES;
+        for table in &mut plan.tables {
+            table.chunks.truncate(1);
+            let format = RowFormat::new(context, rules, table, false, &mut targets).await?;
+            let query = format.query(context.identity.flavor, table, &table.chunks[0]);
+            let conn = &mut snapshot.conns[table.reader.unwrap_or(0)];
+            let rows =
+                BufferedRows::read(conn, query, ChunkPlan::rows_per_chunk(table.row_bytes), &mut budget)
+                    .await?;
+            *table.chunks[0].buffered.lock() = Some(rows);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,145 @@
+//! Chooses the tables of the next round.
+//!
+//! Most sources do not log the effects of ON DELETE CASCADE and its relatives, so the target has to repeat them. It can
+//! do so only for parent rows that it has. A child therefore gets no row before its parents are complete.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::TableName;
+use dm_worker_core::scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
+
+use crate::ledger::table::ReadMethod;
+
+/// For each statement, the server searches all metadata locks of the session.
+const MAX_TABLES: usize = 500;
+/// A round locks no more tables than it can hope to copy.
+const MAX_BYTES: u64 = 4 << 30;
+
+/// The foreign keys between the target's tables.
+#[derive(Default)]
+pub struct ForeignKeyOrder {
+    /// The edges from each child to all its parents.
+    pub parents: TableGraph,
+    /// The edges from each child to the parents that must be complete before it has a row.
+    pub prerequisites: TableGraph,
+    /// The edges from each parent to the children that its unlogged actions change.
+    pub cascades: TableGraph,
+    /// All edges in both directions.
+    pub related: TableGraph,
+}
+
+impl ForeignKeyOrder {
+    /// Builds the graphs from `(child, parent, cascades)` triples. All keys of a child count if it `is_checked`.
+    pub fn new(
+        keys: &[(TableName, TableName, bool)],
+        logs_cascades: bool,
+        is_checked: impl Fn(&TableName) -> bool,
+    ) -> Self {
+        let upwards = || keys.iter().map(|(child, parent, _)| (child, parent));
+        let unlogged =
+            || keys.iter().filter(|key| key.2 && !logs_cascades).map(|(child, parent, _)| (child, parent));
+        Self {
+            parents: TableGraph::new(upwards()),
+            prerequisites: TableGraph::new(
+                unlogged().chain(upwards().filter(|(child, _)| is_checked(child))),
+            ),
+            cascades: TableGraph::new(unlogged().map(|(child, parent)| (parent, child))),
+            related: TableGraph::new(
+                upwards().flat_map(|(child, parent)| [(child, parent), (parent, child)]),
+            ),
+        }
+    }
+}
+
+/// An incomplete table.
+#[derive(Debug, Clone)]
+pub struct Candidate {
+    pub source: TableName,
+    /// The target's name in lower case.
+    pub target: TableName,
+    pub method: ReadMethod,
+    pub bytes: u64,
+    pub is_urgent: bool,
+}
+
+/// The kinds of rounds, in the order in which they run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RoundKind {
+    /// The round copies all tables whose result depends on the moment of their copy.
+    Urgent,
+    Short,
+    Buffered,
+    Locked,
+    /// The round copies large tables that need a single snapshot. It locks no other table, whose DDL would interrupt it.
+    Long,
+}
+
+/// Tables that are copied together or not at all: a cycle of foreign keys, or a single table.
+#[derive(Debug, Clone)]
+pub struct Group {
+    pub tables: Vec<Candidate>,
+    pub is_cycle: bool,
+}
+
+impl Group {
+    fn bytes(&self) -> u64 {
+        self.tables.iter().map(|table| table.bytes).sum()
+    }
+
+    /// Returns whether the copy can stop after any batch.
+    pub fn is_divisible(&self) -> bool {
+        !self.is_cycle && self.tables[0].method.uses_ranges()
+    }
+
+    fn kind(&self) -> RoundKind {
+        match self.tables[0].method {
+            ReadMethod::Locked => RoundKind::Locked,
+            ReadMethod::BufferedRanges => RoundKind::Buffered,
+            _ if self.tables.iter().any(|table| table.is_urgent) => RoundKind::Urgent,
+            _ if self.is_divisible() || self.bytes() <= SHORT_SNAPSHOT_BYTES => RoundKind::Short,
+            _ => RoundKind::Long,
+        }
+    }
+}
+
+/// Returns the groups whose parents are complete.
+pub fn ready_groups(incomplete: &[Candidate], prerequisites: &TableGraph) -> Vec<Group> {
+    let targets: BTreeSet<&TableName> = incomplete.iter().map(|table| &table.target).collect();
+    let mut groups = Vec::new();
+    let mut cycles: BTreeMap<&TableName, Vec<Candidate>> = BTreeMap::new();
+    for table in incomplete {
+        let mut awaited = prerequisites.reachable(&table.target);
+        awaited.retain(|parent| targets.contains(parent));
+        match awaited.first() {
+            None => groups.push(Group { tables: vec![table.clone()], is_cycle: false }),
+            Some(first) if awaited.iter().all(|parent| prerequisites.leads_to(parent, &table.target)) => {
+                cycles.entry(first).or_default().push(table.clone());
+            }
+            Some(_) => {}
+        }
+    }
+    groups.extend(cycles.into_values().map(|tables| Group { tables, is_cycle: true }));
+    groups
+}
+
+/// Returns the kind and the groups of the next round, or `None` if no group is `ready`.
+pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind, Vec<Group>)> {
+    let kind = ready.iter().map(Group::kind).min()?;
+    ready.retain(|group| group.kind() == kind);
+    // A table that cannot be interrupted starts first, so that it does not extend the round. Small tables follow,
+    // because DDL on a complete table interrupts nothing.
+    ready.sort_by_key(|group| (group.is_divisible(), group.bytes() > CHUNK_BYTES));
+    let (min_groups, max_bytes) = match kind {
+        RoundKind::Urgent => (MAX_TABLES, 0),
+        RoundKind::Short => (readers, MAX_BYTES),
+        RoundKind::Buffered | RoundKind::Locked => (1, CHUNK_BYTES),
+        RoundKind::Long => (readers, 0),
+    };
+    let mut bytes = 0;
+    let fitting = ready.iter().take_while(|group| {
+        bytes += group.bytes();
+        bytes <= max_bytes
+    });
+    let count = fitting.count().max(min_groups).min(MAX_TABLES);
+    ready.truncate(count);
+    Some((kind, ready))
+}

@@ -1,0 +1,300 @@
+//! One round: opens snapshots, brings the stream to their position, and copies key ranges for a limited time.
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use dm_binlog::BinlogPosition;
+use dm_schema::TableName;
+use dm_worker_core::{
+    online_load::{LoadHalt, LoadStream, Until},
+    scan::{KeyBound, ReadLock},
+    tables::{names::lowercase_name, schema_tracker::SchemaTracker},
+};
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy},
+    source::ServerLocation,
+};
+use mysql_async::Conn;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::{
+    Phase, Rounds,
+    open::{OpenRound, Opening, RoundRequest},
+    order::{Candidate, Group, RoundKind, choose_round, ready_groups},
+    row_filter::OpenWindow,
+};
+use crate::{
+    attempt::Load,
+    binlog_hold::BinlogHold,
+    errors::{history_too_long_error, target_error},
+    ledger::table::TableState,
+    window::TableWindow,
+};
+
+/// The age at which a snapshot is closed. The margin to 30 s is for the small tables that cannot be interrupted.
+const ROUND_TIME: Duration = Duration::from_secs(20);
+/// How long a round continues after it has blocked a stream that users rely on.
+const MAX_ADDED_LAG: Duration = Duration::from_secs(1);
+/// The share of a round in which keys are scanned for the bounds of chunks.
+const SPLIT_TIME: Duration = Duration::from_secs(4);
+/// A small table that cannot be interrupted may exceed `max-history-length` for this long.
+const HISTORY_GRACE_TIME: Duration = Duration::from_secs(5);
+const DEADLINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// After this many spoiled windows, a round has one group and one reader, which makes its window shorter.
+const SPOILED_BEFORE_NARROWING: u32 = 5;
+/// After this many spoiled windows, a round blocks writes to its tables while it opens its snapshots.
+const SPOILED_BEFORE_LOCKING: u32 = 30;
+/// A table that cannot be opened in this many rounds is not merely being altered.
+const MAX_FAILED_OPENINGS: u32 = 10;
+
+/// The reasons why the last rounds have copied nothing.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Setbacks {
+    /// The rounds in which every table had a change that the window could not supply.
+    spoiled: u32,
+    /// The rounds that DDL has prevented.
+    disturbed: u32,
+    failed: u32,
+}
+
+impl Setbacks {
+    pub fn retry_delay(self) -> Duration {
+        Duration::from_millis(u64::from(self.spoiled + 25 * (self.disturbed + self.failed)))
+    }
+}
+
+impl Rounds<'_> {
+    /// Runs a round while the stream is at `position`. Returns no setbacks if the round has copied anything.
+    pub(super) async fn run_round(
+        &self,
+        stream: &mut dyn LoadStream,
+        conn: &mut Conn,
+        position: &BinlogPosition,
+        mut setbacks: Setbacks,
+    ) -> Result<Setbacks, LoadHalt> {
+        let Load { context, ledger, throttle, .. } = self.load;
+        if throttle.is_overloaded() {
+            return Ok(setbacks);
+        }
+        let mut readers = context.subtask.mydumper.threads.max(1) as usize;
+        let disturbed = Setbacks { disturbed: setbacks.disturbed.saturating_add(1).min(1000), ..setbacks };
+        let Some((kind, mut groups)) = choose_round(self.ready_groups(&stream.tables().tracker), readers)
+        else {
+            ledger
+                .progress
+                .set_snapshot("none, until the remaining shards have renamed their columns".to_owned());
+            return Ok(disturbed);
+        };
+        let locks = setbacks.spoiled >= SPOILED_BEFORE_LOCKING && kind != RoundKind::Locked;
+        if setbacks.spoiled >= SPOILED_BEFORE_NARROWING {
+            readers = if locks { readers } else { 1 };
+            groups.truncate(if kind == RoundKind::Urgent { usize::MAX } else { 1 });
+        }
+        let opening =
+            self.open(conn, RoundRequest { kind, groups, readers, locks, position }, stream.tables());
+        let mut round =
+            match context.drain.run_until_cancelled(Box::pin(opening)).await.ok_or(LoadHalt::Stopped)? {
+                Ok(Opening::Open(round)) => *round,
+                Ok(Opening::Disturbed) => return Ok(disturbed),
+                Ok(Opening::NeedsLock) => {
+                    return Ok(Setbacks { spoiled: SPOILED_BEFORE_LOCKING, ..setbacks });
+                }
+                Err(failure)
+                    if failure.retry_policy == RetryPolicy::Retry
+                        && !locks
+                        && setbacks.failed < MAX_FAILED_OPENINGS =>
+                {
+                    debug!(%failure, "opening the round again");
+                    setbacks.failed += 1;
+                    return Ok(setbacks);
+                }
+                Err(failure) => return Err(failure.into()),
+            };
+        let windows = self.apply_window(stream, &mut round).await?;
+        if round.plan.tables.is_empty() {
+            round.guard.close(round.snapshot.conns).await?;
+            return Ok(Setbacks { spoiled: setbacks.spoiled + 1, ..Setbacks::default() });
+        }
+        let batches = ledger.lock().batches;
+        match self.divide_tables(&mut round, windows).await {
+            Err(_) if round.guard.is_revoked() && self.load.attachment.failure().is_none() => {
+                return Ok(disturbed);
+            }
+            divided => divided?,
+        }
+        Box::pin(self.copy(stream, round)).await?;
+        Ok(if ledger.lock().batches > batches { Setbacks::default() } else { disturbed })
+    }
+
+    /// Returns the groups of incomplete tables that can be copied at the stream's position.
+    fn ready_groups(&self, definitions: &SchemaTracker) -> Vec<Group> {
+        let candidate = |(name, table): (&TableName, &TableState)| Candidate {
+            source: name.clone(),
+            target: lowercase_name(&table.entry.target()),
+            method: table.shape.method,
+            bytes: table.remaining_bytes(),
+            is_urgent: table.is_urgent(self.load.rules),
+        };
+        let incomplete: Vec<Candidate> = self.load.ledger.lock().incomplete().map(candidate).collect();
+        let mut groups = ready_groups(&incomplete, &self.order.lock().prerequisites);
+        // The target already has the column names that this shard gets from a later statement.
+        let awaits_rename = |table: &Candidate| {
+            definitions.get(&table.source).is_some_and(|stored| !stored.merge.renamed.is_empty())
+        };
+        groups.retain(|group| !group.tables.iter().any(awaits_rename));
+        groups
+    }
+
+    /// Applies the binlog up to the snapshots' upper bound, and stores the checkpoint. Removes the tables from the plan
+    /// whose rows at that position are unknown, and returns the changed rows of the others.
+    async fn apply_window(
+        &self,
+        stream: &mut dyn LoadStream,
+        round: &mut OpenRound,
+    ) -> Result<BTreeMap<TableName, TableWindow>, LoadHalt> {
+        let upper = round.bounds.iter().map(|bounds| bounds.upper.clone()).max().unwrap_or_default();
+        let tables = round.plan.tables.iter().map(|table| table.source.clone());
+        *self.phase.lock() = Phase::Window(OpenWindow::new(round.bounds.clone(), round.was_locked, tables));
+        let applying = async {
+            stream.apply(Until::Position(&upper)).await?;
+            Ok::<_, LoadHalt>(stream.commit().await?)
+        };
+        // The stream cannot be interrupted, and may run a long ALTER TABLE.
+        let expiry = async {
+            sleep(ROUND_TIME / 2).await;
+            round.guard.revoke();
+            round.read_lock = ReadLock::default();
+            std::future::pending().await
+        };
+        round.snapshot.location = tokio::select! {
+            location = applying => location?,
+            never = expiry => never,
+        };
+        let Phase::Window(OpenWindow { tables: mut windows, .. }) = std::mem::take(&mut *self.phase.lock())
+        else {
+            return Err(Failure::internal("the window of a round was closed twice").into());
+        };
+        windows.retain(|_, window| !window.is_spoiled);
+        if round.kind == RoundKind::Urgent && windows.len() < round.plan.tables.len() {
+            windows.clear();
+        }
+        // A change in the window may have reset a parent.
+        let mut groups = self.ready_groups(&stream.tables().tracker);
+        groups.retain(|group| group.tables.iter().all(|table| windows.contains_key(&table.source)));
+        let is_cyclic: BTreeMap<&TableName, bool> = groups
+            .iter()
+            .flat_map(|group| group.tables.iter().map(|table| (&table.source, group.is_cycle)))
+            .collect();
+        round.plan.tables.retain(|table| is_cyclic.contains_key(&table.source));
+        for table in &mut round.plan.tables {
+            table.must_finish =
+                is_cyclic[&table.source] || matches!(round.kind, RoundKind::Urgent | RoundKind::Long);
+        }
+        Ok(windows)
+    }
+
+    /// Splits the tables into chunks, and gives each chunk its part of the window.
+    async fn divide_tables(
+        &self,
+        round: &mut OpenRound,
+        mut windows: BTreeMap<TableName, TableWindow>,
+    ) -> Result<(), Failure> {
+        if round.kind != RoundKind::Buffered {
+            let deadline = (round.kind == RoundKind::Short).then(|| Instant::now() + SPLIT_TIME);
+            round.plan.split_tables(&mut round.snapshot, self.load.ledger, deadline).await?;
+        }
+        for table in &mut round.plan.tables {
+            let (Some(key), Some(window)) = (&table.order, windows.remove(&table.source)) else { continue };
+            let uppers: Vec<KeyBound> = table.chunks.iter().filter_map(|chunk| chunk.upper.clone()).collect();
+            for (chunk, window) in
+                table.chunks.iter_mut().zip(window.divide(&self.load.comparer, key, &uppers).await?)
+            {
+                chunk.window = window;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies until the tables are complete or the round must end. Meanwhile, the stream applies the changes of
+    /// unrelated tables.
+    async fn copy(&self, stream: &mut dyn LoadStream, round: OpenRound) -> Result<(), LoadHalt> {
+        let Load { context, attachment, throttle, .. } = self.load;
+        let OpenRound { snapshot, guard, read_lock, plan, started, .. } = round;
+        self.load.announce_snapshot(&snapshot);
+        context.status.set_load_start(snapshot.location.clone());
+        let related = {
+            let order = self.order.lock();
+            plan.tables.iter().flat_map(|table| order.related.reachable(&table.target)).cloned().collect()
+        };
+        *self.phase.lock() = Phase::Copying {
+            tables: plan.tables.iter().map(|table| table.source.clone()).collect(),
+            related,
+        };
+        let ending = CancellationToken::new();
+        let done = CancellationToken::new();
+        let blocked_at = OnceLock::new();
+        let copying = async {
+            let _done = done.drop_guard_ref();
+            let read_lock = read_lock;
+            let is_unlimited = plan.tables.iter().any(|table| table.must_finish || table.order.is_none());
+            let exceeding_history = async {
+                throttle.wait_for_long_history().await;
+                sleep(HISTORY_GRACE_TIME).await;
+            };
+            let plan = Arc::new(plan);
+            let copier = self.load.copier(&read_lock, &ending);
+            // A blocked stream does not notice that its connection was killed.
+            let since = ServerLocation { server: context.identity.unique_id(), at: snapshot.location };
+            let mut binlog_hold = BinlogHold::default();
+            let idle = tokio::select! {
+                idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
+                () = context.drain.cancelled() => None,
+                () = exceeding_history, if is_unlimited => return Err(history_too_long_error().into()),
+                never = self.end_in_time(started, &blocked_at, &ending) => match never {},
+                never = binlog_hold.renew_periodically(context, &since) => match never {},
+            };
+            Ok::<_, LoadHalt>(guard.close(idle.unwrap_or_default()).await?)
+        };
+        let following = async {
+            stream.apply(Until::Cancelled(&done)).await?;
+            blocked_at.get_or_init(Instant::now);
+            Ok(())
+        };
+        tokio::try_join!(copying, following)?;
+        if context.drain.is_cancelled() {
+            return Err(LoadHalt::Stopped);
+        }
+        // The stream's changes are not ordered against the batches of the copy.
+        attachment.drain().await.map_err(|e| target_error(context, &e))?;
+        *self.phase.lock() = Phase::Between;
+        Ok(())
+    }
+
+    /// Cancels `ending` when a server is overloaded, or when the round has made progress and its time is over.
+    async fn end_in_time(
+        &self,
+        started: Instant,
+        blocked_at: &OnceLock<Instant>,
+        ending: &CancellationToken,
+    ) -> Infallible {
+        let Load { ledger, throttle, .. } = self.load;
+        let batches = ledger.lock().batches;
+        let is_live = ledger.lock().header.is_live;
+        loop {
+            sleep(DEADLINE_POLL_INTERVAL).await;
+            let delay = throttle.limit_and_delay().1;
+            let causes_lag = is_live
+                && blocked_at.get().is_some_and(|at| at.elapsed().saturating_add(delay) > MAX_ADDED_LAG);
+            let is_over = causes_lag || started.elapsed().saturating_add(delay) > ROUND_TIME;
+            if throttle.is_overloaded() || (is_over && ledger.lock().batches > batches) {
+                ending.cancel();
+            }
+        }
+    }
+}

@@ -1,0 +1,326 @@
+//! Restricts the stream's row changes to the copied ranges, and collects the changes in a round's window.
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_binlog::{RowsEvent, RowsKind};
+use dm_schema::{RowChange, TableName};
+use dm_worker_core::{
+    context::SnapshotBounds,
+    online_load::{EventRouting, RowRouting, WindowRow},
+    scan::{KeyBound, SplitKey},
+    tables::{names::lowercase_name, table::ReplicatedTable},
+    transaction::{assembler::Transaction, spool::SpooledEvent, xid::XaStep},
+};
+use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
+use tokio::time::Instant;
+
+use super::{Phase, Rounds};
+use crate::{ledger::table::ReadMethod, switches::ignores_windows, window::TableWindow};
+
+const MAX_WINDOW_BYTES: usize = 32 << 20;
+
+/// The changes of a round's tables between the bounds of its snapshots.
+pub struct OpenWindow {
+    /// The bounds of each reader's snapshot.
+    snapshots: Vec<SnapshotBounds>,
+    /// Whether a lock has waited for all changes of the tables, including those that become visible late.
+    was_locked: bool,
+    /// Whether a snapshot may lack the current transaction.
+    is_uncertain: bool,
+    bytes: usize,
+    pub tables: BTreeMap<TableName, TableWindow>,
+}
+
+impl OpenWindow {
+    pub fn new(
+        snapshots: Vec<SnapshotBounds>,
+        was_locked: bool,
+        tables: impl Iterator<Item = TableName>,
+    ) -> Self {
+        let tables = tables.map(|name| (name, TableWindow::default())).collect();
+        Self { snapshots, was_locked, is_uncertain: false, bytes: 0, tables }
+    }
+
+    /// Returns whether the window needs the current transaction's changes of a table. After its first change, it needs
+    /// all of them, because a recorded image must not become outdated.
+    fn watches(&self, table: &TableName, method: ReadMethod) -> bool {
+        let is_uncertain = self.is_uncertain || (method == ReadMethod::BufferedRanges && !self.was_locked);
+        !ignores_windows()
+            && self
+                .tables
+                .get(table)
+                .is_some_and(|window| !window.is_spoiled && (is_uncertain || window.has_rows()))
+    }
+
+    pub fn spoil(&mut self, table: &TableName) {
+        self.tables.get_mut(table).into_iter().for_each(TableWindow::spoil);
+    }
+
+    pub fn record(&mut self, table: &TableName, rows: Vec<WindowRow>, max_packet: usize) {
+        let Some(window) = self.tables.get_mut(table) else { return };
+        self.bytes += rows.into_iter().map(|row| window.record(row)).sum::<usize>();
+        // All rows of a table may have to join one batch.
+        if self.bytes > MAX_WINDOW_BYTES || window.sql_bytes > max_packet / 4 {
+            window.spoil();
+        }
+    }
+}
+
+/// The keys of one row change.
+pub struct ChangedKeys {
+    pub before: Option<KeyBound>,
+    pub after: Option<KeyBound>,
+    /// Whether the after image is enough to insert the row.
+    pub is_insertable: bool,
+    /// Whether the change can be applied without knowing if the target has the row.
+    pub is_replayable: bool,
+}
+
+impl ChangedKeys {
+    /// Decides what to do with the change, given which of its keys are copied. Returns `None` if the row enters a
+    /// copied range, and its image lacks columns.
+    pub fn route(self, has_before: bool, needs_after: bool, is_watched: bool) -> Option<RowRouting> {
+        if needs_after && !has_before && !self.is_insertable {
+            return None;
+        }
+        Some(RowRouting {
+            has_before,
+            needs_after,
+            replaces: false,
+            window_before: if is_watched && !has_before { self.before } else { None },
+            window_after: if is_watched && !needs_after { self.after } else { None },
+        })
+    }
+}
+
+impl Rounds<'_> {
+    /// Returns whether a transaction may change the rows that the current round is copying.
+    pub(super) fn changes_copied_tables(&self, transaction: &Transaction) -> Result<bool, Failure> {
+        let phase = self.phase.lock();
+        let Phase::Copying { tables, related } = &*phase else { return Ok(false) };
+        // An XA COMMIT has no rows of its own, and an operator's statements may change anything.
+        if transaction.xa.is_some()
+            || transaction.operator.is_some()
+            || transaction.ddl.as_ref().is_some_and(|ddl| self.concerns(ddl))
+        {
+            return Ok(true);
+        }
+        let mut events = transaction.events.read()?;
+        while let Some(event) = events.next_event()? {
+            let SpooledEvent::Rows(rows) = event else { continue };
+            let name = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
+            let is_related = !related.is_empty()
+                && self.load.rules.target_of(&name)?.is_some_and(|to| related.contains(&lowercase_name(&to)));
+            if is_related || tables.contains(&name) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Records whether the open snapshots are certain to contain a transaction.
+    pub(super) fn place_transaction(&self, transaction: &Transaction) {
+        let is_late = matches!(transaction.xa, Some(XaStep::Commit(_)));
+        if is_late {
+            *self.last_late_change.lock() = Some(Instant::now());
+        }
+        if let Phase::Window(window) = &mut *self.phase.lock() {
+            let is_contained = window
+                .snapshots
+                .iter()
+                .all(|bounds| bounds.contains(transaction.gtid.as_ref(), &transaction.end));
+            window.is_uncertain = !is_contained || (is_late && !window.was_locked);
+        }
+    }
+
+    /// Returns whether neither the target nor the window needs the changes of a table.
+    pub(super) fn has_no_use_for(&self, name: &TableName) -> bool {
+        let mut phase = self.phase.lock();
+        let state = self.load.ledger.lock();
+        let Some(table) = state.tables.get(name).filter(|table| !table.ranges.is_complete()) else {
+            return false;
+        };
+        let method = table.shape.method;
+        if method == ReadMethod::BufferedRanges {
+            // A concurrent insert is visible only after it is logged.
+            *self.last_late_change.lock() = Some(Instant::now());
+        }
+        if let Phase::Window(window) = &mut *phase
+            && window.watches(name, method)
+        {
+            if method.uses_ranges() {
+                return false;
+            }
+            window.spoil(name);
+        }
+        !(method.uses_ranges() && (table.ranges.is_started || table.entry.replaces))
+    }
+
+    pub(super) async fn route_event(
+        &self,
+        rows: &RowsEvent<'_>,
+        table: &ReplicatedTable,
+        already_reset: &[TableName],
+    ) -> Result<EventRouting, Failure> {
+        let name = &table.source;
+        let mut broken = self.follow_cascades(rows, table)?;
+        // A table that does not belong to the task keeps its rows.
+        broken.retain(|target| !already_reset.contains(target));
+        if !broken.is_empty() {
+            return Ok(EventRouting::Reset(
+                broken,
+                "a cascading update has moved rows that are only partly copied",
+            ));
+        }
+        let (shape, coverage, is_started, replaces) = {
+            let state = self.load.ledger.lock();
+            let Some(copy) = state.tables.get(name).filter(|copy| !copy.ranges.is_complete()) else {
+                return Ok(EventRouting::Apply);
+            };
+            (Arc::clone(&copy.shape), copy.ranges.coverage(), copy.ranges.is_started, copy.entry.replaces)
+        };
+        let reset = || {
+            EventRouting::Reset(
+                vec![table.writer.target().clone()],
+                "a row image lacks columns that the copy needs",
+            )
+        };
+        let key = shape.key.as_ref().map(|key| &key.key).filter(|key| key.is_ordered);
+        let changes = match key {
+            Some(key) => changed_keys(rows, table, key, &shape.key_columns)?,
+            None => None,
+        };
+        let (Some(key), Some(changes)) = (key, changes) else {
+            self.watch(name, shape.method, false);
+            return Ok(if is_started {
+                reset()
+            } else {
+                EventRouting::Rows((0..rows.count()).map(|_| RowRouting::default()).collect())
+            });
+        };
+        let keys: Vec<&KeyBound> =
+            changes.iter().flat_map(|change| [&change.before, &change.after]).flatten().collect();
+        let mut ranks = self.load.comparer.ranks(key, &keys, &coverage.edges).await?.into_iter();
+        let mut is_copied = |key: &Option<KeyBound>| {
+            key.is_some() && ranks.next().is_some_and(|rank| coverage.is_copied(rank))
+        };
+        let mut routings = Vec::with_capacity(changes.len());
+        for change in changes {
+            let (has_before, needs_after) = (is_copied(&change.before), is_copied(&change.after));
+            let is_watched = self.watch(name, shape.method, needs_after || change.is_insertable);
+            let is_replayed = replaces && change.is_replayable;
+            let has_after = change.after.is_some();
+            let Some(mut routing) = change.route(has_before, needs_after, is_watched) else {
+                return Ok(reset());
+            };
+            // The rows of an earlier copy lie in all ranges. They must follow the source until they are replaced,
+            // unless foreign keys would act on them.
+            if is_replayed && !table.cascades && !table.foreign_key_checks {
+                routing = RowRouting { has_before: true, needs_after: has_after, replaces: true, ..routing };
+            }
+            routing.replaces |= is_replayed && !(has_before && needs_after);
+            routings.push(routing);
+        }
+        Ok(EventRouting::Rows(routings))
+    }
+
+    /// Returns whether the window needs the current change of a table. If it does, and the change is not `is_usable`,
+    /// the table leaves the round.
+    fn watch(&self, name: &TableName, method: ReadMethod, is_usable: bool) -> bool {
+        let Phase::Window(window) = &mut *self.phase.lock() else { return false };
+        if window.watches(name, method) && !is_usable {
+            window.spoil(name);
+        }
+        window.watches(name, method)
+    }
+
+    /// Removes the tables from the round in which an event may cause unlogged changes. Returns the target tables on
+    /// which the target cannot repeat those changes.
+    fn follow_cascades(
+        &self,
+        rows: &RowsEvent<'_>,
+        table: &ReplicatedTable,
+    ) -> Result<Vec<TableName>, Failure> {
+        if table.referenced.is_none() || !triggers_cascade(rows, table)? {
+            return Ok(Vec::new());
+        }
+        let target = lowercase_name(table.writer.target());
+        let mut phase = self.phase.lock();
+        let order = self.order.lock();
+        let descendants = order.cascades.reachable(&target);
+        if let Phase::Window(window) = &mut *phase {
+            for (name, copy) in self.load.ledger.lock().incomplete() {
+                if window.watches(name, copy.shape.method)
+                    && descendants.contains(&lowercase_name(&copy.entry.target()))
+                {
+                    window.spoil(name);
+                }
+            }
+        }
+        if rows.kind != RowsKind::Update {
+            return Ok(Vec::new());
+        }
+        let empty = self.empty_targets();
+        let incomplete = self.targets_where(|copy| !copy.ranges.is_complete());
+        let moving = self.targets_where(|copy| {
+            copy.ranges.is_started && !copy.ranges.is_complete() && copy.shape.has_cascading_key
+        });
+        // The update runs with foreign key checks, so it also needs the other parents of the rows that it changes.
+        let lacks_parent = |child: &TableName| {
+            order.parents.neighbours(child).iter().any(|parent| incomplete.contains(parent))
+        };
+        let is_broken = |child: &TableName| {
+            (descendants.contains(child) && moving.contains(child)) || lacks_parent(child)
+        };
+        let changed = descendants.iter().copied().chain([&target]);
+        Ok(changed.filter(|child| !empty.contains(child) && is_broken(child)).cloned().collect())
+    }
+}
+
+fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
+    if rows.kind != RowsKind::Update {
+        return Ok(rows.kind == RowsKind::Delete);
+    }
+    let mut cursor = rows.cursor(&table.hints);
+    while let Some(row) =
+        cursor.advance().map_err(|e| corrupt_event_failure(format!("rows of {}", table.source), e))?
+    {
+        if let (Some(before), Some(after)) = (row.before.as_deref(), row.after.as_deref())
+            && table.triggers_cascade(RowChange::Update { before, after })
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the keys of each change of an event, or `None` if an image lacks one of the key's `columns`.
+fn changed_keys(
+    rows: &RowsEvent<'_>,
+    table: &ReplicatedTable,
+    key: &SplitKey,
+    columns: &[usize],
+) -> Result<Option<Vec<ChangedKeys>>, Failure> {
+    let mut changes = Vec::new();
+    let mut cursor = rows.cursor(&table.hints);
+    while let Some(row) =
+        cursor.advance().map_err(|e| corrupt_event_failure(format!("rows of {}", table.source), e))?
+    {
+        let (old, new) = (row.before.as_deref(), row.after.as_deref());
+        let old_value = |column: &usize| *old?.get(*column)?;
+        // An after image may omit the columns that have not changed.
+        let new_value = |column: &usize| new?.get(*column)?.or_else(|| old_value(column));
+        let before = key.bound_of_values(columns.iter().map(old_value));
+        let after = key.bound_of_values(columns.iter().map(new_value));
+        if before.is_some() != old.is_some() || after.is_some() != new.is_some() {
+            return Ok(None);
+        }
+        let is_full = new.is_none_or(|image| image.iter().all(Option::is_some));
+        changes.push(ChangedKeys {
+            before,
+            after,
+            is_insertable: is_full || old.is_none(),
+            is_replayable: is_full,
+        });
+    }
+    Ok(Some(changes))
+}

@@ -1,0 +1,188 @@
+//! Resets the tables whose copied rows the stream cannot keep current.
+//!
+//! A reset is correct at any position, because an empty table without ranges equals any source. The load therefore
+//! checks its state after every round, DDL statement and crash, instead of predicting what they do.
+use std::collections::BTreeSet;
+
+use dm_schema::TableName;
+use dm_target::CheckpointUpdate;
+use dm_worker_core::{
+    checkpoint::{rule_history::StoredRules, stored::StoredTable},
+    context::foreign_key_checks,
+    tables::{names::lowercase_name, schema_tracker::SchemaTracker},
+    target_server::TargetCatalog,
+};
+use dm_worker_db::failure::Failure;
+
+use super::{Phase, Rounds, order::ForeignKeyOrder};
+use crate::{
+    attempt::Load,
+    errors::{rules_changed_error, target_error},
+    ledger::table::{MAX_RESETS, TableState},
+    manifest::ManifestTable,
+};
+
+impl Rounds<'_> {
+    /// Brings the ledger up to date with the stream's position and the task's rules, at the start of an attempt.
+    pub(super) async fn recover(&self, definitions: &SchemaTracker) -> Result<(), Failure> {
+        self.resolve_moves().await?;
+        self.forget_excluded_tables().await?;
+        let names: Vec<TableName> =
+            self.load.ledger.lock().incomplete().map(|(name, _)| name.clone()).collect();
+        for name in &names {
+            self.describe(name, definitions)?;
+        }
+        self.read_foreign_keys().await?;
+        self.settle(definitions).await
+    }
+
+    /// Removes the tables that the task no longer loads into their target tables.
+    async fn forget_excluded_tables(&self) -> Result<(), Failure> {
+        let Load { context, attachment, ledger, rules, .. } = *self.load;
+        let mut excluded = BTreeSet::new();
+        for (name, table) in &ledger.lock().tables {
+            match rules.load_target_of(name)?.or(rules.target_of(name)?) {
+                Some(target) if target == table.entry.target() => {}
+                Some(_) if !table.ranges.is_complete() || table.lacks_indexes => {
+                    return Err(rules_changed_error(context));
+                }
+                _ => _ = excluded.insert(name.clone()),
+            }
+        }
+        if excluded.is_empty() {
+            return Ok(());
+        }
+        self.load.indexes.build(|table| excluded.contains(&table.entry.source())).await?;
+        // Without the previous rules, including these tables again counts as adding them, even if no change was missed.
+        let update = CheckpointUpdate {
+            rules: Some(StoredRules::from_config(&context.subtask).encode()),
+            ..CheckpointUpdate::default()
+        };
+        attachment.checkpoint(update).await.map_err(|e| target_error(context, &e))?;
+        excluded.iter().for_each(|name| ledger.remove(name));
+        ledger.store().await
+    }
+
+    /// Updates the shape of a table from its tracked definition.
+    pub(super) fn describe(&self, name: &TableName, definitions: &SchemaTracker) -> Result<(), Failure> {
+        // Without a usable definition, the table gets one from the source when a round opens it.
+        if let Some(Ok(model)) = definitions.get(name).map(StoredTable::model) {
+            self.load.ledger.lock().table_mut(name)?.set_definition(&model, self.load.rules);
+        }
+        Ok(())
+    }
+
+    /// Reads the foreign keys from the target, which has those of the stream's position.
+    pub(super) async fn read_foreign_keys(&self) -> Result<(), Failure> {
+        let context = self.load.context;
+        let keys = TargetCatalog::new(context).foreign_keys().await?;
+        let often_reset = self.targets_where(|table| table.entry.resets >= MAX_RESETS);
+        let is_checked = |child: &TableName| {
+            foreign_key_checks(&context.subtask) || often_reset.contains(&lowercase_name(child))
+        };
+        *self.order.lock() = ForeignKeyOrder::new(&keys, context.identity.logs_cascades(), is_checked);
+        Ok(())
+    }
+
+    /// Returns the target names, in lower case, of the ledger's tables that are `selected`.
+    pub(super) fn targets_where(&self, selected: impl Fn(&TableState) -> bool) -> BTreeSet<TableName> {
+        let state = self.load.ledger.lock();
+        state
+            .tables
+            .values()
+            .filter(|table| selected(table))
+            .map(|table| lowercase_name(&table.entry.target()))
+            .collect()
+    }
+
+    /// Resets every table with invalid ranges, and every table that has rows although a parent is incomplete.
+    pub(super) async fn settle(&self, definitions: &SchemaTracker) -> Result<(), Failure> {
+        let ledger = self.load.ledger;
+        let copying = match &*self.phase.lock() {
+            Phase::Copying { tables, .. } => tables.clone(),
+            _ => BTreeSet::new(),
+        };
+        let invalid: Vec<(TableName, &str)> = ledger
+            .lock()
+            .incomplete()
+            .filter_map(|(name, table)| Some((name.clone(), table.invalid_ranges_reason()?)))
+            .collect();
+        for (name, reason) in invalid.iter().filter(|(name, _)| !copying.contains(name)) {
+            self.reset_table(name, reason, definitions)?;
+        }
+        let incomplete = self.targets_where(|table| !table.ranges.is_complete());
+        let exempt =
+            &self.empty_targets() | &self.targets_where(|table| copying.contains(&table.entry.source()));
+        let orphans: Vec<TableName> = {
+            let graph = &self.order.lock().prerequisites;
+            let is_orphan = |child: &TableName| {
+                graph.reachable(child).into_iter().any(|parent| incomplete.contains(parent))
+            };
+            graph.origins().filter(|child| !exempt.contains(child) && is_orphan(child)).cloned().collect()
+        };
+        for child in orphans {
+            self.reset_target(&child, "a table that its foreign keys refer to is incomplete", definitions)?;
+        }
+        ledger.empty_tables().await
+    }
+
+    /// Returns the target tables, in lower case, that have no copied row.
+    pub(super) fn empty_targets(&self) -> BTreeSet<TableName> {
+        &self.targets_where(|table| !table.ranges.is_started)
+            - &self.targets_where(|table| table.ranges.is_started)
+    }
+
+    /// Returns the source tables that are routed to a target table, whose name is in lower case.
+    pub(super) fn sources_of(&self, target: &TableName, definitions: &SchemaTracker) -> BTreeSet<TableName> {
+        let rules = self.load.rules;
+        let routed = |name: &&TableName| {
+            rules
+                .target_of(name)
+                .ok()
+                .flatten()
+                .or_else(|| rules.load_target_of(name).ok()?)
+                .is_some_and(|to| lowercase_name(&to) == *target)
+        };
+        definitions.known_names().filter(routed).cloned().collect()
+    }
+
+    /// Resets the source tables of a target table, and returns their names.
+    pub(super) fn reset_target(
+        &self,
+        target: &TableName,
+        reason: &str,
+        definitions: &SchemaTracker,
+    ) -> Result<BTreeSet<TableName>, Failure> {
+        let sources = self.sources_of(&lowercase_name(target), definitions);
+        for name in &sources {
+            self.reset_table(name, reason, definitions)?;
+        }
+        Ok(sources)
+    }
+
+    /// Resets a table in the ledger. A table that the ledger does not list is complete, and joins the load.
+    pub(super) fn reset_table(
+        &self,
+        name: &TableName,
+        reason: &str,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        let Load { ledger, rules, .. } = *self.load;
+        let Some(target) = rules.load_target_of(name)?.or(rules.target_of(name)?) else { return Ok(()) };
+        // Another shard may have been created since the manifest was stored.
+        let is_sole_writer = !definitions.others_write_to(&target)
+            && self.sources_of(&lowercase_name(&target), definitions).iter().all(|source| source == name);
+        if !ledger.lock().tables.contains_key(name) {
+            let is_shared = ledger.lock().header.shared_targets.contains(&target.quoted());
+            let may_empty = !is_shared && rules.selects_for_load(name) && rules.keeps_all_rows(name);
+            ledger.insert(ManifestTable { may_empty, ..ManifestTable::new(name, &target) });
+            ledger.lock().table_mut(name)?.ranges.is_started = true;
+        }
+        ledger.lock().table_mut(name)?.entry.may_empty &= is_sole_writer;
+        ledger.reset(name, reason)?;
+        if let Phase::Window(window) = &mut *self.phase.lock() {
+            window.spoil(name);
+        }
+        self.describe(name, definitions)
+    }
+}
