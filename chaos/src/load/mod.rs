@@ -51,7 +51,13 @@ pub async fn run(options: &Options) -> Result<()> {
     let databases = DatabaseOptions { gtid: !options.positions, ..DatabaseOptions::default() };
     let mut deployment = Deployment::start_cluster(options.servers.pair(), cluster, databases).await?;
     deployment.source.run(&["GRANT LOCK TABLES ON *.* TO dm_source"]).await?;
-    deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+    deployment
+        .cluster
+        .create_source(&SourceFile {
+            gtid: !options.positions,
+            ..SourceFile::new(SOURCE, &deployment.source)
+        })
+        .await?;
     let started = Instant::now();
     let mut counts = Counts::default();
     while counts.loads == 0 || started.elapsed().as_secs() < options.seconds {

@@ -75,7 +75,7 @@ fn fill_placeholders(command: &str) -> String {
     let mut parts = command.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        text.push_str("x1");
+        text.push_str(if text.ends_with("--tables ") { "db.x1" } else { "x1" });
         text.push_str(part.split_once('}').map_or(part, |(_, rest)| rest));
     }
     text.replace("\\\"", "\"")

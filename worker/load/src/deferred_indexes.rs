@@ -44,10 +44,8 @@ pub async fn choose_deferred_indexes(
     for (entry, table) in
         entries.iter_mut().zip(&plan.tables).filter(|(t, _)| t.created_by_load && t.may_empty)
     {
-        let (model, small) =
-            (table.model(), table.is_small || (1..MIN_ROWS_TO_DEFER).contains(&table.rows_estimate));
-        entry.defers_indexes =
-            !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model));
+        let is_small = table.is_small || (1..MIN_ROWS_TO_DEFER).contains(&table.rows_estimate);
+        entry.defers_indexes = !is_small && has_deferrable_indexes(table.model());
     }
     if !entries.iter().any(|t| t.defers_indexes) {
         return Ok(());
@@ -234,6 +232,10 @@ fn missing_index_clauses(
     };
     let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
     Ok(create.lines().filter(is_missing).map(add).collect())
+}
+
+pub fn has_deferrable_indexes(model: &TableModel) -> bool {
+    model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model))
 }
 
 #[cfg(test)]

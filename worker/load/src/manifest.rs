@@ -136,6 +136,9 @@ pub struct ManifestTable {
     /// then be written again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_rows: bool,
+    /// Whether the table was reset although it cannot be emptied. Copied rows may then lie outside its ranges.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_stray_rows: bool,
     #[serde(rename = "made")]
     pub created_by_load: bool,
     /// Whether the target table must be emptied before more rows are written.

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::{
     copy::chunk_reader::BufferedRows,
+    deferred_indexes::has_deferrable_indexes,
     duplicates::keeps_target_rows,
     errors::target_error,
     ledger::{Ledger, ranges::UncopiedChunk, table::TableState},
@@ -243,8 +244,31 @@ impl LoadTable {
             true => TableDefinition::read_locked(conn, fingerprints, &size.name).await?,
             false => TableDefinition::read(conn, fingerprints, &size.name).await?,
         };
+        Ok(Self { is_small, ..Self::with_size(rules, size, target, definition)? })
+    }
+
+    /// Reads a table's definition outside a snapshot, in order to create the table.
+    pub async fn describe(
+        conn: &mut Conn,
+        rules: &Rules,
+        size: &TableSize,
+        target: TableName,
+    ) -> Result<Self, Failure> {
+        let definition =
+            TableDefinition::read_locked(conn, &TableFingerprints::default(), &size.name).await?;
+        // Without statistics, only a probe shows whether deferring the indexes is worthwhile.
+        let needs_probe = size.rows == 0 && has_deferrable_indexes(&definition.model);
+        let is_small = needs_probe && !lock_and_probe_size(conn, &size.name, MIN_CHUNK_ROWS).await?;
+        Ok(Self { is_small, ..Self::with_size(rules, size, target, definition)? })
+    }
+
+    fn with_size(
+        rules: &Rules,
+        size: &TableSize,
+        target: TableName,
+        definition: TableDefinition,
+    ) -> Result<Self, Failure> {
         Ok(Self {
-            is_small,
             extracted: rules.extracted_columns(&size.name)?,
             rows_estimate: size.rows,
             row_bytes: size.row_bytes,

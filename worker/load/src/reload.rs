@@ -124,6 +124,8 @@ impl Reload {
                     may_empty: true,
                     must_empty: table.must_empty,
                     replaces: false,
+                    keeps_rows: false,
+                    has_stray_rows: false,
                     resets: 0,
                     ..entry
                 });

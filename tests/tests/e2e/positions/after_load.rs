@@ -71,20 +71,43 @@ async fn load_from_two_snapshots(key: &str) -> Result<(Fixture, Json)> {
     f.cluster.restart("w1")?;
     dmctl(&f, &["limit-load", TASK, "--rows", "0"]).await?;
     let status = finished_status(&mut f).await?;
-    assert!(has_code(&status["findings"], 51147), "{status}");
+    assert!(!has_code(&status["findings"], 51147), "{status}");
     Ok((f, status))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resumed_load_reports_its_first_snapshot() -> Result<()> {
-    let (f, status) = load_from_two_snapshots("PRIMARY KEY").await?;
+async fn a_resumed_load_reports_an_exact_position() -> Result<()> {
+    for key in ["PRIMARY KEY", ""] {
+        let (f, status) = load_from_two_snapshots(key).await?;
+        run(&f.source, "INSERT INTO shop.big (id, v) VALUES (-1, 0)").await?;
+        follow_load(&f, &status["load"], false).await?;
+    }
+    Ok(())
+}
+
+/// Without the binlog, the load cannot tell which changes a MyISAM table contains.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unlocked_table_that_changes_during_the_copy_needs_safe_mode() -> Result<()> {
+    let f = prepare(Server::MariaDb, true).await?;
+    let fill = "DROP TABLE shop.log; REVOKE REPLICATION SLAVE ON *.* FROM dm_source; \
+                CREATE TABLE shop.big (id INT PRIMARY KEY) ENGINE=MyISAM \
+                SELECT seq AS id, REPEAT('x', 500) AS pad FROM shop.seq_1_to_20000";
+    f.create_source(SOURCE).await?;
+    run(&f.source, fill).await?;
+    let instance = vec!["loader: {max-rows-per-second: 1}".to_owned()];
+    f.cluster.start_task(&TaskFile { instance, ..full_task(&f) }).await?;
+    f.target.wait_for_row("SELECT 1 FROM shop.big").await?;
+    run(&f.source, "INSERT INTO shop.big VALUES (30000, ''); GRANT REPLICATION SLAVE ON *.* TO dm_source")
+        .await?;
+    dmctl(&f, &["limit-load", TASK, "--rows", "0"]).await?;
+    let status = wait_for_status(&f, "the load", |status| status["stage"] == "Finished").await?;
+    assert!(has_code(&status["findings"], 51147), "{status}");
     follow_load(&f, &status["load"], true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_resumed_load_without_a_key_is_followed_only_by_its_own_task() -> Result<()> {
-    let (f, status) = load_from_two_snapshots("").await?;
-    assert!(status["load"]["metaBinlog"] == "" && status["load"]["metaBinlogGTID"] == "", "{status}");
+async fn a_resumed_load_without_a_key_is_followed_by_its_own_task() -> Result<()> {
+    let (f, _) = load_from_two_snapshots("").await?;
     run(&f.source, "INSERT INTO shop.big (id, v) VALUES (-1, 0)").await?;
     dmctl(&f, &["stop-task", TASK]).await?;
     replicate(&f).await

@@ -1,13 +1,8 @@
 //! Scans the binlog after a checkpoint for DDL statements, ignoring row events.
-use std::collections::BTreeMap;
-
 use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, position_after};
 use dm_proto::config::SourceConfig;
 use dm_replication::StartAt;
-use dm_schema::{
-    TableName,
-    ddl::{DdlKind, DdlStatement},
-};
+use dm_schema::ddl::DdlStatement;
 use dm_target::{ExecutedSet, ResumePoint, TxnId};
 use dm_worker_db::{
     failure::Failure,
@@ -15,13 +10,9 @@ use dm_worker_db::{
     source::{connect_binlog, corrupt_event_failure, next_event},
 };
 
-use crate::{
-    context::SubtaskContext,
-    tables::names::lowercase_name,
-    transaction::{
-        statement::{SourceSyntax, parse_statement},
-        text,
-    },
+use crate::transaction::{
+    statement::{SourceSyntax, parse_statement},
+    text,
 };
 
 /// Reads the source's binlog up to `until` or its end, and calls `visit` for each statement that is not in
@@ -109,47 +100,4 @@ pub async fn scan_unapplied_ddl(
     }
     client.close().await;
     Ok(())
-}
-
-/// The tables and databases that DDL statements name, by their names in lower case.
-#[derive(Default)]
-pub struct NamedObjects(BTreeMap<TableName, TableName>);
-
-impl NamedObjects {
-    /// Scans the binlog of the subtask's source between two positions.
-    pub async fn between(
-        context: &SubtaskContext,
-        start: &BinlogPosition,
-        end: &BinlogPosition,
-    ) -> Result<Self, Failure> {
-        let mut named = Self::default();
-        if start < end {
-            let executed = ExecutedSet::up_to_position(0, start.clone());
-            scan_unapplied_ddl(&context.source, &context.identity, &executed, end, |parts, _| {
-                named.0.extend(Self::of(parts).0)
-            })
-            .await?;
-        }
-        Ok(named)
-    }
-
-    pub fn of(parts: &[DdlStatement]) -> Self {
-        let parts = parts.iter().filter(|part| !matches!(part.kind, DdlKind::Skip(_)));
-        Self(
-            parts
-                .flat_map(|part| part.tables.iter().chain(part.new_name.as_ref().map(|new| &new.name)))
-                .map(|name| (lowercase_name(name), name.clone()))
-                .collect(),
-        )
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = &TableName> {
-        self.0.values()
-    }
-
-    /// Returns whether a statement names the table or its database.
-    pub fn contains(&self, table: &TableName) -> bool {
-        let table = lowercase_name(table);
-        self.0.contains_key(&table) || self.0.contains_key(&TableName::schema_only(table.schema))
-    }
 }

@@ -7,6 +7,7 @@ mod compatibility;
 mod foreign_keys;
 mod listed;
 pub mod live_catalogs;
+pub mod named_objects;
 pub mod names;
 pub mod other_sources;
 pub mod persisted;

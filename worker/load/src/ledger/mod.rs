@@ -151,6 +151,7 @@ impl<'a> Ledger<'a> {
             }
             warn!(table = %name, reason, "copying a table again from scratch");
             entry.must_empty = entry.may_empty;
+            entry.has_stray_rows = !entry.may_empty;
         }
         self.insert(ManifestTable { changes_during_read: false, ..entry });
         Ok(())

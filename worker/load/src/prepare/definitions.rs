@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use dm_binlog::BinlogLocation;
 use dm_schema::TableName;
 use dm_worker_core::{
-    checkpoint::unapplied_ddl::NamedObjects,
     context::SubtaskContext,
     rules::Rules,
     scan::{
-        TableFingerprints, connect_to_same_server, list_tables, read_binlog_end, table_changed_error,
-        wait_for_commits, with_executed_gtids,
+        connect_to_same_server, list_tables, read_binlog_end, table_changed_error, wait_for_commits,
+        with_executed_gtids,
     },
+    tables::named_objects::NamedObjects,
     transaction::binlog_range::BinlogRange,
 };
 use dm_worker_db::{
@@ -81,7 +81,7 @@ async fn read_tables(
     loop {
         let next = queue.lock().pop();
         let Some((size, target)) = next else { return Ok(tables) };
-        match LoadTable::read(conn, &TableFingerprints::default(), rules, size, target.clone()).await {
+        match LoadTable::describe(conn, rules, size, target.clone()).await {
             Ok(table) => tables.push(table),
             Err(failure) if failure.retry_policy == RetryPolicy::Retry => {
                 debug!(%failure, "reading the definition again")

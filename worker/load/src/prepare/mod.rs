@@ -9,7 +9,7 @@ use dm_schema::TableName;
 use dm_target::{LoadState, ResumeState};
 use dm_worker_core::{
     rules::{Rules, stored::load_rules_text},
-    scan::{TableDefinition, TableFingerprints, list_tables},
+    scan::{TableDefinition, list_tables},
 };
 use dm_worker_db::{failure::Failure, source::connect_for_scan};
 
@@ -86,7 +86,7 @@ async fn recreate_tables(load: &Load<'_>, rules: &Rules, missing: &[TableName]) 
         let Some(target) = rules.load_target_of(&size.name)?.or(rules.target_of(&size.name)?) else {
             continue;
         };
-        let table = LoadTable::read(&mut conn, &TableFingerprints::default(), rules, size, target).await?;
+        let table = LoadTable::describe(&mut conn, rules, size, target).await?;
         table.definition.check_creatable(&table.source, &table.target)?;
         plan.databases.read_if_missing(&mut conn, &table.source.schema, &table.target.schema).await?;
         plan.tables.push(table);

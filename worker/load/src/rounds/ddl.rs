@@ -6,9 +6,8 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::unapplied_ddl::NamedObjects,
     rules::{OnlineDdlRole, Rules},
-    tables::schema_tracker::SchemaTracker,
+    tables::{named_objects::NamedObjects, schema_tracker::SchemaTracker},
     transaction::assembler::Statement,
 };
 use dm_worker_db::failure::Failure;

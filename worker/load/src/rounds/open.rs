@@ -4,16 +4,13 @@ use std::{collections::BTreeSet, time::Duration};
 use dm_binlog::{BinlogPosition, Flavor};
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
-    checkpoint::{
-        stored::{PendingDdl, StoredTable},
-        unapplied_ddl::NamedObjects,
-    },
+    checkpoint::stored::{PendingDdl, StoredTable},
     context::SnapshotBounds,
     scan::{
         ChunkPlan, GuardConnections, LockMethod, ReadLock, Snapshot, SnapshotGuard, SourceSnapshot,
         WriteLock, connect_to_same_server, read_binlog_end, wait_for_commits,
     },
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    tables::{named_objects::NamedObjects, registry::TableRegistry, schema_tracker::SchemaTracker},
     target_server::TargetCatalog,
     transaction::binlog_range::BinlogRange,
 };

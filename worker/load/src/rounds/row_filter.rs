@@ -14,7 +14,9 @@ use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use tokio::time::Instant;
 
 use super::{Phase, Rounds};
-use crate::{ledger::table::ReadMethod, switches::ignores_windows, window::TableWindow};
+use crate::{
+    errors::shared_table_error, ledger::table::ReadMethod, switches::ignores_windows, window::TableWindow,
+};
 
 const MAX_WINDOW_BYTES: usize = 32 << 20;
 
@@ -152,7 +154,8 @@ impl Rounds<'_> {
             }
             window.spoil(name);
         }
-        !(method.uses_ranges() && (table.ranges.is_started || table.entry.replaces))
+        let has_rows = method.uses_ranges() && (table.ranges.is_started || table.entry.replaces);
+        !has_rows && !table.entry.has_stray_rows
     }
 
     pub(super) async fn route_event(
@@ -176,6 +179,23 @@ impl Rounds<'_> {
             let Some(copy) = state.tables.get(name).filter(|copy| !copy.ranges.is_complete()) else {
                 return Ok(EventRouting::Apply);
             };
+            if copy.entry.has_stray_rows {
+                if table.cascades || table.foreign_key_checks || !has_full_after_images(rows, table)? {
+                    let reason = "its copy was interrupted, and it has changed since";
+                    return Err(shared_table_error(self.load.context, &copy.entry, reason));
+                }
+                // The next copy would keep an outdated row, and would not remove a deleted one.
+                if !copy.shape.method.uses_ranges() {
+                    let needs_after = rows.kind != RowsKind::Delete;
+                    let replay = |_| RowRouting {
+                        has_before: true,
+                        needs_after,
+                        replaces: true,
+                        ..RowRouting::default()
+                    };
+                    return Ok(EventRouting::Rows((0..rows.count()).map(replay).collect()));
+                }
+            }
             (Arc::clone(&copy.shape), copy.ranges.coverage(), copy.ranges.is_started, copy.entry.replaces)
         };
         let reset = || {
@@ -291,6 +311,14 @@ fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<boo
         }
     }
     Ok(false)
+}
+
+fn has_full_after_images(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
+    // All rows of an event have the same columns.
+    let mut cursor = rows.cursor(&table.hints);
+    let first =
+        cursor.advance().map_err(|e| corrupt_event_failure(format!("rows of {}", table.source), e))?;
+    Ok(first.and_then(|row| row.after.as_deref()).is_none_or(|image| image.iter().all(Option::is_some)))
 }
 
 /// Returns the keys of each change of an event, or `None` if an image lacks one of the key's `columns`.
