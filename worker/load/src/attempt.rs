@@ -36,7 +36,7 @@ pub struct Load<'a> {
     pub added: Option<BaseStream>,
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
-    is_resumed: bool,
+    pub is_resumed: bool,
 }
 
 impl<'a> Load<'a> {

@@ -29,6 +29,8 @@ use crate::{
 };
 
 const MAX_PASSES: usize = 100;
+/// Opening a connection costs about as much as reading this many definitions.
+const TABLES_PER_CONNECTION: usize = 25;
 
 /// Returns a position at which the stream can start, and the tables at that position. Each pass reads only the
 /// definitions that DDL has changed during the previous pass.
@@ -36,9 +38,8 @@ pub async fn read_definitions(
     context: &SubtaskContext,
     rules: &Rules,
 ) -> Result<(BinlogLocation, LoadPlan, TargetWriters), Failure> {
-    let threads = context.subtask.mydumper.threads.max(1);
-    let mut conns =
-        try_join_all((0..threads).map(|_| connect_to_same_server(context, "autocommit = 1"))).await?;
+    let connect = || connect_to_same_server(context, "autocommit = 1");
+    let mut conns = vec![connect().await?];
     let mut known: BTreeMap<TableName, LoadTable> = BTreeMap::new();
     let mut scanned_to = None;
     let mut changed = TableName::new("", "");
@@ -46,6 +47,9 @@ pub async fn read_definitions(
         let start = visible_location(context, &mut conns[0]).await?;
         let SourceTables { copied, writers } =
             SourceTables::select(context, rules, list_tables(&mut conns[0]).await?)?;
+        let wanted =
+            copied.len().div_ceil(TABLES_PER_CONNECTION).min(context.subtask.mydumper.threads as usize);
+        conns.extend(try_join_all((conns.len()..wanted).map(|_| connect())).await?);
         let unknown =
             Mutex::new(Vec::from_iter(copied.iter().filter(|(size, _)| !known.contains_key(&size.name))));
         let read = try_join_all(conns.iter_mut().map(|conn| read_tables(conn, rules, &unknown))).await?;

@@ -73,9 +73,13 @@ pub fn join_readers<T, F: Future<Output = Result<T, Failure>>>(
 /// the attempt's server, because binlog positions and connection IDs are valid only there.
 pub async fn connect_to_same_server(context: &SubtaskContext, settings: &str) -> Result<Conn, Failure> {
     let mut conn = connect_for_scan(&context.source).await?;
-    let sql = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('server_id', 'server_uid', 'server_uuid')";
+    let known = ["server_id", "server_uid", "server_uuid"]
+        .into_iter()
+        .filter(|name| !context.identity.variable(name).is_empty());
+    let sql = Vec::from_iter(known.map(|name| format!("SELECT '{name}', CAST(@@GLOBAL.{name} AS BINARY)")))
+        .join(" UNION ALL ");
     let reading = async {
-        let mut results = conn.query_batch(&[format!("SET SESSION {settings}"), sql.to_owned()]).await?;
+        let mut results = conn.query_batch(&[format!("SET SESSION {settings}"), sql]).await?;
         convert_rows::<(String, String)>(results.pop().flatten().unwrap_or_default())
     };
     let variables = QUERY_TIMEOUT.query("cannot identify the source server", reading).await?;
