@@ -15,13 +15,18 @@ pub async fn start_shop() -> Result<Fixture> {
         ..Default::default()
     };
     let fixture = Fixture::start_with(FixtureOptions::new(cluster)).await?;
-    fixture.source.run(&[
-        "CREATE DATABASE shop",
-        "CREATE TABLE shop.orders (id INT PRIMARY KEY, v TEXT) SELECT seq AS id, REPEAT('x', 500) AS v FROM shop.seq_1_to_9000",
-        "CREATE TABLE shop.items (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES shop.orders (id) ON DELETE CASCADE) SELECT 9000 AS id",
-        "CREATE TABLE shop.users (id INT PRIMARY KEY)",
-        "CREATE TABLE shop.log (v INT) SELECT seq AS v FROM shop.seq_1_to_5",
-    ]).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.orders (id INT PRIMARY KEY, v TEXT) SELECT seq AS \
+             id, REPEAT('x', 500) AS v FROM shop.seq_1_to_9000",
+            "CREATE TABLE shop.items (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES \
+             shop.orders (id) ON DELETE CASCADE) SELECT 9000 AS id",
+            "CREATE TABLE shop.users (id INT PRIMARY KEY)",
+            "CREATE TABLE shop.log (v INT) SELECT seq AS v FROM shop.seq_1_to_5",
+        ])
+        .await?;
     fixture.create_source("s").await?;
     Ok(fixture)
 }
@@ -133,7 +138,11 @@ async fn a_table_that_may_hold_rows_from_elsewhere_is_refused() -> Result<()> {
         let mut task = fixture.task_file(name, "s", &[schema]);
         task.instance.extend(["route-rules: [r]".to_owned(), "filter-rules: [f]".to_owned()]);
         task.extra.push(format!("routes: {{r: {{schema-pattern: {schema}, target-schema: shop, {route}}}}}"));
-        task.extra.push("filters: {f: {schema-pattern: shop, table-pattern: log, events: [truncate table], action: Ignore}}".to_owned());
+        task.extra.push(
+            "filters: {f: {schema-pattern: shop, table-pattern: log, \
+             events: [truncate table], action: Ignore}}"
+                .to_owned(),
+        );
         fixture.cluster.start_task(&task).await?;
         fixture.wait_replicating(TIMEOUT, name, "s").await?;
     }

@@ -43,7 +43,13 @@ pub async fn check_added_tables(
     let task = RuleChangeCheck { subtask, others, source, previous: &previous, executed: &executed };
     match tokio::time::timeout(BINLOG_SCAN_TIMEOUT, task.decide(conn, target)).await {
         Ok(Ok(RuleChangeDecision::Continue)) => items.pass(ADDED_TABLES),
-        Ok(Ok(RuleChangeDecision::Load(tables))) => items.pass_with_message(ADDED_TABLES, format!("the task will load the tables that its new rules add, while its other tables keep replicating: {tables}")),
+        Ok(Ok(RuleChangeDecision::Load(tables))) => items.pass_with_message(
+            ADDED_TABLES,
+            format!(
+                "the task will load the tables that its new rules add, while \
+                 its other tables keep replicating: {tables}"
+            ),
+        ),
         Ok(Ok(RuleChangeDecision::Reject(failure)) | Err(failure)) => items.fail(ADDED_TABLES, &failure),
         Err(_) => items.warn(
             ADDED_TABLES,

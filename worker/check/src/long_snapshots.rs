@@ -74,8 +74,13 @@ pub async fn check_long_snapshots(
     if !large.is_empty() {
         items.warn(
             ITEM,
-            format!("these tables need one long snapshot each, and their copy starts again after DDL or an interruption: {}", format_name_list(&large)),
-            "Add a primary key where one is missing. Otherwise load when the source has few writes, and avoid DDL on these tables meanwhile.",
+            format!(
+                "these tables need one long snapshot each, and their copy \
+                 starts again after DDL or an interruption: {}",
+                format_name_list(&large)
+            ),
+            "Add a primary key where one is missing. Otherwise load when the source \
+             has few writes, and avoid DDL on these tables meanwhile.",
         );
     }
     Ok(())

@@ -106,13 +106,27 @@ pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reaso
 
 /// Returns the failure for a snapshot that cannot be renewed, and that has exceeded `max-history-length`.
 pub fn history_too_long_error() -> Failure {
-    Failure::new(Code::LoadFailed, "the source's InnoDB history list is longer than `max-history-length`, so the load has closed its snapshot")
-.scope(Scope::Upstream).retry_policy(RetryPolicy::Manual)
-.workaround("A table that needs a single snapshot takes longer to read than the limit allows, so raise `max-history-length`. Then run `resume-task`.")
+    Failure::new(
+        Code::LoadFailed,
+        "the source's InnoDB history list is longer than \
+         `max-history-length`, so the load has closed its snapshot",
+    )
+    .scope(Scope::Upstream)
+    .retry_policy(RetryPolicy::Manual)
+    .workaround(
+        "A table that needs a single snapshot takes longer to read than the limit \
+         allows, so raise `max-history-length`. Then run `resume-task`.",
+    )
 }
 
 /// Returns the failure of a copy that needs a single snapshot, and has closed it for a waiting statement.
 pub fn gave_way_error() -> Failure {
-    Failure::new(Code::LoadFailed, "the copy has closed its snapshot, because a statement on the source was waiting for its metadata locks")
-.scope(Scope::Upstream).retry_policy(RetryPolicy::Retry).workaround(CONCURRENT_DDL_WORKAROUND)
+    Failure::new(
+        Code::LoadFailed,
+        "the copy has closed its snapshot, because a statement on the \
+         source was waiting for its metadata locks",
+    )
+    .scope(Scope::Upstream)
+    .retry_policy(RetryPolicy::Retry)
+    .workaround(CONCURRENT_DDL_WORKAROUND)
 }

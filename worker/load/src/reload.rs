@@ -98,8 +98,10 @@ impl Reload {
                 return Err(switched_error(context));
             }
             if resume.checkpoint.is_none() {
-                return Err(rejection(context, "its replication has not started")
-                    .workaround("Wait until `query-status` shows that rows are being copied or replicated, then repeat the command."));
+                return Err(rejection(context, "its replication has not started").workaround(
+                    "Wait until `query-status` shows that rows are being copied \
+                     or replicated, then repeat the command.",
+                ));
             }
             let progress = Progress::new();
             let ledger = Ledger::new(context, attachment, &progress);
@@ -275,5 +277,8 @@ fn rejection(context: &SubtaskContext, reason: &str) -> Failure {
 }
 
 fn switched_error(context: &SubtaskContext) -> Failure {
-    rejection(context, "a cutover has put its target in charge").workaround("The target has the application's current rows, as `dmctl cutover --status` shows. Do not empty its tables.")
+    rejection(context, "a cutover has put its target in charge").workaround(
+        "The target has the application's current rows, as `dmctl \
+         cutover --status` shows. Do not empty its tables.",
+    )
 }

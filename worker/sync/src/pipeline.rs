@@ -219,8 +219,8 @@ impl<'a> Pipeline<'a> {
         self.state.into_tables()
     }
 
-    /// Handles events until the subtask is stopped, or a load needs control. Flushes the open batch whenever no event is ready and a
-    /// lane is idle.
+    /// Handles events until the subtask is stopped, or a load needs control. Flushes the open batch whenever no
+    /// event is ready and a lane is idle.
     async fn event_loop(
         &mut self,
         reader: &mut BinlogReader,

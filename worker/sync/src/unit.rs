@@ -94,17 +94,18 @@ pub fn run_stream<'a>(
         // The validator would report the rows that are not copied yet.
         let validation =
             load.is_none().then(|| ValidationTask::start(context, Arc::clone(&checkpoint.validation)));
+        let report = || report_progress(context, attachment, &checkpoint, &metrics, &counted);
         let report_on_request = async {
             loop {
                 context.status.sync.progress_requested().await;
-                report_progress(context, attachment, &checkpoint, &metrics, &counted);
+                report();
             }
         };
         let end = tokio::select! {
             biased;
             never = report_on_request => never,
             error = attachment.failed() => Err(target(error)),
-            error = checkpoint.run(&metrics.flush_interval, || report_progress(context, attachment, &checkpoint, &metrics, &counted)) => Err(error),
+            error = checkpoint.run(&metrics.flush_interval, report) => Err(error),
             end = Box::pin(async {
                 let end =
                     Box::pin(replicate(context, attachment, resume, &checkpoint, &metrics, &recent, &mut slot)).await;
@@ -133,7 +134,7 @@ pub fn run_stream<'a>(
                 }
                 attachment.close().await.map_err(target)?;
                 verification::flush(context).await;
-                report_progress(context, attachment, &checkpoint, &metrics, &counted);
+                report();
                 Ok(match switch {
                     Some(_) => UnitEnd::Restart,
                     None if context.drain.is_cancelled() => UnitEnd::Drained,

@@ -210,10 +210,8 @@ impl Batch {
         self.sql.extend(other.sql);
         self.statements.extend(other.statements.into_iter().map(|s| Statement { end: offset + s.end, ..s }));
         self.checks.extend(other.checks.into_iter().map(|c| Check { statement: first + c.statement, ..c }));
-
         self.changes_session |= other.changes_session;
         self.changes_time_zone |= other.changes_time_zone;
-
         self.rows += other.rows;
     }
 

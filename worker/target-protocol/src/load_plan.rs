@@ -96,11 +96,14 @@ impl Shared {
         }
         hold(Failpoint::HalfPlan);
         self.send_control_request(control, &[], |request| {
-for Range { start, end } in removed {
-let sql = format!("DELETE FROM {load} WHERE `source_id` = {source} AND `chunk` >= {start} AND `chunk` < {end}");
-request.record(sql.as_bytes()); }
-request.record(&self.insert_manifest(manifest));
-}).await?;
+            for Range { start, end } in removed {
+                let ids = format!("`chunk` >= {start} AND `chunk` < {end}");
+                let sql = format!("DELETE FROM {load} WHERE `source_id` = {source} AND {ids}");
+                request.record(sql.as_bytes());
+            }
+            request.record(&self.insert_manifest(manifest));
+        })
+        .await?;
         hold(Failpoint::AfterPlan);
         Ok(())
     }

@@ -221,7 +221,7 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
             .await?;
         let error = &seen.errors[0];
         assert!(error.message.contains("would get different values"), "{error:?}");
-        assert!(error.workaround.contains("load it again"), "{error:?}");
+        assert!(error.workaround.contains("--tables shop.t --yes`"), "{error:?}");
         assert_eq!(
             query_rows(&fixture.target, "SELECT * FROM shop.t").await?,
             ["1", "2"].map(|v| format!("'{v}'"))

@@ -10,6 +10,7 @@ use dm_tests::{
     ChildProcess, Database, DatabaseOptions, Diff, Flavor, Program, SOURCE_USER, Scratch, ServerChoice,
     StandIn, Switch, TARGET_USER, compare_databases, free_port, start_source_and_target, wait_until,
 };
+use dm_worker_db::connection::none_if_missing;
 use mysql_async::prelude::Queryable;
 
 use crate::leader::{Leader, request_pre_check};
@@ -420,8 +421,11 @@ impl WorkerFixture {
             // The stream may not have created the table yet.
             let seen: Option<Option<i64>> =
                 conn.query_first("SELECT MAX(id) FROM marker.m").await.unwrap_or(None);
+            // The marker is also replicated while other tables are still being loaded.
+            let loading = "SELECT 1 FROM dm_meta.t1_load WHERE chunk = -1 AND state <> 'finished'";
+            let is_loading = none_if_missing(conn.query_first::<u8, _>(loading).await)?.flatten().is_some();
             conn.disconnect().await?;
-            Ok(seen.flatten() >= Some(newest))
+            Ok(seen.flatten() >= Some(newest) && !is_loading)
         })
         .await
         .with_context(|| std::fs::read_to_string(self.log_path()).unwrap_or_default())

@@ -152,10 +152,13 @@ async fn change_rows_in_the_window(switches: &'static str) -> Result<()> {
         ("TIMESTAMP(3)", "FROM_UNIXTIME(i * 1000.5)"),
         ("YEAR", "(i > 1) * (2000 + i)"),
     ];
-    let mut changes = "DELETE FROM shop.k WHERE id = 2; UPDATE shop.k SET id = 1, u = 1 WHERE id = 12; DELETE FROM shop.n LIMIT 1".to_owned();
+    let mut changes = "DELETE FROM shop.k WHERE id = 2; UPDATE shop.k SET id = 1, u = \
+        1 WHERE id = 12; DELETE FROM shop.n LIMIT 1"
+        .to_owned();
     for (n, (column, value)) in keys.iter().enumerate() {
         let table = format!(
-            "CREATE TABLE shop.t{n} (k {column} PRIMARY KEY, i INT) SELECT {value} AS k, i FROM (SELECT u AS i FROM shop.k) AS n"
+            "CREATE TABLE shop.t{n} (k {column} PRIMARY KEY, i INT) SELECT \
+             {value} AS k, i FROM (SELECT u AS i FROM shop.k) AS n"
         );
         fixture.source.run(&[&table]).await?;
         changes += &format!("; DELETE FROM shop.t{n} WHERE i = 1; UPDATE shop.t{n} SET i = -i WHERE i > 2");
@@ -223,11 +226,15 @@ async fn a_renamed_table_keeps_its_ranges_wherever_the_worker_is_killed() -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn merged_shards_and_child_tables_resume_without_writing_a_row_twice() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 6000, 0).await?;
-    fixture.source.run(&[
-        "CREATE TABLE shop.s1 (id INT PRIMARY KEY) SELECT id, v FROM shop.k",
-        "CREATE TABLE shop.s2 (id INT PRIMARY KEY) SELECT id + 1 AS id, v FROM shop.k",
-        "CREATE TABLE shop.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES shop.k (id) ON DELETE CASCADE) SELECT id, v FROM shop.k",
-    ]).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE TABLE shop.s1 (id INT PRIMARY KEY) SELECT id, v FROM shop.k",
+            "CREATE TABLE shop.s2 (id INT PRIMARY KEY) SELECT id + 1 AS id, v FROM shop.k",
+            "CREATE TABLE shop.c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES \
+             shop.k (id) ON DELETE CASCADE) SELECT id, v FROM shop.k",
+        ])
+        .await?;
     fixture.set_rules(
         "    route-rules: [r]\n",
         "routes: {r: {schema-pattern: shop, table-pattern: 's?', target-schema: shop, target-table: s}}\n",
@@ -241,7 +248,13 @@ async fn merged_shards_and_child_tables_resume_without_writing_a_row_twice() -> 
         fixture.hold_all("after_chunk")?;
         let _leader = assign_task(&fixture, epoch).await?;
         fixture.kill_at("after_chunk").await?;
-        fixture.source.run(&[&format!("DELETE FROM shop.k WHERE id % 500 = {epoch} * 2; UPDATE shop.s2 SET v = '' WHERE id % 500 = {epoch}")]).await?;
+        fixture
+            .source
+            .run(&[&format!(
+                "DELETE FROM shop.k WHERE id % 500 = {epoch} * 2; UPDATE \
+                 shop.s2 SET v = '' WHERE id % 500 = {epoch}"
+            )])
+            .await?;
     }
     let leader = assign_task(&fixture, epoch + 1).await?;
     wait_for_sync_unit(&leader).await?;

@@ -46,10 +46,14 @@ pub async fn run(options: &Options) -> Result<()> {
     let source = Database::start(from, Setting::default().server(from, "1G")).await?;
     let tables = Shape::OneTable.tables(None, Some(options.rows));
     fill(&source, &tables).await?;
-    source.run(&["CREATE TABLE sbtest.counters (id INT PRIMARY KEY, n INT) SELECT id, 0 AS n FROM sbtest.sbtest1 LIMIT 10"]).await?;
+    source
+        .run(&["CREATE TABLE sbtest.counters (id INT PRIMARY KEY, n INT) \
+            SELECT id, 0 AS n FROM sbtest.sbtest1 LIMIT 10"])
+        .await?;
     let rows_per_second = u64::from(options.rows) / options.seconds;
     println!(
-        "| {from} to {to} | time | longest wait | p99 latency | history length | oldest transaction |\n|---|---|---|---|---|---|"
+        "| {from} to {to} | time | longest wait | p99 latency | history length \
+         | oldest transaction |\n|---|---|---|---|---|---|"
     );
     observe("no load", &source, async {
         tokio::time::sleep(Duration::from_secs(options.seconds / 2)).await;

@@ -118,7 +118,10 @@ impl<'a> LoadCandidates<'a> {
         let joins = |added, other| self.targets.contains_key(added) && self.rules.previous.migrates(other);
         let mut enforced = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
         Ok(enforced.find(|(child, parent, _)| joins(parent, child)).map(|(child, parent, _)| Obstacle {
-            reason: format!("the target enforces a foreign key of {child} to {parent}, so the parent must be copied before its child"),
+            reason: format!(
+                "the target enforces a foreign key of {child} to {parent}, so \
+                 the parent must be copied before its child"
+            ),
             remedy: Remedy::ReloadTask,
         }))
     }

@@ -1,7 +1,8 @@
 //! Alternates between copying key ranges and following the binlog (docs/decisions/011-load-in-rounds.md).
 //!
-//! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile, `row_filter` and `ddl` keep the stream
-//! within the copied ranges. `settle` resets the tables for which that is impossible.
+//! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile,
+//! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is
+//! impossible.
 mod ddl;
 mod open;
 pub mod order;
@@ -94,7 +95,6 @@ impl<'a> Rounds<'a> {
             }
             let pause = async {
                 sleep(setbacks.retry_delay().min(MAX_RETRY_DELAY)).await;
-
                 throttle.wait().await;
                 Ok(())
             };

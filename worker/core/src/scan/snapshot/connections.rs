@@ -88,6 +88,9 @@ pub async fn connect_to_same_server(context: &SubtaskContext, settings: &str) ->
     }
     Err(Failure::new(Code::LoadFailed, "the source's address has moved to another server during the copy")
         .scope(Scope::Upstream)
-        .workaround("The task retries on the new server. If the address leads to a load balancer, use the address of one server, then run `resume-task`.")
+        .workaround(
+            "The task retries on the new server. If the address leads to a load \
+             balancer, use the address of one server, then run `resume-task`.",
+        )
         .retry_policy(RetryPolicy::Retry))
 }
