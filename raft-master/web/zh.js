@@ -68,7 +68,7 @@ export const zh = {
   "{n} rows/s": "{n} 行/秒",
   "no limit": "不限速",
   "Rate limit": "限速",
-  Snapshot: "快照",
+  Throttled: "限流原因",
   "Reload…": "重新加载…",
   "Reload tables of {task}": "重新加载 {task} 的表",
   "Copies tables again while the others keep replicating.": "重新复制所选的表，其他表继续同步。",

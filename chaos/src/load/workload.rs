@@ -112,7 +112,7 @@ pub async fn run_client(
     let mut succeeded = 0;
     while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
         let mut innodb_change = || random_change(&mut random, TABLES.len() - 1);
-        let changes = vec![innodb_change(), innodb_change(), innodb_change()];
+        let changes = [innodb_change(), innodb_change(), innodb_change()];
         let statements = match client {
             Client::Ddl => vec![DDL[random.random_range(0..DDL.len())].to_owned()],
             Client::Xa => {

@@ -81,7 +81,9 @@ fn describe_load(load: &LoadStatus) -> (u64, String) {
         (load.eta_seconds > 0).then(|| format!("{} left", format_duration(unsigned(load.eta_seconds)))),
     );
     parts.push(format!("{finished}/{} tables, {} rows", load.tables.len(), format_count(unsigned(done))));
-    let text = if finished == load.tables.len() {
+    let text = if !load.throttled.is_empty() {
+        format!("paused while {}", load.throttled)
+    } else if finished == load.tables.len() {
         "building indexes and statistics".to_owned()
     } else {
         parts.join(", ")

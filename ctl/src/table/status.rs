@@ -72,6 +72,7 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
     let notes = [
         format_first_error(subtask.result.as_ref()),
         describe_shard_wait(subtask),
+        describe_throttle(subtask),
         message.to_owned(),
         finding,
     ];
@@ -91,6 +92,13 @@ fn format_error(error: &ProcessError) -> String {
     let parts = [&error.message, &error.raw_cause, &error.workaround].map(|part| part.trim_end_matches('.'));
     let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}: {}", error.err_code, parts.join(". "))
+}
+
+fn describe_throttle(subtask: &SubTaskStatus) -> String {
+    match &subtask.status {
+        Some(Status::Load(load)) if !load.throttled.is_empty() => format!("throttled: {}", load.throttled),
+        _ => String::new(),
+    }
 }
 
 /// Describes the shard DDL lock or conflict that blocks a subtask, or returns an empty string if there is
@@ -183,6 +191,13 @@ mod tests {
              SOURCE  TABLE    ROWS  OF    DONE    RATE       LEFT\n\
              s1      `d`.`t`  250   1000  25.0 %  50 rows/s  15 s"
         );
+    }
+
+    #[test]
+    fn the_note_names_the_limit_that_throttles_a_load() {
+        let load = LoadStatus { throttled: "a replica lags".into(), ..Default::default() };
+        let subtask = SubTaskStatus { status: Some(Status::Load(load)), ..Default::default() };
+        assert_eq!(super::subtask_row(&subtask, "s", "w", "").last().unwrap(), "throttled: a replica lags");
     }
 
     #[test]

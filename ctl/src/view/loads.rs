@@ -1,7 +1,7 @@
 //! Renders the progress of full loads.
 
 use crate::terminal::{
-    Column, Grid, Line, Screen, Tone, format_count, format_duration, pluralise, progress_bar,
+    Column, Grid, Line, Screen, Tone, format_count, format_duration, pluralise, progress_bar, wrap,
 };
 use dm_proto::pb::{GetOverviewResponse, LoadStatus, SubtaskState, SubtaskView};
 
@@ -16,8 +16,13 @@ const COLUMNS: [Column; 5] = [
 /// Renders a progress bar for each load and for up to `max_tables` of its unfinished tables.
 pub fn render_loads(overview: &GetOverviewResponse, max_tables: usize, screen: &Screen) -> Vec<Line> {
     let loads = overview.subtasks.iter().filter_map(|subtask| Some((subtask, subtask.load.as_ref()?)));
-    Grid::new(COLUMNS, loads.flat_map(|(subtask, load)| load_rows(subtask, load, max_tables, screen)))
-        .render(screen)
+    let rows = loads.clone().flat_map(|(subtask, load)| load_rows(subtask, load, max_tables, screen));
+    let mut lines = Grid::new(COLUMNS, rows).render(screen);
+    for (subtask, load) in loads.filter(|(_, load)| !load.throttled.is_empty()) {
+        let text = format!("{} on {} is throttled: {}", subtask.task, subtask.source, load.throttled);
+        lines.extend(wrap(&text, screen.columns).into_iter().map(|line| Line::styled(Tone::Warning, line)));
+    }
+    lines
 }
 
 /// Returns the display rows for one full load: its total, then up to `max_tables` unfinished tables. Returns

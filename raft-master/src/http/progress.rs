@@ -100,6 +100,7 @@ fn load_json(load: &LoadProgress) -> Value {
         "rows_per_second": load.rows_per_second,
         "eta_seconds": load.eta_seconds,
         "snapshot": load.snapshot,
+        "throttled": load.throttled,
         "tables": tables,
     })
 }

@@ -60,7 +60,7 @@ function tableRow(status) {
 }
 
 export function loadProgress(subtask) {
-  const { tables, progress, finishedBytes, snapshot } = subtask.load;
+  const { tables, progress, finishedBytes, throttled } = subtask.load;
   const rank = (status) => (status.finished ? 2 : status.rowsDone ? 0 : 1);
   const shown = [...tables].sort((a, b) => rank(a) - rank(b)).slice(0, MAX_TABLES);
   return h(
@@ -72,7 +72,7 @@ export function loadProgress(subtask) {
       [t("Time left"), timeLeft(subtask)],
       [t("Tables"), `${formatCount(tables.filter((status) => status.finished).length)} / ${formatCount(tables.length)}`],
       [t("Copied"), formatBytes(finishedBytes)],
-      [t("Snapshot"), snapshot || "–"],
+      [t("Throttled"), throttled || "–"],
     ),
     subtask.state !== "Done" && rateLimitSlider(subtask),
     table([t("Table"), t("Progress"), `#${t("Rows")}`, `#${t("Time left")}`], shown.map(tableRow)),

@@ -291,7 +291,7 @@ async fn a_keyless_table_that_changes_in_every_window_needs_no_global_lock() -> 
 
 async fn wait_for_throttle(leader: &Leader, key: &str) -> Result<()> {
     let report = leader
-        .wait_for_subtask(key, TIMEOUT, |s| s.load.as_ref().is_some_and(|load| load.snapshot.contains(key)))
+        .wait_for_subtask(key, TIMEOUT, |s| s.load.as_ref().is_some_and(|load| load.throttled.contains(key)))
         .await?;
     assert_eq!(report.load.map(|load| load.rows_done), Some(0));
     Ok(())

@@ -84,7 +84,7 @@ pub async fn run(options: &Options) -> Result<()> {
 
     // mydumper has no rate limit, so a proxy limits its link.
     let proxy = Proxy::start(source.port()).await?;
-    proxy.limit_bandwidth((rows_per_second * ROW_BYTES).try_into()?);
+    proxy.limit_bandwidth((rows_per_second * ROW_BYTES * 8 / 1_000_000).max(1).try_into()?);
     let scratch = Scratch::new("bench-impact")?;
     let mut dumper = mydumper_command("mydumper", &source, proxy.port(), 1);
     dumper.args(["-B", "sbtest", "-o"]).arg(scratch.path().join("dump"));

@@ -145,23 +145,28 @@ impl Progress {
     /// Builds the progress report, given the total number of rows that this attempt has committed.
     pub fn report(&self, committed: u64) -> LoadProgress {
         let mut inner = self.inner.lock();
-        let throttled = (!inner.throttled.is_empty()).then(|| format!("; throttled: {}", inner.throttled));
+
         let indexing = inner
             .indexing_tables
             .as_ref()
             .map(|table| format!("; building the secondary indexes of {table}"));
-        let snapshot =
-            inner.snapshot.clone() + &throttled.unwrap_or_default() + &indexing.unwrap_or_default();
-        let mut report = LoadProgress { snapshot, ..LoadProgress::default() };
+        let snapshot = inner.snapshot.clone() + &indexing.unwrap_or_default();
+        let mut report =
+            LoadProgress { snapshot, throttled: inner.throttled.clone(), ..LoadProgress::default() };
         let began = inner.tables.iter().find_map(|t| t.started_at);
         let elapsed = began.map(|at| at.elapsed()).unwrap_or_default();
-        let (mut unattributed, mut all_new) = (committed.saturating_sub(inner.discarded_rows), 0);
+        // A finished table keeps its rows, although an earlier table may be read after it.
+        let settled_rows = |table: &TableCounters| if table.duration.is_some() { table.read_rows } else { 0 };
+        let settled: u64 = inner.tables.iter().map(settled_rows).sum();
+        let mut unattributed = committed.saturating_sub(inner.discarded_rows + settled);
+        let mut all_new = 0;
         let mut earlier_unfinished = false;
         for table in inner.tables.iter_mut().filter(|table| !table.is_removed) {
             // Do not count the time during which the table's rows wait behind those of earlier tables.
             if earlier_unfinished && unattributed == 0 && table.started_at.is_some() {
                 table.started_at = Some(Instant::now());
             }
+            unattributed += settled_rows(table);
             let table_report = table.report(unattributed);
             earlier_unfinished |= !table_report.finished;
             let new = table_report.rows_done - table.previous_rows;
@@ -245,6 +250,18 @@ fn rate(rows: u64, time: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_finished_table_stays_finished_while_an_earlier_one_has_rows_in_flight() {
+        let progress = Progress::new();
+        let [large, small] = ["large", "small"].map(|name| progress.add_table("d", name, 100));
+        progress.add_read_rows(small, 5, 0);
+        progress.mark_fully_read(small);
+        assert!(progress.report(5).tables[small].finished);
+        progress.add_read_rows(large, 50, 0);
+        let report = progress.report(5);
+        assert!(report.tables[small].finished && report.tables[large].rows_done == 0);
+    }
 
     #[test]
     fn a_low_estimate_is_raised_to_the_rows_read() {

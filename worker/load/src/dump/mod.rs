@@ -117,7 +117,9 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
         lock.mark_all_read();
         Ok(())
     };
-    guard.run(async { tokio::try_join!(writing, lock.hold()) }).await?.ok_or_else(gave_way_error)?;
+    Box::pin(guard.run(async { tokio::try_join!(writing, lock.hold()) }))
+        .await?
+        .ok_or_else(gave_way_error)?;
     guard.close(snapshot.conns).await?;
     let output = output.finish(&started, &at).await?;
     info!(tables = plan.tables.len(), folder = %output.display(), "dump finished");

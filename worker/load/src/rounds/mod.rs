@@ -88,7 +88,7 @@ impl<'a> Rounds<'a> {
                     indexes.build(|table| table.ranges.is_complete()).await?;
                     self.load.complete_target().await
                 };
-                self.follow_during(stream, completing).await?;
+                self.follow_during(stream, Box::pin(completing)).await?;
                 // The sync unit opens the binlog again, and the source may have purged what this stream has buffered.
                 stream.apply(Until::Position(&read_binlog_end(&mut conn).await?)).await?;
                 return Ok(());
