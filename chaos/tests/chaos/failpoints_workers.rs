@@ -194,7 +194,8 @@ impl Workers {
 
     /// Kills a worker at every step of one load, which must resume each time.
     async fn kill_during_load(&mut self) -> Result<()> {
-        let rows = "INSERT INTO more.t SELECT seq, SHA2(seq, 256) FROM more.seq_1_to_5000";
+        // These rows are split into two chunks.
+        let rows = "INSERT INTO more.t SELECT seq, SHA2(seq, 256) FROM more.seq_1_to_60000";
         let source = &self.fixture.deployment.source;
         source
             .run(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY, v VARCHAR(64))", rows])
@@ -207,10 +208,11 @@ impl Workers {
             BeforePlan,
             HalfPlan,
             AfterPlan,
-            BeforeChunk,
-            AfterChunk,
             BeforeBegin,
             AfterBegin,
+            AfterSplit,
+            BeforeChunk,
+            AfterChunk,
         ];
         self.kill_at_each(&steps, async |fixture| Self::start_copy(fixture, &[]).await).await?;
         self.check_copy_finished().await
