@@ -367,7 +367,7 @@ async fn the_api_is_served_only_with_the_openapi_flag() {
     assert_eq!((status, &document["openapi"]), (200, &json!("3.0.3")));
     let operations =
         document["paths"].as_object().unwrap().values().map(|item| item.as_object().unwrap().len());
-    assert_eq!(operations.sum::<usize>() + 2, 55, "with the document itself and the page about it");
+    assert_eq!(operations.sum::<usize>() + 2, 56, "with the document itself and the page about it");
     let page = on.masters[0].get("/api/v1/docs").await.unwrap();
     assert!(
         page.contains("/api/v1/tasks/{task-name}/start")
