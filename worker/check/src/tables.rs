@@ -82,7 +82,7 @@ pub async fn check_tables(
         }
     }
     warn_of_online_ddl_tables(&tables, &rules, items);
-    let engines = match catalog::list_non_innodb_user_tables(target).await {
+    let engines = match catalog::list_non_innodb_tables(target).await {
         Ok(rows) => rows,
         Err(error) => {
             let failure = from_mysql(&error, Scope::Downstream, "cannot list the target's tables");

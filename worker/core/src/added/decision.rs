@@ -108,7 +108,7 @@ impl RuleChangeCheck<'_> {
         let rules = RuleChange { previous: parse_rules_text(before)?, newer: Rules::new(self.subtask)? };
         let message = "cannot list the tables on the source";
         let names =
-            catalog::list_base_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
+            catalog::list_user_tables(source).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
         let rules = self.with_lookalikes(rules, &names).await?;
         let mut added = TableChanges::between(self.previous, &rules.previous, &rules.newer, &names)?;
         let can_load = self.subtask.task_mode == TaskMode::All

@@ -2,7 +2,7 @@
 use dm_dial::Query as _;
 use mysql_async::{Conn, Error, Result};
 
-use super::tables::tables_sql;
+use super::tables::{is_user_database, user_tables_sql};
 
 /// Lists the id and the name of every collation that the server supports.
 pub async fn list_collations(conn: &mut Conn) -> Result<Vec<(u16, String)>> {
@@ -22,7 +22,7 @@ pub async fn list_collations(conn: &mut Conn) -> Result<Vec<(u16, String)>> {
 /// database.
 pub async fn list_default_collations(conn: &mut Conn) -> Result<Vec<(String, String, String)>> {
     let databases = "SELECT SCHEMA_NAME, '', DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
-    let tables = tables_sql("TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION", "TABLE_COLLATION IS NOT NULL");
+    let tables = user_tables_sql("TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION", "TABLE_COLLATION IS NOT NULL");
     conn.query(format!("{databases} UNION {tables}")).await
 }
 
@@ -30,5 +30,5 @@ pub async fn list_default_collations(conn: &mut Conn) -> Result<Vec<(String, Str
 pub async fn list_column_collations(conn: &mut Conn) -> Result<Vec<(String, String, String)>> {
     let sql = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
          WHERE COLLATION_NAME IS NOT NULL";
-    conn.query(sql).await
+    conn.query(format!("{sql} AND {}", is_user_database("TABLE_SCHEMA"))).await
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
 use mysql_async::Conn;
 
-use super::{definition_from_result, show_create_table_sql};
+use super::{definition_from_result, show_create_table_sql, tables::is_user_database};
 use crate::connection::{BatchQuery, NO_SUCH_TABLE};
 
 const FOREIGN_KEYS_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
@@ -23,8 +23,9 @@ const REFERENCES_SQL: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENC
 pub async fn list_referential_constraints(
     server: &mut impl BatchQuery,
 ) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    let rows: Vec<(String, String, String, String, bool)> =
-        server.query_rows(FOREIGN_KEYS_SQL.to_owned()).await?;
+    let rows: Vec<(String, String, String, String, bool)> = server
+        .query_rows(format!("{FOREIGN_KEYS_SQL} WHERE {}", is_user_database("CONSTRAINT_SCHEMA")))
+        .await?;
     let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| {
         (TableName::new(schema, table), TableName::new(parent_schema, parent_table), cascades)
     });
@@ -94,7 +95,7 @@ pub async fn list_visible_foreign_key_rules(
     conn: &mut impl BatchQuery,
 ) -> mysql_async::Result<Vec<ForeignKeyRules>> {
     let rows: Vec<(String, String, String, String, String, String)> =
-        conn.query_rows(RULES_SQL.to_owned()).await?;
+        conn.query_rows(format!("{RULES_SQL} WHERE {}", is_user_database("CONSTRAINT_SCHEMA"))).await?;
     let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, on_update, on_delete)| {
         ForeignKeyRules {
             child: TableName::new(schema, table),
@@ -109,7 +110,7 @@ pub async fn list_visible_foreign_key_rules(
 /// Returns the foreign keys of every table that the account can read, with their actions.
 pub async fn list_foreign_key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
     let references: Vec<(String, String, String, String)> =
-        conn.query_rows(REFERENCES_SQL.to_owned()).await?;
+        conn.query_rows(format!("{REFERENCES_SQL} AND {}", is_user_database("TABLE_SCHEMA"))).await?;
     // MariaDB and MySQL 5.7 open every table for each of the two lists.
     if references.is_empty() {
         return Ok(Vec::new());

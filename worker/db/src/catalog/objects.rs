@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use dm_schema::{TableName, quote_string};
 use mysql_async::Result;
 
-use super::tables::tables_sql;
+use super::tables::user_tables_sql;
 use crate::connection::{BatchQuery, convert_rows};
 
 /// The names of the objects that raft-dm creates for itself among the user's begin with this. They are never migrated.
@@ -60,7 +60,9 @@ pub async fn list_stored_objects(
 ) -> Result<Vec<(String, String, String)>> {
     let select = |columns: &str, table: &str| format!("SELECT {columns} FROM information_schema.{table}");
     let sql = match kind {
-        StoredObjectKind::View => tables_sql("TABLE_SCHEMA, TABLE_NAME, TABLE_NAME", "TABLE_TYPE = 'VIEW'"),
+        StoredObjectKind::View => {
+            user_tables_sql("TABLE_SCHEMA, TABLE_NAME, TABLE_NAME", "TABLE_TYPE = 'VIEW'")
+        }
         StoredObjectKind::Trigger => select("TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE", "TRIGGERS"),
         StoredObjectKind::Routine => select("ROUTINE_SCHEMA, ROUTINE_NAME, ''", "ROUTINES"),
         StoredObjectKind::Event => select("EVENT_SCHEMA, EVENT_NAME, ''", "EVENTS"),

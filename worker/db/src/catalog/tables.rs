@@ -14,8 +14,19 @@ const IS_BASE_TABLE: &str = "TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
 pub(super) const SYSTEM_DATABASES: &str = "('mysql', 'information_schema', 'performance_schema', 'sys')";
 const NAMES: &str = "TABLE_SCHEMA, TABLE_NAME";
 
+/// Builds the condition that `column` names no system database. Their hundreds of tables and views are never migrated,
+/// and the server skips them without opening them. The column's collation would also ignore accents.
+pub(super) fn is_user_database(column: &str) -> String {
+    format!("CAST({column} AS BINARY) NOT IN {SYSTEM_DATABASES}")
+}
+
+/// Builds a query of `information_schema.TABLES` outside the system databases.
+pub(super) fn user_tables_sql(columns: &str, condition: &str) -> String {
+    tables_sql(columns, &format!("{} AND {condition}", is_user_database("TABLE_SCHEMA")))
+}
+
 /// Builds a query of `information_schema.TABLES`.
-pub(super) fn tables_sql(columns: &str, condition: &str) -> String {
+fn tables_sql(columns: &str, condition: &str) -> String {
     format!("SELECT {columns} FROM information_schema.TABLES WHERE {condition}")
 }
 
@@ -29,15 +40,9 @@ fn to_table_names(rows: Vec<(String, String)>) -> Vec<TableName> {
     rows.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect()
 }
 
-/// Lists the base tables, including those of the system databases.
-pub async fn list_base_tables(conn: &mut Conn) -> Result<Vec<TableName>> {
-    conn.query(tables_sql(NAMES, IS_BASE_TABLE)).await.map(to_table_names)
-}
-
 /// Lists the base tables outside the system databases.
 pub async fn list_user_tables(server: &mut impl BatchQuery) -> Result<Vec<TableName>> {
-    let condition = format!("{IS_BASE_TABLE} AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
-    query_table_names(server, tables_sql(NAMES, &condition)).await
+    query_table_names(server, user_tables_sql(NAMES, IS_BASE_TABLE)).await
 }
 
 /// Lists the tables, views and sequences of all databases.
@@ -53,9 +58,9 @@ async fn query_table_names(server: &mut impl BatchQuery, sql: String) -> Result<
     convert_rows(rows).map(to_table_names)
 }
 
-/// Lists the sequences of all databases.
+/// Lists the sequences outside the system databases.
 pub async fn list_sequences(conn: &mut Conn) -> Result<Vec<TableName>> {
-    conn.query(tables_sql(NAMES, "TABLE_TYPE = 'SEQUENCE'")).await.map(to_table_names)
+    conn.query(user_tables_sql(NAMES, "TABLE_TYPE = 'SEQUENCE'")).await.map(to_table_names)
 }
 
 /// The size of a table as the server's statistics estimate it. Unknown values are 0.
@@ -66,9 +71,9 @@ pub struct TableSize {
     pub row_bytes: u64,
 }
 
-/// Lists the base tables with their estimated sizes, sorted by name.
+/// Lists the base tables outside the system databases with their estimated sizes, sorted by name.
 pub async fn list_table_sizes(conn: &mut Conn) -> Result<Vec<TableSize>> {
-    let sql = tables_sql(
+    let sql = user_tables_sql(
         &format!("{NAMES}, TABLE_ROWS, AVG_ROW_LENGTH"),
         &format!("{IS_BASE_TABLE} ORDER BY {NAMES}"),
     );
@@ -81,18 +86,10 @@ pub async fn list_table_sizes(conn: &mut Conn) -> Result<Vec<TableSize>> {
     Ok(sizes.collect())
 }
 
-/// Lists the base tables that do not use InnoDB, each with its storage engine, sorted by name.
+/// Lists the base tables outside the system databases that do not use InnoDB, each with its engine, sorted by name.
 pub async fn list_non_innodb_tables(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
-    list_table_engines(conn, &format!("ENGINE IS NOT NULL AND ENGINE <> 'InnoDB' ORDER BY {NAMES}")).await
-}
-
-/// Lists the base tables outside the system databases that do not use InnoDB, each with its storage engine.
-pub async fn list_non_innodb_user_tables(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
-    list_table_engines(conn, &format!("ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}")).await
-}
-
-async fn list_table_engines(conn: &mut Conn, condition: &str) -> Result<Vec<(TableName, String)>> {
-    let sql = tables_sql(&format!("{NAMES}, ENGINE"), &format!("TABLE_TYPE = 'BASE TABLE' AND {condition}"));
+    let condition = format!("TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' ORDER BY {NAMES}");
+    let sql = user_tables_sql(&format!("{NAMES}, ENGINE"), &condition);
     let rows: Vec<(String, String, String)> = conn.query(sql).await?;
     Ok(rows.into_iter().map(|(schema, table, engine)| (TableName::new(schema, table), engine)).collect())
 }

@@ -184,10 +184,10 @@ impl SourceCatalog {
         QUERY_TIMEOUT.run(message, work).await
     }
 
-    /// Lists the base tables that the source account can see.
+    /// Lists the base tables outside the system databases that the source account can see.
     pub async fn list_tables(&mut self) -> Result<Vec<TableName>, Failure> {
         let message = "cannot list the tables of the source";
-        self.run_query(message, |conn| Box::pin(catalog::list_base_tables(conn))).await
+        self.run_query(message, |conn| Box::pin(catalog::list_user_tables(conn))).await
     }
 
     /// Describes a trigger on table `name`, or the view of that name, if the source currently has either. A

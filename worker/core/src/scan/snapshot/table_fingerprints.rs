@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_schema::TableName;
 use dm_target::strip_auto_increment;
 use dm_worker_db::{
-    catalog::{TableSize, list_base_tables},
+    catalog::{TableSize, list_user_tables},
     failure::{Failure, RetryPolicy},
     source::connect_for_scan,
 };
@@ -51,7 +51,7 @@ impl TableFingerprints {
         for _ in 0..2 {
             let mut existing = BTreeSet::new();
             for source in SCAN_TIMEOUT
-                .query("cannot list the tables on the source", list_base_tables(&mut conn))
+                .query("cannot list the tables on the source", list_user_tables(&mut conn))
                 .await?
             {
                 if wanted(&source)? {
