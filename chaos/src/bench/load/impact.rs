@@ -43,19 +43,12 @@ pub struct Options {
 
 pub async fn run(options: &Options) -> Result<()> {
     let (from, to) = options.servers.pair();
-    let source = Database::start(from, Setting::default().server(from, "1G")).await?;
-    let tables = Shape::OneTable.tables(None, Some(options.rows));
-    fill(&source, &tables).await?;
-    source
-        .run(&["CREATE TABLE sbtest.counters (id INT PRIMARY KEY, n INT) \
-            SELECT id, 0 AS n FROM sbtest.sbtest1 LIMIT 10"])
-        .await?;
     let rows_per_second = u64::from(options.rows) / options.seconds;
     println!(
         "| {from} to {to} | time | longest wait | p99 latency | history length \
          | oldest transaction |\n|---|---|---|---|---|---|"
     );
-    observe("no load", &source, async {
+    observe("no load", &start_source(options).await?, async {
         tokio::time::sleep(Duration::from_secs(options.seconds / 2)).await;
         Ok(())
     })
@@ -63,6 +56,7 @@ pub async fn run(options: &Options) -> Result<()> {
 
     let baseline = options.baseline.clone().map(|programs| ("baseline", Some(programs)));
     for (label, programs) in [("raft-dm", None)].into_iter().chain(baseline) {
+        let source = start_source(options).await?;
         let target = Database::start(to, Setting::default().server(to, "1G")).await?;
         let cluster = Cluster::start_with(ClusterOptions {
             masters: 1,
@@ -82,6 +76,7 @@ pub async fn run(options: &Options) -> Result<()> {
         .await?;
     }
 
+    let source = start_source(options).await?;
     // mydumper has no rate limit, so a proxy limits its link.
     let proxy = Proxy::start(source.port()).await?;
     proxy.limit_bandwidth((rows_per_second * ROW_BYTES * 8 / 1_000_000).max(1).try_into()?);
@@ -89,6 +84,17 @@ pub async fn run(options: &Options) -> Result<()> {
     let mut dumper = mydumper_command("mydumper", &source, proxy.port(), 1);
     dumper.args(["-B", "sbtest", "-o"]).arg(scratch.path().join("dump"));
     observe("mydumper", &source, run_command(dumper, "mydumper")).await
+}
+
+/// Starts and fills a source. Each copy gets its own, because the undo history of a copy outlasts it.
+async fn start_source(options: &Options) -> Result<Database> {
+    let server = options.servers.source;
+    let source = Database::start(server, Setting::default().server(server, "1G")).await?;
+    fill(&source, &Shape::OneTable.tables(None, Some(options.rows))).await?;
+    let counters = "CREATE TABLE sbtest.counters (id INT PRIMARY KEY, n INT) \
+                    SELECT id, 0 AS n FROM sbtest.sbtest1 LIMIT 10";
+    source.run(&[counters]).await?;
+    Ok(source)
 }
 
 /// Runs the application during `copy`, and prints one row of results.
@@ -138,8 +144,6 @@ async fn sample_source(source: &Database, stop: &CancellationToken) -> Result<(u
     let sql = "SELECT (SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = 'trx_rseg_history_len'), \
                (SELECT GREATEST(IFNULL(MAX(TIMESTAMPDIFF(SECOND, trx_started, NOW())), 0), 0) FROM information_schema.INNODB_TRX)";
     let mut highest = (0, 0);
-    // The history of the previous copy is purged meanwhile.
-    tokio::time::sleep(DEPLOYMENT_DELAY).await;
     while stop.run_until_cancelled(tokio::time::sleep(SAMPLE_INTERVAL)).await.is_some() {
         let (history, age): (u64, u64) = conn.query_first(sql).await?.context("no sample")?;
         highest = (highest.0.max(history), highest.1.max(age));
