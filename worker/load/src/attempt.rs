@@ -82,6 +82,15 @@ impl<'a> Load<'a> {
         }
     }
 
+    /// Returns false if this attempt creates all tables, and without foreign keys. To list the keys, the target may
+    /// have to open every table.
+    pub fn may_have_foreign_keys(&self) -> bool {
+        let state = self.ledger.lock();
+        let may_have_key =
+            |table: &TableState| !table.entry.created_by_load || table.entry.create.contains("FOREIGN KEY");
+        self.is_resumed || state.header.is_live || state.tables.values().any(may_have_key)
+    }
+
     pub fn announce_snapshot(&self, snapshot: &Snapshot) {
         let BinlogLocation { position, gtids } = &snapshot.location;
         let readers = snapshot.conns.len();

@@ -59,7 +59,7 @@ use self::{
         selected_manifest, stream_start::start_stream,
     },
     restore::Restore,
-    rounds::Rounds,
+    rounds::{Rounds, late_creation::can_create_late},
     start_location::report_start_location,
 };
 
@@ -190,6 +190,8 @@ impl Load<'_> {
         if !is_planned {
             let (start, plan, writers) = Box::pin(read_definitions(context, &rules)).await?;
             add_tables(self, &rules, &plan, &writers, &start).await?;
+            let creates_late = can_create_late(self);
+            ledger.lock().header.creates_late = creates_late;
             ledger.store().await?;
         }
         let manifest = selected_manifest(ledger, &rules);
@@ -198,7 +200,9 @@ impl Load<'_> {
             &LoadManifest { snapshots: manifest.snapshots.clone(), ..LoadManifest::default() },
         );
         if !has_stream || self.added.is_some() {
-            Box::pin(create_planned_tables(self, &rules, &manifest)).await?;
+            if !manifest.creates_late {
+                Box::pin(create_planned_tables(self, &rules, &manifest, drop)).await?;
+            }
             start_stream(context, attachment, &manifest, resume).await?;
         }
         // The stream may begin by repeating a statement that the rows of a reloaded table have made fail.

@@ -45,6 +45,10 @@ pub struct LoadManifest {
     /// Whether an earlier load has finished, so that users rely on the replication of the other tables.
     #[serde(default)]
     pub is_live: bool,
+    /// Whether the stream has started before all tables were created. It executes no DDL while this is set, so the
+    /// missing tables still have the manifest's definitions.
+    #[serde(default)]
+    pub creates_late: bool,
     #[serde(default)]
     pub databases: DatabaseList,
     /// The highest [`ManifestTable::copy_id`] so far.

@@ -14,7 +14,7 @@ use dm_worker_core::{
     rules::stored::{load_rules_text, load_selection},
     scan::{
         QUERY_TIMEOUT, ReadLock, Snapshot, SnapshotGuard, end_of_binlog, list_nontransactional_tables,
-        list_tables, parse_definition, show_create,
+        list_tables, may_flush_behind_hidden_statement, parse_definition, show_create,
     },
 };
 use dm_worker_db::{
@@ -86,7 +86,10 @@ pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
     let loops = LoopGuard::new(context);
     let wanted = |name: &TableName| loops.copies(rules, name);
     let nontransactional = list_nontransactional_tables(&mut conn, wanted).await?;
-    if (is_planned || !nontransactional.is_empty()) && can_follow_binlog(load, &mut conn).await? {
+    let prefers_rounds = is_planned
+        || !nontransactional.is_empty()
+        || may_flush_behind_hidden_statement(context, &mut conn).await?;
+    if prefers_rounds && can_follow_binlog(load, &mut conn).await? {
         return Ok(false);
     }
     let mut locked = BTreeSet::new();

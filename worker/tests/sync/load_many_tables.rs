@@ -8,6 +8,7 @@ use crate::{
     fixture::{WorkerFixture, query_rows},
     leader::Leader,
     load_resume::{TIMEOUT, assign_task},
+    load_rounds::finish_and_compare,
 };
 
 const SMALL_TABLE_COUNT: usize = 150;
@@ -90,6 +91,64 @@ async fn a_load_killed_while_creating_tables_keeps_the_copied_rows() -> Result<(
     let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(!log.contains("copying a table again"), "{log}");
     Ok(())
+}
+
+/// Starts servers whose source has many unrelated tables. The last of them, `t150`, has no key.
+async fn many_tables_fixture() -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let small = |n| format!("CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) SELECT {n} id;");
+    let small: String = (0..SMALL_TABLE_COUNT).map(small).collect();
+    fixture.source.run(&[&format!("CREATE DATABASE shop; {small} CREATE TABLE shop.t150 (id INT)")]).await?;
+    fixture.load_first();
+    Ok(fixture)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rounds_run_while_tables_are_created_and_ddl_waits_for_them() -> Result<()> {
+    for is_killed in [false, true] {
+        let mut fixture = many_tables_fixture().await?;
+        fixture.worker().kill9()?;
+        fixture.enable_failpoints = true;
+        fixture.start_worker()?;
+        // With one writer, the load opens no extra connections, which the target would close during a long hold.
+        fixture.add_rules("    loader: {pool-size: 1}\n", "");
+        fixture.hold("load_creation")?;
+        let mut leader = assign_task(&fixture, 1).await?;
+        let has_row = async |sql| {
+            wait_until(TIMEOUT, sql, async || Ok(query_rows(&fixture.target, sql).await?.len() == 1)).await
+        };
+        has_row("SELECT * FROM shop.t090").await?;
+        fixture
+            .source
+            .run(&[
+                "UPDATE shop.t141 SET id = -1; UPDATE shop.t090 SET id = -1",
+                "CREATE TABLE shop.copy LIKE shop.t141; ALTER TABLE shop.t141 CHANGE id n INT",
+                "RENAME TABLE shop.t142 TO shop.a; DROP TABLE shop.t143",
+            ])
+            .await?;
+        has_row("SELECT * FROM shop.t090 WHERE id = -1").await?;
+        assert!(query_rows(&fixture.target, "SHOW TABLES FROM shop LIKE 't14_'").await?.is_empty());
+        if is_killed {
+            fixture.worker().kill9()?;
+            fixture.start_worker()?;
+            leader = assign_task(&fixture, 2).await?;
+        }
+        std::fs::remove_file(fixture.hold_file("load_creation")?)?;
+        finish_and_compare(&fixture, &leader).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_rejected_during_the_rounds_can_be_created_by_hand() -> Result<()> {
+    let fixture = many_tables_fixture().await?;
+    fixture.target.run(&["SET GLOBAL sql_require_primary_key = ON"]).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    let error = leader.wait_for_stage(Stage::Paused).await?.errors.remove(0);
+    assert!(error.workaround.contains("Create `shop`.`t150` on the target"), "{error:?}");
+    fixture.target.run(&["SET sql_require_primary_key = OFF", "CREATE TABLE shop.t150 (id INT)"]).await?;
+    fixture.stop_task(&leader).await?;
+    finish_and_compare(&fixture, &assign_task(&fixture, 2).await?).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

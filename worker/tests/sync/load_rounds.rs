@@ -103,17 +103,22 @@ async fn a_large_keyless_table_is_named_and_gives_way_too() -> Result<()> {
     finish_and_compare(&fixture, &leader).await
 }
 
+/// Starts a query that keeps `table` open until the test ends.
+async fn start_report(fixture: &WorkerFixture, table: &'static str) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
+    tokio::spawn(async move { conn.query_drop(format!("SELECT SLEEP(600) FROM {table}")).await });
+    fixture
+        .source
+        .wait_for_row("SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'User sleep'")
+        .await
+}
+
 /// A flush would block the table until the report ends, even after its own timeout.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_task_mode_flushes_behind_a_long_query() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MySql, false, 100, 100).await?;
     fixture.source.run(&["GRANT RELOAD, LOCK TABLES ON *.* TO dm_source"]).await?;
-    let mut report = fixture.source.conn().await?;
-    let _report = tokio::spawn(async move { report.query_drop("SELECT SLEEP(600) FROM shop.k").await });
-    fixture
-        .source
-        .wait_for_row("SELECT 1 FROM information_schema.PROCESSLIST WHERE STATE = 'User sleep'")
-        .await?;
+    start_report(&fixture, "shop.k").await?;
     let flushes = "SHOW GLOBAL STATUS LIKE 'Com_flush'";
     let before = query_rows(&fixture.source, flushes).await?;
     let leader = assign_task(&fixture, 1).await?;
@@ -125,6 +130,23 @@ async fn no_task_mode_flushes_behind_a_long_query() -> Result<()> {
     leader.wait_for_stage(Stage::Finished).await?;
     assert_eq!(query_rows(&fixture.source, flushes).await?, before);
     assert!(fixture.compare(&["shop"]).await?.is_equal());
+    Ok(())
+}
+
+/// The quickstart's account has RELOAD, but sees neither the tables nor the sessions of other applications.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_task_does_not_flush_behind_a_query_on_a_hidden_table() -> Result<()> {
+    for privilege in ["USAGE", "PROCESS"] {
+        let mut fixture = load_fixture(Flavor::MySql, true, 100, 100).await?;
+        let grant = format!("GRANT {privilege} ON *.* TO dm_source");
+        fixture.source.run(&[&grant, "CREATE TABLE sys.hidden SELECT 1 AS id"]).await?;
+        start_report(&fixture, "sys.hidden").await?;
+        fixture.load_only();
+        let leader = assign_task(&fixture, 1).await?;
+        leader.wait_for_stage(Stage::Finished).await?;
+        fixture.source.run(&[SHORT_WAITS, "SELECT * FROM sys.hidden"]).await?;
+        assert!(fixture.compare(&["shop"]).await?.is_equal());
+    }
     Ok(())
 }
 
@@ -287,6 +309,26 @@ async fn a_keyless_table_that_changes_in_every_window_needs_no_global_lock() -> 
     finish_and_compare(&fixture, &leader).await?;
     assert_eq!(log_count(&fixture, "FLUSH TABLES WITH READ LOCK")?, 0);
     Ok(())
+}
+
+/// No pass of the stream is ever short, as with a target whose commits wait for a distant replica.
+#[tokio::test(flavor = "multi_thread")]
+async fn rounds_continue_although_each_commit_on_the_target_is_slow() -> Result<()> {
+    let fixture = load_fixture_between(pairs::MYSQL_80_TO_84, true, 10, 0).await?;
+    fixture.hold("load_snapshots")?;
+    let leader = assign_task(&fixture, 1).await?;
+    fixture.wait_until_held("load_snapshots").await?;
+    fixture.target.run(&["SET GLOBAL binlog_group_commit_sync_delay = 1000000"]).await?;
+    // The statement postpones its table to a second round.
+    fixture.source.run(&["ALTER TABLE shop.k ADD w INT"]).await?;
+    pass(&fixture, "load_snapshots")?;
+    wait_until(TIMEOUT, "the second round", async || {
+        fixture.source.run(&["UPDATE shop.k SET w = IFNULL(w, 0) + 1"]).await?;
+        Ok(!query_rows(&fixture.target, "SELECT id FROM shop.k").await?.is_empty())
+    })
+    .await?;
+    fixture.target.run(&["SET GLOBAL binlog_group_commit_sync_delay = 0"]).await?;
+    finish_and_compare(&fixture, &leader).await
 }
 
 async fn wait_for_throttle(leader: &Leader, key: &str) -> Result<()> {

@@ -39,7 +39,7 @@ pub use self::{
         read_lock::{ReadLock, list_nontransactional_tables, read_lock_for_dump},
         table_fingerprints::TableFingerprints,
         with_executed_gtids,
-        write_lock::{LockMethod, WriteLock},
+        write_lock::{LockMethod, WriteLock, may_flush_behind_hidden_statement},
     },
     throttle::Throttle,
 };

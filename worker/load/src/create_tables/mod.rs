@@ -20,13 +20,14 @@ use super::{
     errors::{ddl_error, target_error},
     overwrite::TARGET_SCAN_TIMEOUT,
     plan::LoadPlan,
+    switches::hold,
 };
 
 /// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
 const MAX_BATCH_STATEMENTS: usize = 100;
 const MAX_BATCH_BYTES: usize = 128 << 10;
 /// For fewer tables, extra connections cost more than they save.
-const MIN_POOLED_TABLES: usize = 100;
+pub const MIN_POOLED_TABLES: usize = 100;
 /// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
 const ACCESS_DENIED: [u16; 2] = [1044, 1142];
 
@@ -110,6 +111,7 @@ pub async fn create_tables(
         let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
         batcher.add(to, sql).await?;
     }
+    hold("load_creation").await;
     batcher.execute_steps(sequences).await?;
     batcher.flush().await?;
     on_created(plan.tables.len());

@@ -68,11 +68,24 @@ pub async fn open_ledger(load: &Load<'_>, rules: &Rules, resume: &ResumeState) -
     if ledger.lock().header.pending.is_none() {
         let missing = detect_emptied_tables(ledger).await?;
         ledger.store().await?;
-        if resume.checkpoint.is_some() && load.added.is_none() {
+        if ledger.lock().header.creates_late {
+            finish_late_creation(load, &missing).await?;
+        } else if resume.checkpoint.is_some() && load.added.is_none() {
             recreate_tables(load, rules, &missing).await?;
         }
     }
     Ok(is_planned)
+}
+
+/// Creates the `missing` tables, sorted by name, that an earlier attempt was creating during its rounds.
+async fn finish_late_creation(load: &Load<'_>, missing: &[TableName]) -> Result<(), Failure> {
+    let mut manifest = selected_manifest(load.ledger, load.rules);
+    manifest.tables.retain(|entry| missing.binary_search(&entry.source()).is_ok());
+    if !manifest.tables.is_empty() {
+        create_planned_tables(load, load.rules, &manifest, drop).await?;
+    }
+    load.ledger.lock().header.creates_late = false;
+    load.ledger.store().await
 }
 
 /// Creates the missing target tables of a running stream, with the source's current definitions.
@@ -106,6 +119,7 @@ pub async fn create_planned_tables(
     load: &Load<'_>,
     rules: &Rules,
     manifest: &LoadManifest,
+    on_created: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
     let mut plan = LoadPlan { databases: manifest.databases.clone(), tables: Vec::new() };
     for entry in manifest.tables.iter().filter(|entry| !entry.dropped) {
@@ -116,5 +130,5 @@ pub async fn create_planned_tables(
             ..LoadTable::new(entry.source(), entry.target(), definition)
         });
     }
-    create_tables(load.context, load.attachment, &plan, rules, drop).await
+    create_tables(load.context, load.attachment, &plan, rules, on_created).await
 }

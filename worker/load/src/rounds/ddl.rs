@@ -20,6 +20,7 @@ use crate::{
 
 impl Rounds<'_> {
     /// Returns whether a statement may change a table of the load, or the foreign keys that order the load.
+    /// While tables are missing, any statement may need one of them.
     pub(super) fn concerns(&self, statement: &Statement) -> bool {
         let named = NamedObjects::of(&statement.statements);
         let names_table = |name: &TableName| {
@@ -27,7 +28,8 @@ impl Rounds<'_> {
             state.tables.contains_key(name)
                 || (name.is_schema() && state.tables.keys().any(|table| table.schema == name.schema))
         };
-        named.iter().any(names_table) || self.may_change_foreign_keys(statement)
+        let awaits_tables = self.load.ledger.lock().header.creates_late;
+        awaits_tables || named.iter().any(names_table) || self.may_change_foreign_keys(statement)
     }
 
     fn may_change_foreign_keys(&self, statement: &Statement) -> bool {
@@ -50,6 +52,7 @@ impl Rounds<'_> {
         definitions: &SchemaTracker,
     ) -> Result<(), Failure> {
         let Load { ledger, rules, .. } = *self.load;
+        self.end_late_creation().await?;
         let keeps_indexes = |part: &&DdlStatement| {
             matches!(part.kind, DdlKind::TruncateTable | DdlKind::CreateDatabase | DdlKind::AlterDatabase)
         };

@@ -2,8 +2,9 @@
 //!
 //! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile,
 //! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is
-//! impossible.
+//! impossible. `late_creation` creates many tables during the first rounds.
 mod ddl;
+pub mod late_creation;
 mod open;
 pub mod order;
 mod round;
@@ -24,7 +25,10 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 use mysql_async::Conn;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -36,6 +40,8 @@ use crate::{
 
 /// The stream has caught up if it takes less than this to reach the previous end of the binlog.
 const CAUGHT_UP_TIME: Duration = Duration::from_secs(1);
+/// Each pass raises that limit up to this time, because a distant or slow target takes longer for any commit.
+const MAX_CAUGHT_UP_TIME: Duration = Duration::from_secs(8);
 /// The longest pause before another attempt to open a round.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
@@ -58,11 +64,19 @@ pub struct Rounds<'a> {
     order: Mutex<ForeignKeyOrder>,
     /// When the stream last passed a change that may have been logged before it was visible.
     last_late_change: Mutex<Option<Instant>>,
+    /// The source tables whose target tables are still being created.
+    uncreated: watch::Sender<BTreeSet<TableName>>,
 }
 
 impl<'a> Rounds<'a> {
     pub fn new(load: &'a Load<'a>) -> Self {
-        Self { load, phase: Mutex::default(), order: Mutex::default(), last_late_change: Mutex::default() }
+        Self {
+            load,
+            phase: Mutex::default(),
+            order: Mutex::default(),
+            last_late_change: Mutex::default(),
+            uncreated: watch::Sender::new(late_creation::uncreated_tables(load)),
+        }
     }
 
     /// Runs rounds until all tables are complete and indexed.
@@ -71,6 +85,7 @@ impl<'a> Rounds<'a> {
         let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
         let mut setbacks = Setbacks::default();
         let is_complete = || ledger.lock().incomplete().next().is_none();
+        self.wait_for_first_table().await?;
         // Even complete tables of an earlier release are consistent only after their last snapshot.
         let mut position = self.catch_up(stream, &mut conn).await?;
         loop {
@@ -96,7 +111,7 @@ impl<'a> Rounds<'a> {
             let pause = async {
                 sleep(setbacks.retry_delay().min(MAX_RETRY_DELAY)).await;
                 throttle.wait().await;
-                Ok(())
+                self.wait_for_round_of_tables().await
             };
             self.follow_during(stream, pause).await?;
             position = self.catch_up(stream, &mut conn).await?;
@@ -109,13 +124,15 @@ impl<'a> Rounds<'a> {
         stream: &mut dyn LoadStream,
         conn: &mut Conn,
     ) -> Result<BinlogPosition, LoadHalt> {
+        let mut limit = CAUGHT_UP_TIME;
         loop {
             let started = Instant::now();
             stream.apply(Until::Position(&read_binlog_end(conn).await?)).await?;
             let location = stream.commit().await?;
-            if started.elapsed() < CAUGHT_UP_TIME {
+            if started.elapsed() < limit {
                 return Ok(location.position);
             }
+            limit = MAX_CAUGHT_UP_TIME.min(limit + CAUGHT_UP_TIME);
             let text = format!("none, until replication has caught up from {}", location.position.text());
             self.load.ledger.progress.set_snapshot(text);
         }
@@ -164,7 +181,9 @@ impl<'a> Rounds<'a> {
 impl OnlineLoad for Rounds<'_> {
     async fn run(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
         self.recover(&stream.tables().tracker).await?;
-        let background_indexes = async {
+        let background_ddl = async {
+            // An index may take hours, and there is only one DDL connection.
+            Box::pin(self.create_remaining_tables()).await?;
             if !self.load.context.retry_hints.builds_indexes_by_table_copy() {
                 self.load.indexes.run(&CancellationToken::new()).await?;
             }
@@ -172,7 +191,7 @@ impl OnlineLoad for Rounds<'_> {
         };
         tokio::select! {
             biased;
-            Err(failure) = Box::pin(background_indexes) => return Err(failure.into()),
+            Err(failure) = Box::pin(background_ddl) => return Err(failure.into()),
             failure = Box::pin(self.load.watch_servers()) => return Err(failure.into()),
             copied = Box::pin(self.copy_all(stream)) => copied?,
         }

@@ -37,6 +37,8 @@ use crate::{
 
 /// Servers report an XA COMMIT or a concurrent insert just before its rows are visible. Snapshots wait this long for them.
 const VISIBILITY_DELAY: Duration = Duration::from_millis(500);
+/// How long one round looks for a gap between the source's commits.
+const GAP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The global read lock remains for an account that has RELOAD, but not LOCK TABLES.
 const LOCK_METHODS: [LockMethod; 3] = [LockMethod::Tables, LockMethod::FlushTables, LockMethod::Global];
 
@@ -44,6 +46,8 @@ pub struct RoundRequest<'a> {
     pub kind: RoundKind,
     pub groups: Vec<Group>,
     pub readers: usize,
+    /// Whether to open the snapshot again until no transaction commits meanwhile.
+    pub waits_for_gap: bool,
     /// Whether to block writes to the tables and their parents, which makes the window empty.
     pub locks: bool,
     /// The stream's position.
@@ -101,8 +105,11 @@ impl Rounds<'_> {
             return Ok(Opening::NeedsLock);
         };
         let started = Instant::now();
-        let mut bounds =
-            try_join_all(conns.iter_mut().map(|conn| SourceSnapshot::begin(conn, &context.identity))).await?;
+        let deadline = if request.waits_for_gap { started + GAP_TIMEOUT } else { started };
+        let opening = conns
+            .iter_mut()
+            .map(|conn| SourceSnapshot::begin_between_commits(conn, &context.identity, deadline));
+        let mut bounds = try_join_all(opening).await?;
         for bounds in &mut bounds {
             bounds.lower.get_or_insert_with(|| visible.clone());
         }

@@ -10,7 +10,7 @@ use dm_worker_core::scan::{CHUNK_BYTES, SHORT_SNAPSHOT_BYTES, TableGraph};
 use crate::ledger::table::ReadMethod;
 
 /// For each statement, the server searches all metadata locks of the session.
-const MAX_TABLES: usize = 500;
+pub const MAX_TABLES: usize = 500;
 /// A round locks no more tables than it can hope to copy.
 const MAX_BYTES: u64 = 4 << 30;
 

@@ -48,6 +48,8 @@ const DEADLINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After this many spoiled windows, a round has one group and one reader, which makes its window shorter.
 const SPOILED_BEFORE_NARROWING: u32 = 5;
+/// After this many spoiled windows, a round first looks for a moment in which the source commits nothing.
+const SPOILED_BEFORE_WAITING: u32 = 15;
 /// After this many spoiled windows, a round blocks writes to its tables while it opens its snapshots.
 const SPOILED_BEFORE_LOCKING: u32 = 30;
 /// A table that cannot be opened in this many rounds is not merely being altered.
@@ -96,8 +98,9 @@ impl Rounds<'_> {
             readers = if locks { readers } else { 1 };
             groups.truncate(if kind == RoundKind::Urgent { usize::MAX } else { 1 });
         }
-        let opening =
-            self.open(conn, RoundRequest { kind, groups, readers, locks, position }, stream.tables());
+        let waits_for_gap = (SPOILED_BEFORE_WAITING..SPOILED_BEFORE_LOCKING).contains(&setbacks.spoiled);
+        let request = RoundRequest { kind, groups, readers, waits_for_gap, locks, position };
+        let opening = self.open(conn, request, stream.tables());
         let mut round =
             match context.drain.run_until_cancelled(Box::pin(opening)).await.ok_or(LoadHalt::Stopped)? {
                 Ok(Opening::Open(round)) => *round,
@@ -141,7 +144,10 @@ impl Rounds<'_> {
             bytes: table.remaining_bytes(),
             is_urgent: table.is_urgent(self.load.rules),
         };
-        let incomplete: Vec<Candidate> = self.load.ledger.lock().incomplete().map(candidate).collect();
+        let uncreated = self.uncreated.borrow();
+        let is_created = |(name, _): &(&TableName, &TableState)| !uncreated.contains(name);
+        let incomplete: Vec<Candidate> =
+            self.load.ledger.lock().incomplete().filter(is_created).map(candidate).collect();
         let mut groups = ready_groups(&incomplete, &self.order.lock().prerequisites);
         // The target already has the column names that this shard gets from a later statement.
         let awaits_rename = |table: &Candidate| {

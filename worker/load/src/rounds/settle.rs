@@ -32,19 +32,10 @@ impl Rounds<'_> {
         for name in &names {
             self.describe(name, definitions)?;
         }
-        if self.may_have_foreign_keys() {
+        if self.load.may_have_foreign_keys() {
             self.read_foreign_keys().await?;
         }
         self.settle(definitions).await
-    }
-
-    /// Returns false if this attempt has just created all tables without foreign keys. To list the keys, the target
-    /// may have to open every table.
-    fn may_have_foreign_keys(&self) -> bool {
-        let state = self.load.ledger.lock();
-        let may_have_key =
-            |table: &TableState| !table.entry.created_by_load || table.entry.create.contains("FOREIGN KEY");
-        self.load.is_resumed || state.header.is_live || state.tables.values().any(may_have_key)
     }
 
     /// Removes the tables that the task no longer loads into their target tables.

@@ -65,8 +65,22 @@ impl SourceSnapshot {
         Some(Self { bounds, logged_gtids: executed })
     }
 
-    /// Opens a snapshot on `conn`, and returns its bounds.
-    pub async fn begin(conn: &mut Conn, identity: &ServerInfo) -> Result<SnapshotBounds, Failure> {
+    /// Opens a snapshot on `conn`, and returns its bounds. Until the `deadline`, opens it again while they differ.
+    pub async fn begin_between_commits(
+        conn: &mut Conn,
+        identity: &ServerInfo,
+        deadline: Instant,
+    ) -> Result<SnapshotBounds, Failure> {
+        loop {
+            let bounds = Self::begin(conn, identity).await?;
+            if bounds.lower.as_ref() == Some(&bounds.upper) || Instant::now() >= deadline {
+                return Ok(bounds);
+            }
+            tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn begin(conn: &mut Conn, identity: &ServerInfo) -> Result<SnapshotBounds, Failure> {
         let (before, after) = Self::queries(identity);
         let begin = ["START TRANSACTION WITH CONSISTENT SNAPSHOT".to_owned()];
         let mut results = query(conn, &[&before[..], &begin, &after].concat()).await?;

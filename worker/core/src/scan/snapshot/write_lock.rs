@@ -169,10 +169,8 @@ impl LockMethod {
         let mut conn = connect_to_same_server(context, &settings).await?;
         let message = format!("cannot execute {} on the source", self.name());
         if self != Self::Tables {
-            let is_flushed = |table: &TableName| self == Self::Global || tables.contains(table);
-            if QUERY_TIMEOUT
-                .query(&message, has_long_statement(observer, &context.identity, is_flushed))
-                .await?
+            let flushed = (self != Self::Global).then_some(tables);
+            if QUERY_TIMEOUT.query(&message, has_long_statement(observer, &context.identity, flushed)).await?
             {
                 return Ok(LockReply::Busy);
             }
@@ -201,25 +199,57 @@ impl LockMethod {
     }
 }
 
-/// Returns whether one statement may have used a table that `is_flushed` throughout [`LOCK_WAIT`].
+/// Returns whether one statement may have used a `flushed` table, by default any table, throughout [`LOCK_WAIT`].
 async fn has_long_statement(
     conn: &mut Conn,
     source: &ServerInfo,
-    is_flushed: impl Fn(&TableName) -> bool,
+    flushed: Option<&[TableName]>,
 ) -> mysql_async::Result<bool> {
     let started = Instant::now();
     let mut always_used = list_used_tables(conn).await?;
-    always_used.retain(is_flushed);
+    always_used.retain(|table| flushed.is_none_or(|flushed| flushed.contains(table)));
     while !always_used.is_empty() && started.elapsed() < LOCK_WAIT {
         sleep(OPEN_TABLES_POLL_INTERVAL).await;
         always_used = &always_used & &list_used_tables(conn).await?;
     }
-    if always_used.is_empty() || !source.can(Capability::ListSessions) {
+    let sees_all_tables = flushed.is_some() || source.can(Capability::ReadRows);
+    if (always_used.is_empty() && sees_all_tables) || !source.can(Capability::ListSessions) {
         return Ok(!always_used.is_empty());
     }
     // Overlapping short statements also keep a table in use. Only the process list shows the difference.
     let sql = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO IS NOT NULL AND TIME >= 1 LIMIT 1";
     Ok(conn.query_first::<u8, _>(sql).await?.is_some())
+}
+
+/// Returns whether a snapshot would need the global read lock, although a long statement that the account cannot see may
+/// be running. `Threads_running` needs no privilege, but it also counts the connections of replicas.
+pub async fn may_flush_behind_hidden_statement(
+    context: &SubtaskContext,
+    conn: &mut Conn,
+) -> Result<bool, Failure> {
+    let source = &context.identity;
+    let needs_global_lock = !source.is_mariadb()
+        && context.subtask.mydumper.consistency == Consistency::Auto
+        && !source.grants.has_anywhere(source.privileges_for(Capability::LockTables));
+    if !needs_global_lock || source.can(Capability::ReadRows) || source.can(Capability::ListSessions) {
+        return Ok(false);
+    }
+    let polling = async {
+        // This query is one of the threads, and since MySQL 8.0 so is an idle event scheduler.
+        let has_scheduler = conn.query_first("SELECT @@GLOBAL.event_scheduler = 'ON'").await? == Some(true);
+        let idle_threads = 1 + u64::from(has_scheduler && source.is_mysql_since([8]));
+        let started = Instant::now();
+        while started.elapsed() < LOCK_WAIT {
+            let row: Option<(String, u64)> =
+                conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_running'").await?;
+            if row.is_some_and(|(_, threads)| threads <= idle_threads) {
+                return Ok(false);
+            }
+            sleep(OPEN_TABLES_POLL_INTERVAL).await;
+        }
+        Ok(true)
+    };
+    QUERY_TIMEOUT.query("cannot read Threads_running from the source", polling).await
 }
 
 /// Lists the tables that a statement is using, among those on which the account has a privilege.
