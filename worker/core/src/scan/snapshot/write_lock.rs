@@ -15,7 +15,10 @@ use dm_worker_db::{
     failure::{Failure, RetryPolicy, format_mysql_error, from_mysql},
     server::{Capability, ServerInfo},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::{
+    Conn,
+    prelude::{FromRow, Queryable},
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
@@ -32,7 +35,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(1);
 const LOCK_ATTEMPTS: u32 = 6;
 /// If the worker is frozen or disconnected for this long, the source closes the session, which releases the lock.
 const SESSION_TIMEOUT_SECONDS: u32 = 5;
-const OPEN_TABLES_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const STATEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A statement that blocks writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -205,20 +208,44 @@ async fn has_long_statement(
     source: &ServerInfo,
     flushed: Option<&[TableName]>,
 ) -> mysql_async::Result<bool> {
-    let started = Instant::now();
-    let mut always_used = list_used_tables(conn).await?;
-    always_used.retain(|table| flushed.is_none_or(|flushed| flushed.contains(table)));
-    while !always_used.is_empty() && started.elapsed() < LOCK_WAIT {
-        sleep(OPEN_TABLES_POLL_INTERVAL).await;
-        always_used = &always_used & &list_used_tables(conn).await?;
-    }
     let sees_all_tables = flushed.is_some() || source.can(Capability::ReadRows);
-    if (always_used.is_empty() && sees_all_tables) || !source.can(Capability::ListSessions) {
-        return Ok(!always_used.is_empty());
+    let sees_sessions = source.can(Capability::ListSessions);
+    let is_busy = if sees_sessions && !sees_all_tables {
+        // A statement that has only just begun may be a long one too.
+        let sql = "SELECT ID, CRC32(INFO) FROM information_schema.PROCESSLIST \
+                   WHERE INFO IS NOT NULL AND ID <> CONNECTION_ID()";
+        has_lasting_row(conn, sql, |statement: (u64, u64)| Some(statement)).await?
+    } else {
+        // The list contains only tables on which the account has a privilege.
+        let flushed_table = |(schema, table, ..): (String, String, u64, u64)| {
+            let table = TableName::new(schema, table);
+            flushed.is_none_or(|flushed| flushed.contains(&table)).then_some(table)
+        };
+        has_lasting_row(conn, "SHOW OPEN TABLES WHERE In_use > 0", flushed_table).await?
+    };
+    if !is_busy || !sees_sessions {
+        return Ok(is_busy);
     }
-    // Overlapping short statements also keep a table in use. Only the process list shows the difference.
+    // Overlapping or repeated short statements look the same. Only their age shows the difference.
     let sql = "SELECT 1 FROM information_schema.PROCESSLIST WHERE INFO IS NOT NULL AND TIME >= 1 LIMIT 1";
     Ok(conn.query_first::<u8, _>(sql).await?.is_some())
+}
+
+/// Polls `sql`, and returns whether a row with the same `key` stays in its result throughout [`LOCK_WAIT`].
+async fn has_lasting_row<R: FromRow + Send + 'static, K: Ord>(
+    conn: &mut Conn,
+    sql: &str,
+    key: impl Fn(R) -> Option<K>,
+) -> mysql_async::Result<bool> {
+    let keys = |rows: Vec<R>| BTreeSet::from_iter(rows.into_iter().filter_map(&key));
+    let mut lasting = keys(conn.query(sql).await?);
+    let started = Instant::now();
+    while !lasting.is_empty() && started.elapsed() < LOCK_WAIT {
+        sleep(STATEMENT_POLL_INTERVAL).await;
+        let current = keys(conn.query(sql).await?);
+        lasting.retain(|key| current.contains(key));
+    }
+    Ok(!lasting.is_empty())
 }
 
 /// Returns whether a snapshot would need the global read lock, although a long statement that the account cannot see may
@@ -245,17 +272,11 @@ pub async fn may_flush_behind_hidden_statement(
             if row.is_some_and(|(_, threads)| threads <= idle_threads) {
                 return Ok(false);
             }
-            sleep(OPEN_TABLES_POLL_INTERVAL).await;
+            sleep(STATEMENT_POLL_INTERVAL).await;
         }
         Ok(true)
     };
     QUERY_TIMEOUT.query("cannot read Threads_running from the source", polling).await
-}
-
-/// Lists the tables that a statement is using, among those on which the account has a privilege.
-async fn list_used_tables(conn: &mut Conn) -> mysql_async::Result<BTreeSet<TableName>> {
-    let rows: Vec<(String, String, u64, u64)> = conn.query("SHOW OPEN TABLES WHERE In_use > 0").await?;
-    Ok(rows.into_iter().map(|(schema, table, ..)| TableName::new(schema, table)).collect())
 }
 
 /// Returns the failure whose workaround names the smallest privilege that allows a lock.
