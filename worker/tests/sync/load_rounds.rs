@@ -1,8 +1,8 @@
 //! The application does not notice a load, and the load stays exact without a lock.
 use anyhow::{Result, ensure};
 use dm_proto::worker::{LoadLimit, MetaStage, Stage, SubtaskReport};
-use dm_tests::{Flavor, Pair, pairs, wait_until};
-use mysql_async::{Conn, prelude::Queryable};
+use dm_tests::{Database, Flavor, Pair, pairs, wait_until};
+use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
     fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
@@ -331,6 +331,26 @@ async fn rounds_continue_although_each_commit_on_the_target_is_slow() -> Result<
     finish_and_compare(&fixture, &leader).await
 }
 
+/// Makes a replica lag by ten minutes, until the returned connection is closed.
+async fn delay_replica(primary: &Database, replica: &Database) -> Result<Conn> {
+    primary.run(&["CREATE DATABASE other", "CREATE TABLE other.t (id INT)"]).await?;
+    replica.catch_up_with(primary).await?;
+    let mut blocker = replica.conn().await?;
+    blocker.query_drop("LOCK TABLES other.t READ").await?;
+    primary.run(&["SET timestamp = UNIX_TIMESTAMP() - 600", "INSERT INTO other.t VALUES (1)"]).await?;
+    // MySQL's coordinator updates the lag periodically, but not while it waits with a later transaction.
+    let column = match replica.flavor() {
+        Flavor::MySql => "Seconds_Behind_Source",
+        Flavor::MariaDb => "Seconds_Behind_Master",
+    };
+    wait_until(TIMEOUT, "the replica's lag", async || {
+        let status: Option<Row> = replica.conn().await?.query_first("SHOW REPLICA STATUS").await?;
+        Ok(status.and_then(|row| row.get::<Option<u64>, _>(column)?).is_some_and(|lag| lag >= 600))
+    })
+    .await?;
+    Ok(blocker)
+}
+
 async fn wait_for_throttle(leader: &Leader, key: &str) -> Result<()> {
     let report = leader
         .wait_for_subtask(key, TIMEOUT, |s| s.load.as_ref().is_some_and(|load| load.throttled.contains(key)))
@@ -344,17 +364,8 @@ async fn a_busy_source_and_a_discovered_replica_throttle_the_load() -> Result<()
     for pair in [pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_84] {
         let mut fixture = load_fixture_between(pair, true, 10, 10).await?;
         let replica = fixture.target.start_replica().await?;
-        fixture
-            .target
-            .run(&["GRANT ALL ON *.* TO dm_target", "CREATE DATABASE other", "CREATE TABLE other.t (id INT)"])
-            .await?;
-        replica.catch_up_with(&fixture.target).await?;
-        let mut blocker = replica.conn().await?;
-        blocker.query_drop("LOCK TABLES other.t READ").await?;
-        fixture
-            .target
-            .run(&["SET timestamp = UNIX_TIMESTAMP() - 600", "INSERT INTO other.t VALUES (1)"])
-            .await?;
+        fixture.target.run(&["GRANT ALL ON *.* TO dm_target"]).await?;
+        let blocker = delay_replica(&fixture.target, &replica).await?;
         let mut owner = fixture.source.conn().await?;
         owner.query_drop("DO GET_LOCK('busy', 0)").await?;
         for _ in 0..12 {
@@ -372,6 +383,27 @@ async fn a_busy_source_and_a_discovered_replica_throttle_the_load() -> Result<()
         finish_and_compare(&fixture, &leader).await?;
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_discovered_replica_still_throttles_after_it_was_unresponsive() -> Result<()> {
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 20_000, 0).await?;
+    let replica = fixture.target.start_replica().await?;
+    fixture.target.run(&["GRANT ALL ON *.* TO dm_target"]).await?;
+    replica.catch_up_with(&fixture.target).await?;
+    fixture.add_rules("    loader: {max-replica-lag: 60s}\n", "");
+    let leader = start_slow_load(&fixture).await?;
+    replica.freeze()?;
+    let third_discovery = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_show_slave_hosts' AND Value >= 3";
+    wait_until(TIMEOUT, "a complete discovery", async || {
+        Ok(!query_rows(&fixture.target, third_discovery).await?.is_empty())
+    })
+    .await?;
+    replica.thaw()?;
+    let _blocker = delay_replica(&fixture.target, &replica).await?;
+    let is_throttled =
+        |s: &SubtaskReport| s.load.iter().any(|load| load.throttled.contains("max-replica-lag"));
+    leader.wait_for_subtask("the throttle", TIMEOUT, is_throttled).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

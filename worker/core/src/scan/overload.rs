@@ -172,14 +172,19 @@ impl<'a> OverloadProbe<'a> {
                 return;
             }
         };
-        self.replicas.clear();
+        let known = std::mem::take(&mut self.replicas);
         for (server_id, address) in candidates {
             if self.rejected.contains(&address) {
                 continue;
             }
             let replica = self.endpoint(&address);
+            let is_known = known.iter().any(|known| known.host == replica.host && known.port == replica.port);
             match read_lag(&replica).await {
                 Ok((found, _)) => self.replicas.extend((found == server_id).then_some(replica)),
+                // A replica that the load has overloaded may be slow to respond, and needs the throttle most.
+                Err(failure) if is_known && failure.retry_policy == RetryPolicy::Unreachable => {
+                    self.replicas.push(replica)
+                }
                 Err(failure) => {
                     warn!(%failure, "this replica of the target does not throttle the task");
                     self.rejected.insert(address);
