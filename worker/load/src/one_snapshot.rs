@@ -170,7 +170,7 @@ async fn plan_tables(load: &Load<'_>, snapshot: &mut Snapshot, lock: &ReadLock) 
     let all = list_tables(&mut snapshot.conns[0]).await?;
     snapshot.fingerprints.verify_none_dropped(&all)?;
     let SourceTables { copied, writers } = SourceTables::select(context, rules, all)?;
-    let mut plan = LoadPlan::from_snapshot(snapshot, rules, &copied).await?;
+    let mut plan = LoadPlan::from_snapshot(snapshot, rules, &copied, copied.len()).await?;
     read_databases(&mut snapshot.conns[0], rules, &mut plan).await?;
     for table in &mut plan.tables {
         table.changes_during_read =

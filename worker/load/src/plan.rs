@@ -2,7 +2,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use dm_schema::{ExtractedColumn, TableModel, TableName};
-use dm_target::LoadChunk;
+use dm_target::{ChunkState, LoadChunk};
 use dm_worker_core::{
     rules::Rules,
     scan::{
@@ -11,7 +11,7 @@ use dm_worker_core::{
     },
 };
 use dm_worker_db::{catalog::TableSize, failure::Failure};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
@@ -19,7 +19,6 @@ use crate::{
     copy::chunk_reader::BufferedRows,
     deferred_indexes::has_deferrable_indexes,
     duplicates::keeps_target_rows,
-    errors::target_error,
     ledger::{Ledger, ranges::UncopiedChunk, table::TableState},
     window::ChunkWindow,
 };
@@ -44,30 +43,35 @@ pub struct LoadPlan {
 
 impl LoadPlan {
     /// Locks the tables of `copied`, each with its target name, and reads their definitions in the snapshot.
+    ///
+    /// All connections may read the large tables, or every table if the load's `total_tables` are few.
     pub async fn from_snapshot(
         snapshot: &mut Snapshot,
         rules: &Rules,
         copied: &[(TableSize, TableName)],
+        total_tables: usize,
     ) -> Result<Self, Failure> {
         let mut plan = Self { tables: read_tables(snapshot, rules, copied).await?, ..Self::default() };
-        plan.share_tables(snapshot, |table| table.rows_estimate > ChunkPlan::rows_per_chunk(table.row_bytes))
-            .await?;
+        let is_shared = |table: &LoadTable| {
+            total_tables <= SHARE_ALL_TABLES_LIMIT
+                || table.rows_estimate > ChunkPlan::rows_per_chunk(table.row_bytes)
+        };
+        plan.share_tables(snapshot, is_shared).await?;
         Ok(plan)
     }
 
-    /// Makes the large tables readable by all connections, or all tables if there are few.
+    /// Makes each table that `is_shared` readable by all connections.
     ///
     /// Any other table stays with the connection that opened it, because for each statement the server
     /// searches all tables that the connection holds.
     async fn share_tables(
         &mut self,
         snapshot: &mut Snapshot,
-        is_large: impl Fn(&LoadTable) -> bool,
+        is_shared: impl Fn(&LoadTable) -> bool,
     ) -> Result<(), Failure> {
-        let few = self.tables.len() <= SHARE_ALL_TABLES_LIMIT;
         let mut shared = Vec::new();
         for table in &mut self.tables {
-            if (few || is_large(table)) && table.reader.take().is_some() {
+            if is_shared(table) && table.reader.take().is_some() {
                 shared.push(table.source.clone());
             }
         }
@@ -82,15 +86,18 @@ impl LoadPlan {
         deadline: Option<tokio::time::Instant>,
     ) -> Result<(), Failure> {
         let queue = Mutex::new(TableQueue::new(&self.tables));
+        let splits = Mutex::new(Vec::new());
         let splitting = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
             loop {
                 let next = queue.lock().pop(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(()) };
-                self.tables[index].split(conn, ledger, deadline).await?;
+                self.tables[index].split(conn, ledger, deadline, &splits).await?;
             }
         });
-        // An interrupted write of chunk records would fail the attachment, so every reader runs to its end.
-        join_all(splitting).await.into_iter().collect::<Result<(), _>>()?;
+        let scanned = try_join_all(splitting).await;
+        // The ledger already has the new chunks, so they are stored even if the snapshot is lost.
+        ledger.store_splits(splits.into_inner()).await?;
+        scanned?;
         self.assign_chunks(ledger)?;
         // The statistics may have underestimated a table.
         self.share_tables(snapshot, |table| table.chunks.len() > 1).await
@@ -298,12 +305,14 @@ impl LoadTable {
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
     }
 
-    /// Splits the table's last chunk. With a `deadline`, it provides only the chunks for one round.
+    /// Splits the table's last chunk, and adds the changed records to `splits`. With a `deadline`, it provides only the
+    /// chunks for one round.
     async fn split(
         &self,
         conn: &mut Conn,
         ledger: &Ledger<'_>,
         deadline: Option<tokio::time::Instant>,
+        splits: &Mutex<Vec<Vec<ChunkState>>>,
     ) -> Result<(), Failure> {
         let chunk_rows = ChunkPlan::rows_per_chunk(self.row_bytes);
         let mut is_complete = self.is_small;
@@ -336,11 +345,7 @@ impl LoadTable {
             }
             is_complete = plan.is_complete;
             let records = ledger.lock().table_mut(&self.source)?.ranges.split_tail(&self.source, plan.bounds);
-            ledger
-                .attachment
-                .change_load(&records, &[], None)
-                .await
-                .map_err(|e| target_error(ledger.context, &e))?;
+            splits.lock().push(records);
         }
         Ok(())
     }

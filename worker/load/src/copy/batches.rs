@@ -53,7 +53,6 @@ pub struct RowWriters {
 pub struct BatchBuilder<'a> {
     chunk: &'a Chunk,
     table: &'a LoadTable,
-
     writer: &'a LoadWriter,
     /// Whether the rows may replace existing rows.
     replace: bool,
@@ -85,7 +84,6 @@ impl<'a> BatchBuilder<'a> {
     pub fn new(
         chunk: &'a Chunk,
         table: &'a LoadTable,
-
         writers: &'a RowWriters,
         max_packet: usize,
         growth: usize,

@@ -27,10 +27,8 @@ pub struct ChunkQueue<'a> {
     context: &'a SubtaskContext,
     rules: &'a Rules,
     plan: &'a Arc<LoadPlan>,
-
     /// The target tables to which several connections write concurrently.
     shared: HashSet<TableName>,
-
     unstarted: TableQueue,
     /// The consecutive chunks that each reader reads next, unless another reader takes them over.
     assigned: BTreeMap<usize, (Arc<TableCopy>, Range<usize>)>,
@@ -44,7 +42,6 @@ impl<'a> ChunkQueue<'a> {
         context: &'a SubtaskContext,
         rules: &'a Rules,
         plan: &'a Arc<LoadPlan>,
-
         shared: HashSet<TableName>,
     ) -> Self {
         let (unstarted, definitions) = (TableQueue::new(&plan.tables), TargetCatalog::new(context));

@@ -74,7 +74,6 @@ pub struct ChunkReader {
     pub growth: usize,
     pub small_first_batch: bool,
     pub chunk_sized_batches: bool,
-
     pub batches: Sender<ChunkBatch>,
 }
 

@@ -25,6 +25,9 @@ use crate::{
     manifest::{LoadManifest, ManifestTable},
 };
 
+/// Splits share a request up to this size of their bounds.
+const SPLIT_REQUEST_BYTES: usize = 64 << 10;
+
 /// The tables of a load. Replication treats a table that is not listed as complete.
 #[derive(Default)]
 pub struct LedgerState {
@@ -168,6 +171,21 @@ impl<'a> Ledger<'a> {
             .change_load(&added, &removed, Some(&manifest))
             .await
             .map_err(|e| target_error(self.context, &e))
+    }
+
+    /// Stores the records of split chunks, in order. Each split is atomic, because a part of it would leave a gap.
+    pub async fn store_splits(&self, splits: Vec<Vec<ChunkState>>) -> Result<(), Failure> {
+        let mut records = Vec::new();
+        let mut splits = splits.into_iter().peekable();
+        while let Some(split) = splits.next() {
+            records.extend(split);
+            let bytes: usize = records.iter().map(|record| record.chunk.bounds.len()).sum();
+            if bytes >= SPLIT_REQUEST_BYTES || splits.peek().is_none() {
+                let stored = self.attachment.change_load(&std::mem::take(&mut records), &[], None).await;
+                stored.map_err(|e| target_error(self.context, &e))?;
+            }
+        }
+        Ok(())
     }
 
     /// Stores the pending changes, and truncates the tables that were reset. After a crash in between, the next attempt

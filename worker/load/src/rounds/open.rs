@@ -141,7 +141,9 @@ impl Rounds<'_> {
                     .map(|state| (state.entry.size(), state.entry.target()))?,
             );
         }
-        let Some(mut plan) = guard.run(LoadPlan::from_snapshot(&mut snapshot, rules, &sizes)).await? else {
+        let total_tables = ledger.lock().tables.len();
+        let planning = LoadPlan::from_snapshot(&mut snapshot, rules, &sizes, total_tables);
+        let Some(mut plan) = guard.run(planning).await? else {
             return Ok(Opening::Disturbed);
         };
         // From now on, the metadata locks prevent DDL. A snapshot would silently read a table that was swapped before.
