@@ -103,6 +103,20 @@ async fn a_large_keyless_table_is_named_and_gives_way_too() -> Result<()> {
     finish_and_compare(&fixture, &leader).await
 }
 
+/// One keyless table exhausts the rate limit for minutes, and the other cannot be interrupted.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_batch_of_a_keyless_table_does_not_keep_a_throttled_round_open() -> Result<()> {
+    let fixture = load_fixture(Flavor::MariaDb, true, 6000, 0).await?;
+    for table in ["first", "second"] {
+        fixture.source.run(&[&format!("CREATE TABLE shop.{table} SELECT u FROM shop.k LIMIT 500")]).await?;
+    }
+    let leader = start_slow_load(&fixture).await?;
+    // The stream passes a change of a round's table only when the round has ended.
+    fixture.source.run(&["DELETE FROM shop.k WHERE id = 2", "CREATE TABLE shop.later (id INT)"]).await?;
+    fixture.target.wait_for_row("SHOW TABLES FROM shop LIKE 'later'").await?;
+    finish_and_compare(&fixture, &leader).await
+}
+
 /// Starts a query that keeps `table` open until the test ends.
 async fn start_report(fixture: &WorkerFixture, table: &'static str) -> Result<()> {
     let mut conn = fixture.source.conn().await?;

@@ -212,6 +212,9 @@ impl Copier<'_> {
         let chunk = &table.chunks[chunk];
         if table.order.is_some() || table.must_finish {
             self.throttle.wait().await;
+        } else if batch.chunk.as_ref().is_some_and(|mark| mark.last) {
+            // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to wait.
+            self.ending.run_until_cancelled(self.throttle.wait_for_rate()).await;
         } else {
             // The round cannot end before this small table, so a pause would only keep the snapshot open.
             self.throttle.wait_for_rate().await;

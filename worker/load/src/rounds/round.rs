@@ -258,11 +258,12 @@ impl Rounds<'_> {
             // A blocked stream does not notice that its connection was killed.
             let since = ServerLocation { server: context.identity.unique_id(), at: snapshot.location };
             let mut binlog_hold = BinlogHold::default();
+            let earlier_batches = self.load.ledger.lock().batches;
             let idle = tokio::select! {
                 idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
                 () = context.drain.cancelled() => None,
                 () = exceeding_history, if is_unlimited => return Err(history_too_long_error().into()),
-                never = self.end_in_time(started, &blocked_at, &ending) => match never {},
+                never = self.end_in_time(started, earlier_batches, &blocked_at, &ending) => match never {},
                 never = binlog_hold.renew_periodically(context, &since) => match never {},
             };
             Ok::<_, LoadHalt>(guard.close(idle.unwrap_or_default()).await?)
@@ -286,11 +287,11 @@ impl Rounds<'_> {
     async fn end_in_time(
         &self,
         started: Instant,
+        earlier_batches: u64,
         blocked_at: &OnceLock<Instant>,
         ending: &CancellationToken,
     ) -> Infallible {
         let Load { ledger, throttle, .. } = self.load;
-        let batches = ledger.lock().batches;
         let is_live = ledger.lock().header.is_live;
         loop {
             sleep(DEADLINE_POLL_INTERVAL).await;
@@ -298,7 +299,7 @@ impl Rounds<'_> {
             let causes_lag = is_live
                 && blocked_at.get().is_some_and(|at| at.elapsed().saturating_add(delay) > MAX_ADDED_LAG);
             let is_over = causes_lag || started.elapsed().saturating_add(delay) > ROUND_TIME;
-            if throttle.is_overloaded() || (is_over && ledger.lock().batches > batches) {
+            if throttle.is_overloaded() || (is_over && ledger.lock().batches > earlier_batches) {
                 ending.cancel();
             }
         }
