@@ -305,6 +305,15 @@ fn dump_status(load: &LoadProgress) -> DumpStatus {
     }
 }
 
+impl crate::pb::SubtaskView {
+    /// Returns whether the subtask is verifying or repairing tables, and will finish that without the operator.
+    pub fn is_healing(&self) -> bool {
+        use crate::pb::SubtaskState::{Loading, Replicating, Starting};
+        matches!(self.state(), Starting | Loading | Replicating)
+            && self.verification.as_ref().is_some_and(|tables| tables.healing > 0)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,6 +2,7 @@
 
 mod advice;
 mod binding;
+mod healing;
 mod locks;
 mod relay;
 mod runtime;

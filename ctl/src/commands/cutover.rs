@@ -15,10 +15,11 @@ use crate::view::cutover as view;
 use dm_proto::error::Code;
 use dm_proto::pb::{Cutover, CutoverOptions, CutoverStage, OperateCutoverResponse};
 use std::io::{IsTerminal, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 const OVERVIEW_TIMEOUT: Duration = Duration::from_secs(5);
+const HEALING_POLL_INTERVAL: Duration = Duration::from_millis(250);
 const NOT_CONFIRMED: &str = "The command was not confirmed, so nothing was changed.";
 
 /// Prints the text for the operator while the command runs.
@@ -121,11 +122,31 @@ impl CutoverCommand<'_> {
 
     /// Returns the plan of a switch. If the plan has a blocker, prints the plan and fails.
     async fn check(&mut self, options: &CutoverOptions) -> Result<OperateCutoverResponse, Failure> {
+        if !options.force {
+            self.wait_for_healing().await;
+        }
         let progress = Progress::new("checking the task and the databases");
         let plan = progress.show_during(self.shows_progress(), Box::pin(self.client.check(options))).await?;
         let Some(error) = self.client.report.blocker_error(options) else { return Ok(plan) };
         self.printer.print_result(&view::render_switch_plan(&plan, &self.printer.screen));
         Err(error.into())
+    }
+
+    /// Waits while the task verifies or repairs tables. The checklist reports whatever else ends the wait.
+    async fn wait_for_healing(&mut self) {
+        let deadline = Instant::now() + self.context.rpc_timeout;
+        let mut is_announced = false;
+        while Instant::now() < deadline
+            && let Ok(Some(overview)) =
+                fetch_overview(&mut self.context.masters, &self.task, &[], OVERVIEW_TIMEOUT).await
+            && overview.subtasks.iter().any(|subtask| subtask.is_healing())
+        {
+            if !std::mem::replace(&mut is_announced, true) {
+                self.printer
+                    .print_block(&[Line::plain("Waiting until the task has verified its changed tables.")]);
+            }
+            tokio::time::sleep(HEALING_POLL_INTERVAL).await;
+        }
     }
 
     /// Starts a switch, or attaches to the `current` one. Fails unless the switch completes.

@@ -104,7 +104,9 @@ impl Readiness {
     fn obstacle(&mut self, status: &TaskStatus) -> Option<String> {
         let (subtask, task) = (&status.subtask, &status.subtask.task);
         subtask.diff.iter().for_each(|diff| self.record(diff));
-        let Some(tables) = subtask.verification.as_ref().filter(|_| status.is_working()) else {
+        let Some(tables) =
+            subtask.verification.as_ref().filter(|_| status.is_working() || subtask.is_healing())
+        else {
             return Some(format!("the state of task {task} is \"{}\"", subtask.state().label()));
         };
         if let Some(finding) =
@@ -113,6 +115,8 @@ impl Readiness {
             Some(finding.cause.clone())
         } else if tables.different > 0 {
             Some(format!("tables differ. Run `dmctl diff {task} --repair`"))
+        } else if tables.healing > 0 {
+            Some("the task is verifying changed tables. No action is needed".to_owned())
         } else if tables.outdated + tables.never_verified > 0 || !self.has_compared_tables {
             Some(format!("some tables are not verified. Run `dmctl diff {task}`"))
         } else if self.has_unequal_objects || status.has_error(Code::ObjectNotMigrated) {

@@ -138,6 +138,13 @@ impl Plan {
                 "target-replicas": limits.target_replicas,
             }},
         });
+        if !self.args.copy_only {
+            file["diff"] = json!({"auto-repair": true});
+            // Replicating a tool's shadow table gives exactly its rows and definition. A selection of tables would
+            // include only one of the two names of a swap.
+            let selection = &self.args.selection;
+            file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
+        }
         let routes = self.routes();
         if !routes.is_empty() {
             file["mysql-instances"][0]["route-rules"] = routes.keys().cloned().collect();

@@ -16,6 +16,8 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 pub struct DiffConfig {
     /// Whether a diff starts when the load has finished.
     pub after_load: bool,
+    /// Whether the task verifies and heals the tables that DDL or a missed row may have made differ.
+    pub auto_repair: bool,
     /// The time from the end of one diff to the start of the next.
     pub interval: Option<Duration>,
     /// The number of connections that read rows, on each of source and target.
@@ -38,7 +40,13 @@ pub enum DiffMethod {
 
 impl Default for DiffConfig {
     fn default() -> Self {
-        Self { after_load: false, interval: None, connections: 4, method: DiffMethod::Auto }
+        Self {
+            after_load: false,
+            auto_repair: false,
+            interval: None,
+            connections: 4,
+            method: DiffMethod::Auto,
+        }
     }
 }
 
@@ -48,6 +56,9 @@ pub(crate) struct DiffYaml {
     /// Start a diff when all sources have finished the load. This happens at most once per start of the task,
     /// and only if a table needs verification. Default: `false`.
     after_load: Option<bool>,
+    /// Verify each table after DDL or a missed row, and repair or copy it again if it differs, instead of
+    /// stopping. Only for tables whose rows all come from this task. Default: `false`.
+    auto_repair: Option<bool>,
     /// Time from the end of one diff to the automatic start of the next, such as `24h`; at least `1s`. `0s`
     /// disables periodic diffs. Default: `0s`.
     interval: Option<String>,
@@ -81,12 +92,16 @@ impl DiffYaml {
         let after_load = self.after_load.unwrap_or(false);
         // Ignoring these keys would let the user believe that the rows are verified.
         if after_load && matches!(mode, TaskMode::Dump | TaskMode::Incremental) {
-            return Err(conflicts_with_mode("after-load", mode));
+            return Err(conflicts_with_mode("after-load", mode, "loads no rows"));
         }
         if interval.is_some() && mode == TaskMode::Dump {
-            return Err(conflicts_with_mode("interval", mode));
+            return Err(conflicts_with_mode("interval", mode, "loads no rows"));
         }
-        Ok(DiffConfig { after_load, interval, connections, method })
+        let auto_repair = self.auto_repair.unwrap_or(false);
+        if auto_repair && !mode.syncs() {
+            return Err(conflicts_with_mode("auto-repair", mode, "does not replicate"));
+        }
+        Ok(DiffConfig { after_load, auto_repair, interval, connections, method })
     }
 }
 
@@ -96,12 +111,9 @@ fn invalid_value(key: &str, value: &str, expected: &str) -> Error {
         .with_workaround(format!("Correct the value of `{key}`, or remove the key."))
 }
 
-fn conflicts_with_mode(key: &str, mode: TaskMode) -> Error {
+fn conflicts_with_mode(key: &str, mode: TaskMode, reason: &str) -> Error {
     Code::ConfigYaml
-        .error(format!(
-            "diff: `{key}` cannot be used with `task-mode: {}`, which loads no rows",
-            mode.as_str()
-        ))
+        .error(format!("diff: `{key}` cannot be used with `task-mode: {}`, which {reason}", mode.as_str()))
         .with_workaround(format!("Remove the key `{key}`."))
 }
 
@@ -127,7 +139,13 @@ mod tests {
         let interval = Some(Duration::from_secs(86_400));
         assert_eq!(
             parse("full", "{after-load: true, interval: 24h, connections: 32, method: checksum}").unwrap(),
-            DiffConfig { after_load: true, interval, connections: 32, method: DiffMethod::Checksum }
+            DiffConfig {
+                after_load: true,
+                auto_repair: false,
+                interval,
+                connections: 32,
+                method: DiffMethod::Checksum
+            }
         );
     }
 
@@ -144,6 +162,7 @@ mod tests {
             ("incremental", "after-load", "true"),
             ("dump", "after-load", "true"),
             ("dump", "interval", "1h"),
+            ("full", "auto-repair", "true"),
         ] {
             let error = parse(mode, &format!("{{{key}: {value}}}")).unwrap_err();
             assert!(error.to_string().contains(key), "{error}");

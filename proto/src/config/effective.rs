@@ -38,7 +38,8 @@ const UNIT_DEFAULTS: [(&str, &str, &str); 3] = [
 ];
 const VALIDATOR_DEFAULTS: &str = "{mode: none, worker-count: 4, validate-interval: 10s, row-error-delay: 60s, batch-query-size: 100, \
                          max-pending-row-size: 64MiB, max-pending-row-count: 1000000}";
-const DIFF_DEFAULTS: &str = "{after-load: false, interval: 0s, connections: 4, method: auto}";
+const DIFF_DEFAULTS: &str =
+    "{after-load: false, auto-repair: false, interval: 0s, connections: 4, method: auto}";
 
 /// Returns a source or task file with defaults filled in and secrets redacted. The result is valid input once
 /// the password is restored.

@@ -605,4 +605,7 @@ codes! {
     ReloadRejected 51160 "load-unit" Internal High NeedsPerson,
         "`dmctl reload` has not changed anything, because it cannot safely copy a table again.",
         "To make the rows equal without emptying the table, run `dmctl diff --repair`.";
+    HealingFailed 51161 "sync-unit" Downstream High NeedsPerson,
+        "A table still differs from its source after the task has tried twice to heal it.",
+        "Run `dmctl diff` to see the differences. After `resume-task`, replication continues, but the task is not `synced` until a diff finds the table's rows equal.";
 }

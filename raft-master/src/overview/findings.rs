@@ -92,8 +92,9 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
     }
     // The counter never falls, but a missed row outdates its table until a diff finds the table equal.
     let verification = report.and_then(|r| r.verification.as_ref());
-    let is_repaired =
-        verification.is_some_and(|tables| tables.verified > 0 && tables.outdated + tables.different == 0);
+    let is_repaired = verification.is_some_and(|tables| {
+        tables.verified + tables.healing > 0 && tables.outdated + tables.different == tables.healing
+    });
     if let Some(sync) = report.and_then(|r| r.sync.as_ref()).filter(|s| s.rows_missed > 0 && !is_repaired) {
         let summary = format!("{subject}: row changes matched no row on the target ({})", sync.rows_missed);
         let tables: Vec<String> =

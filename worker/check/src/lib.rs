@@ -32,6 +32,8 @@ mod tables;
 mod target;
 mod target_rows;
 
+pub use definitions::trial::print_on_target;
+
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
     error::{Code, Scope},

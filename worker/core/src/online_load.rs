@@ -78,6 +78,9 @@ pub trait OnlineLoad: Sync {
     /// Returns whether a row event of this table can be discarded without decoding it.
     fn discards(&self, table: &TableMap) -> bool;
 
+    /// Returns whether a source table's target is going to be created again, so that its DDL must be skipped.
+    fn is_detached(&self, table: &TableName) -> bool;
+
     /// Decides which part of an event the target needs. `already_reset` has the tables of earlier [`EventRouting::Reset`]s.
     async fn filter_rows(
         &self,

@@ -14,7 +14,7 @@ use crate::context::SubtaskContext;
 pub enum UnitEnd {
     /// All work of the unit is done and recorded on the target, so the next unit may start.
     Finished,
-    /// The stream has switched from GTIDs to positions, and the unit must run again after a new takeover.
+    /// The stream has switched from GTIDs to positions, or tables are to be rebuilt. A new takeover must follow.
     Restart,
     /// `context.drain` was cancelled. All submitted work is committed, the checkpoint is written, and the
     /// attachment is closed.

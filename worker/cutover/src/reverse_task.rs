@@ -156,6 +156,9 @@ pub fn reverse_files(
         Map::from_iter((1..).map(|number| format!("keep-{number}")).zip(shared.into_iter().map(filter)));
     task["mysql-instances"][0]["filter-rules"] = filters.keys().cloned().collect();
     task["filters"] = filters.into();
+    if subtask.diff.auto_repair {
+        task["diff"] = json!({"auto-repair": true});
+    }
     // Other session variables may exist only on the target.
     if let Some(checks) = subtask.session.get("foreign_key_checks") {
         task["target-database"]["session"] = json!({"foreign_key_checks": checks});

@@ -7,7 +7,7 @@ use dm_proto::{
     pb::MissingGrant,
     worker::StopPoint,
 };
-use dm_schema::TableModel;
+use dm_schema::{TableModel, TableName};
 
 /// The workaround for a table whose definition on the target cannot be parsed.
 pub const UNPARSEABLE_TARGET_TABLE_WORKAROUND: &str = "Remove the unsupported clause from the table on the \
@@ -58,6 +58,19 @@ pub struct Failure {
     pub forbids_skip: bool,
     /// The cause that a statement can repair, and the part of the workaround that this statement replaces.
     pub repair: Option<Box<(Repair, String)>>,
+    /// The source tables without which the task could continue, if they are known.
+    pub tables: Option<Box<(TableFault, Vec<TableName>)>>,
+}
+
+/// How tables have caused a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TableFault {
+    /// A DDL statement on them cannot be replicated.
+    Statement,
+    /// A row change cannot be applied.
+    Rows,
+    /// A comparison has found them different.
+    Difference,
 }
 
 /// A cause of a failure for which [`dm_worker::advice`] can build the statement that removes it.
@@ -177,6 +190,12 @@ impl Failure {
         Self { repair: Some(Box::new((repair, self.error.workaround.to_string()))), ..self }
     }
 
+    /// Records the source tables that have caused the failure.
+    #[must_use]
+    pub fn concerning(self, fault: TableFault, tables: Vec<TableName>) -> Self {
+        Self { tables: Some(Box::new((fault, tables))), ..self }
+    }
+
     /// Sets the binlog position of the transaction that caused the failure.
     #[must_use]
     pub fn at(mut self, at: StopPoint) -> Self {
@@ -269,6 +288,7 @@ impl From<Error> for Failure {
             grants: Vec::new(),
             forbids_skip,
             repair: None,
+            tables: None,
         }
     }
 }

@@ -8,9 +8,10 @@ use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use super::{
     compare::{MethodChooser, repair::ScriptGuard},
+    error::TableResult,
     progress::Progress,
     servers::Servers,
-    snapshots::PairHistory,
+    snapshots::{Pair, PairHistory, Unsettled},
 };
 
 /// Each inspection keeps rows in memory.
@@ -47,6 +48,16 @@ impl DiffContext {
             servers,
             progress,
         }
+    }
+
+    /// Waits until the task has caught up, and returns the changes of these sources that are still in transit.
+    pub async fn unsettled_changes(&self, sources: &[usize]) -> TableResult<Unsettled> {
+        let _permit = acquire(&self.readers).await?;
+        let mut sessions = self.servers.sessions(sources).await?;
+        let mut pair = Box::pin(Pair::open(&self.servers, &self.pairs, &mut sessions)).await?;
+        pair.release();
+        sessions.close().await?;
+        Ok(Box::pin(pair.unsettled(None, false)).await?)
     }
 
     /// Returns the number of connections that may read rows on each server.

@@ -17,13 +17,10 @@ mod session;
 mod snapshots;
 mod supervisor;
 mod table;
+mod verifier;
 
 pub use self::{
     details::diff_details,
     supervisor::{LoadedSubtask, supervise_diffs},
+    verifier::{SettledTable, TableVerifier},
 };
-
-/// Returns the current Unix time in milliseconds.
-fn unix_time_ms() -> u64 {
-    u64::try_from(chrono::Utc::now().timestamp_millis()).unwrap_or_default()
-}

@@ -92,7 +92,9 @@ impl TableRecord {
     /// Returns the table's result, or `None` if its comparison has not ended.
     pub fn outcome(&self) -> Option<Outcome> {
         let DiffTable { missing, extra, different, not_compared, reason, .. } = &self.report;
-        let has_equal_rows = missing + extra + different + not_compared == 0 && reason.is_empty();
+        // A table that the target lacks has had no walk.
+        let has_equal_rows =
+            self.walks_hash != 0 && missing + extra + different + not_compared == 0 && reason.is_empty();
         match self.report.state() {
             DiffTableState::DiffTablePending | DiffTableState::DiffTableRunning => None,
             DiffTableState::DiffTableEqual => Some(Outcome::Equal),
@@ -178,6 +180,11 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Creates records that no report includes.
+    pub fn unreported() -> Self {
+        Self { status: Arc::new(SubtaskStatus::new("", "", Default::default())), state: Mutex::default() }
+    }
+
     /// Decodes the stored records and shows them in the status. Also returns when the diff finished, if it has.
     pub fn restore(status: Arc<SubtaskStatus>, stored: Vec<Vec<u8>>) -> Result<(Self, Option<u64>), Failure> {
         let (progress, mut finished_at_ms) = (Self { status, state: Mutex::default() }, None);

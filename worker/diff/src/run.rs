@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use dm_proto::{pb::DiffMode, worker::DesiredDiff};
+use dm_proto::{
+    pb::DiffMode,
+    worker::{DesiredDiff, Stage},
+};
 use dm_schema::TableName;
 use dm_target::DiffWriter;
 use dm_worker_core::{
@@ -37,6 +40,7 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 const TABLES_PER_BATCH: usize = 50;
 /// The tables are listed again after each round, to find those that were created or put at risk meanwhile.
 const MAX_ROUNDS: u32 = 3;
+const HEALING_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs or resumes a diff, and returns when it finished. For a stopped diff, only restores the results, and returns
 /// `None` unless it had finished.
@@ -107,7 +111,7 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
     if diff.desired.mode() == DiffMode::DiffFixSql {
         Box::pin(finish_script(diff)).await?;
     }
-    let now = super::unix_time_ms();
+    let now = verification::unix_time_ms();
     Box::pin(diff.progress.save(context, &diff.writer, Some(now))).await.map(|()| now)
 }
 
@@ -119,6 +123,7 @@ async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) ->
         if pending.is_empty() {
             break;
         }
+        wait_for_healing(diff, &pending).await?;
         let batch_size = pending.len().div_ceil(diff.connections()).min(TABLES_PER_BATCH);
         let start = |batch: &[TableGroup]| {
             let (diff, batch) = (Arc::clone(diff), batch.to_vec());
@@ -133,6 +138,25 @@ async fn compare_tables(diff: &Arc<DiffContext>, mut groups: Vec<TableGroup>) ->
         diff.progress.show_objects(compare_objects(context).await?);
     }
     report_hidden_tables(diff).await
+}
+
+/// Waits while a running task heals some of the tables, whose differences would be reported needlessly. Later events do
+/// not prolong the wait.
+async fn wait_for_healing(diff: &DiffContext, groups: &[TableGroup]) -> Result<(), Failure> {
+    let status = &diff.servers.context.status;
+    let serial = verification::current_serial(&diff.servers.context).await?;
+    let is_healing = |group: &TableGroup| {
+        status.verification.read(|ledger| {
+            ledger.is_healing(&group.target)
+                && ledger.suspicion(&group.target).is_some_and(|found| found.serial <= serial)
+        })
+    };
+    while status.is_starting_or_syncing() && groups.iter().any(is_healing) {
+        status.diff.set_waiting("the task is verifying changed tables");
+        tokio::time::sleep(HEALING_POLL_INTERVAL).await;
+        status.diff.set_waiting("");
+    }
+    Ok(())
 }
 
 /// Returns the tables that have no valid result, and removes the results of tables that no longer exist. With
@@ -150,7 +174,18 @@ async fn pending_tables(
             diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
         let reason = match record.outcome() {
             None => "the table was created during the diff".to_owned(),
-            Some(Outcome::Different | Outcome::OnlyDefinitionDiffers | Outcome::NotCompared) => continue,
+            Some(Outcome::Different | Outcome::OnlyDefinitionDiffers | Outcome::NotCompared) => {
+                let status = &diff.servers.context.status;
+                let is_healed = status
+                    .verification
+                    .read(|ledger| ledger.is_suspected_since(&group.target, record.serial));
+                if !is_healed || gives_up || status.stage() != Stage::Running {
+                    continue;
+                }
+                record.restart(0);
+                record.walks_hash = 0;
+                "the task has healed the table during the diff".to_owned()
+            }
             Some(Outcome::Equal) => {
                 let Some(risk) =
                     verification::risk_since(&diff.servers.context, &group.target, record.serial).await?
@@ -184,7 +219,8 @@ async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Resul
     };
     let mut runs = Vec::new();
     for group in groups {
-        let (found, table) = (surveyed.remove(&group.target), TableRun::new(Arc::clone(&diff), group));
+        let (found, table) =
+            (surveyed.remove(&group.target), TableRun::new(Arc::clone(&diff), group, diff.desired.mode()));
         match found {
             Some((plan, Some(rows))) if plan.definition_report.differences.is_empty() => {
                 table.finish_as_equal(&plan, serial, rows)

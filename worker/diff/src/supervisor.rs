@@ -205,7 +205,8 @@ impl Supervisor {
             summary.set_stage(stage);
             summary.waiting.clear();
             summary.error.take_if(|_| outcome.is_ok());
-            summary.finished_at_ms = outcome.ok().flatten().unwrap_or_else(super::unix_time_ms);
+            summary.finished_at_ms =
+                outcome.ok().flatten().unwrap_or_else(dm_worker_core::verification::unix_time_ms);
         });
         if let Some(DiffProgress {
             id,

@@ -12,7 +12,6 @@ use super::{
     error::{Interruption, TableResult},
     plan::{Chunk, Definitions, TableGroup, TablePlan},
     progress::TableRecord,
-    snapshots::Pair,
 };
 
 /// A table is given up after this many interruptions by DDL without progress.
@@ -30,6 +29,7 @@ const CHUNKS_AHEAD: usize = 8;
 pub struct TableRun {
     diff: Arc<DiffContext>,
     group: TableGroup,
+    mode: DiffMode,
     record: TableRecord,
     /// Whether the current pass may have repaired rows, so that another pass must verify the table.
     has_repaired: bool,
@@ -37,11 +37,11 @@ pub struct TableRun {
 }
 
 impl TableRun {
-    pub fn new(diff: Arc<DiffContext>, group: TableGroup) -> Self {
+    pub fn new(diff: Arc<DiffContext>, group: TableGroup, mode: DiffMode) -> Self {
         let record =
             diff.progress.get(&group.target).unwrap_or_else(|| TableRecord::pending(&diff.servers, &group));
-        let has_repaired = diff.desired.mode() == DiffMode::DiffRepair && record.walks_hash != 0;
-        Self { diff, group, record, has_repaired, collisions: Collisions::default() }
+        let has_repaired = mode == DiffMode::DiffRepair && record.walks_hash != 0;
+        Self { diff, group, mode, record, has_repaired, collisions: Collisions::default() }
     }
 
     /// Records the result of a table whose `rows` a survey has found equal. `serial` is from before that survey.
@@ -131,6 +131,7 @@ impl TableRun {
         }
         if definitions.target.is_none() {
             self.confirm_definitions(&definitions).await?;
+            self.record.walks_hash = 0;
             self.restart().await?;
             self.record
                 .report
@@ -151,19 +152,13 @@ impl TableRun {
 
     /// Waits until the task has caught up, and fails if a source has run DDL on the table that is not applied.
     async fn check_pending_ddl(&self) -> TableResult<()> {
-        let DiffContext { servers, pairs, readers, .. } = &*self.diff;
-        let _permit = acquire(readers).await?;
         let mut sources: Vec<usize> = self.group.shards.iter().map(|shard| shard.source).collect();
         sources.dedup();
-        let mut sessions = servers.sessions(&sources).await?;
-        let mut pair = Box::pin(Pair::open(servers, pairs, &mut sessions)).await?;
-        pair.release();
-        sessions.close().await?;
-        Box::pin(pair.unsettled(None, false)).await?.rule_out_ddl(&self.group.target)
+        self.diff.unsettled_changes(&sources).await?.rule_out_ddl(&self.group.target)
     }
 
     fn action(&self) -> Action {
-        match self.diff.desired.mode() {
+        match self.mode {
             DiffMode::DiffRepair if self.record.repair_passes < MAX_REPAIR_PASSES => Action::Repair,
             DiffMode::DiffFixSql => Action::WriteScript,
             _ => Action::None,

@@ -64,7 +64,10 @@ use self::{
 };
 
 pub use self::{
-    dump::dump, prepare::has_unfinished_load, reload::Reload, start_location::report_finished_load,
+    dump::dump,
+    prepare::has_unfinished_load,
+    reload::{Reload, read_target_history},
+    start_location::report_finished_load,
 };
 
 /// The pure parts of the rounds, which the simulation drives.

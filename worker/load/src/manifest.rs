@@ -148,6 +148,9 @@ pub struct ManifestTable {
     /// Whether the target table must be emptied before more rows are written.
     #[serde(default, rename = "empty")]
     pub must_empty: bool,
+    /// Whether the target table must be created again, see [`crate::rounds`]. `create` is empty until it is dropped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
     /// Whether the secondary indexes are added after the rows.
     #[serde(default, rename = "keys_later")]
     pub defers_indexes: bool,

@@ -1,5 +1,5 @@
 //! `dmctl reload`: checks that tables may be emptied, and adds them to the load of a running stream.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dm_proto::{error::Code, worker::DefinitionResponse};
 use dm_schema::{TableName, quote_string};
@@ -9,10 +9,20 @@ use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
     rules::{Rules, stored::parse_rules_text},
     scan::{Progress, list_tables},
-    tables::{names::lowercase_name, other_sources::OtherSources},
+    status::TargetHistory,
+    tables::{
+        names::lowercase_name,
+        other_sources::OtherSources,
+        provenance::{SEVERAL_WRITERS, foreign_rows_reason},
+    },
     target_server::TargetCatalog,
 };
-use dm_worker_db::{catalog::Occupancy, connection::BatchQuery, failure::Failure, source::connect_for_scan};
+use dm_worker_db::{
+    catalog::{Occupancy, TableSize},
+    connection::BatchQuery,
+    failure::Failure,
+    source::connect_for_scan,
+};
 use futures::future::BoxFuture;
 use tracing::info;
 
@@ -40,16 +50,56 @@ impl Reload {
         context: &'a SubtaskContext,
         entries: &'a [String],
     ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Self::select(context, entries, &[])
+    }
+
+    /// Works like [`Self::plan`] for source tables that must also be created again. The source need not have them.
+    pub fn plan_rebuild<'a>(
+        context: &'a SubtaskContext,
+        tables: &'a [TableName],
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
+        Self::select(context, &[], tables)
+    }
+
+    /// Returns whether the stored load is already going to create all of these source tables again.
+    pub fn has_detached(resume: &ResumeState, tables: &[TableName]) -> bool {
+        let stored = resume
+            .load
+            .as_ref()
+            .and_then(|load| LoadManifest::parse(&load.manifest).ok())
+            .unwrap_or_default();
+        tables
+            .iter()
+            .all(|name| stored.tables.iter().any(|entry| entry.is_detached && entry.source() == *name))
+    }
+
+    /// Returns the source name and the target name of each table.
+    pub fn tables(&self) -> impl Iterator<Item = (TableName, TableName)> {
+        self.tables.iter().map(|table| (table.source(), table.target()))
+    }
+
+    fn select<'a>(
+        context: &'a SubtaskContext,
+        entries: &'a [String],
+        detached: &'a [TableName],
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             check_stream(context)?;
             let rules = Rules::for_attempt(context)?;
             let mut migrated = Vec::new();
-            for size in list_tables(&mut connect_for_scan(&context.source).await?).await? {
+            let mut sizes = list_tables(&mut connect_for_scan(&context.source).await?).await?;
+            for name in detached {
+                if !sizes.iter().any(|size| size.name == *name) {
+                    sizes.push(TableSize { name: name.clone(), rows: 0, row_bytes: 0 });
+                }
+            }
+            for size in sizes {
                 let Some(target) = rules.target_of(&size.name)? else { continue };
                 let entry = ManifestTable::new(&size.name, &target);
                 migrated.push(ManifestTable {
                     rows: size.rows,
                     row_bytes: size.row_bytes,
+                    is_detached: detached.contains(&size.name),
                     may_empty: true,
                     ..entry
                 });
@@ -63,7 +113,10 @@ impl Reload {
                 .filter(|entry| !migrated.iter().any(|table| selects(entry, table)))
                 .cloned()
                 .collect();
-            let named = migrated.iter().filter(|table| entries.iter().any(|entry| selects(entry, table)));
+            let is_named = |table: &ManifestTable| {
+                table.is_detached || entries.iter().any(|entry| selects(entry, table))
+            };
+            let named = migrated.iter().filter(|table| is_named(table));
             let named: BTreeSet<TableName> = named.map(|table| lowercase_name(&table.target())).collect();
             let keys = TargetCatalog::new(context).foreign_keys().await?;
             let order = ForeignKeyOrder::new(&keys, context.identity.logs_cascades(), |_| {
@@ -71,10 +124,9 @@ impl Reload {
             });
             migrated.retain(|table| {
                 let parents = order.prerequisites.reachable(&table.target());
-                entries.iter().any(|entry| selects(entry, table))
-                    || parents.into_iter().any(|parent| named.contains(parent))
+                is_named(table) || parents.into_iter().any(|parent| named.contains(parent))
             });
-            let history = TargetHistory::read(context).await?;
+            let history = read_target_history(context).await?;
             let targets: Vec<TableName> = migrated.iter().map(ManifestTable::target).collect();
             for (table, found) in
                 migrated.iter_mut().zip(target_occupancies(context, &Vec::from_iter(&targets)).await?)
@@ -120,7 +172,7 @@ impl Reload {
                 info!(table = %table.source(), "reloading a table");
                 // An unfinished load still owes the table its deferred indexes.
                 let known = ledger.lock().tables.get(&table.source()).map(|known| known.entry.clone());
-                let entry = known.unwrap_or_else(|| table.clone());
+                let entry = known.filter(|_| !table.is_detached).unwrap_or_else(|| table.clone());
                 ledger.lock().header.shared_targets.remove(&table.target().quoted());
                 ledger.insert(ManifestTable {
                     may_empty: true,
@@ -190,26 +242,14 @@ fn check_origin(
         rejection(context, &format!("target table {target} may hold rows from elsewhere, because {reason}"))
     };
     if !writers.is_sole_writer(&source, &target) {
-        return Err(refuse("other tables or sources of the task may write to it"));
+        return Err(refuse(SEVERAL_WRITERS));
     }
 
-    let other_task = history.other_tasks.get(&lowercase_name(&target));
-    let reason = if found != Occupancy::HasRows {
+    if found != Occupancy::HasRows {
         return Ok(());
-    } else if let Some(task) = other_task {
-        format!("task {task} has written to it")
-    } else if history.has_removed_sources {
-        "a source has left the task".to_owned()
-    } else if history.shared_targets.contains(&target.quoted()) {
-        "it had rows or other writers when it was loaded".to_owned()
-    } else if context.subtask.shard_mode.is_some() && rules.routes_to(&target) {
-        "it keeps the rows of dropped shards".to_owned()
-    } else if !rules.keeps_all_rows(&source)
-        || !rules.selects_for_load(&source)
-        || rules.filters_row_removal(&source)
-    {
-        "the task's filters make it differ from the source".to_owned()
-    } else {
+    }
+    let merges_shards = context.subtask.shard_mode.is_some();
+    let Some(reason) = foreign_rows_reason(history, rules, merges_shards, (&source, &target)) else {
         return Ok(());
     };
     Err(refuse(&reason).workaround(format!(
@@ -219,18 +259,9 @@ fn check_origin(
     )))
 }
 
-/// The writers of target tables that the meta schema reveals, apart from the task's current sources.
-#[derive(Default)]
-struct TargetHistory {
-    has_removed_sources: bool,
-    /// See [`LoadManifest::all_shared_targets`].
-    shared_targets: BTreeSet<String>,
-    /// The names of other tasks, by their target tables in lower case.
-    other_tasks: BTreeMap<TableName, String>,
-}
-
-impl TargetHistory {
-    async fn read(context: &SubtaskContext) -> Result<Self, Failure> {
+/// Reads from the meta schema who else has written to the task's target tables.
+pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<TargetHistory, Failure>> {
+    Box::pin(async move {
         let schema = context.subtask.meta_schema.as_str();
         let mut conn = context.target_connection.clone();
         let load = TableName::new(schema, format!("{}_load", context.task)).quoted();
@@ -241,8 +272,11 @@ impl TargetHistory {
         let stored: Vec<Vec<u8>> = TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(sql)).await?;
         let manifest = stored.first().and_then(|text| LoadManifest::parse(text).ok()).unwrap_or_default();
         let has_removed_sources = !list_removed_sources(context).await?.is_empty();
-        let mut history =
-            Self { has_removed_sources, shared_targets: manifest.all_shared_targets(), ..Self::default() };
+        let mut history = TargetHistory {
+            has_removed_sources,
+            shared_targets: manifest.all_shared_targets(),
+            ..TargetHistory::default()
+        };
         for name in TARGET_SCAN_TIMEOUT
             .query(READ_ERROR, conn.query_rows::<String>(checkpoint_tables_sql(schema)))
             .await?
@@ -269,7 +303,7 @@ impl TargetHistory {
             }
         }
         Ok(history)
-    }
+    })
 }
 
 fn rejection(context: &SubtaskContext, reason: &str) -> Failure {

@@ -37,7 +37,7 @@ use super::{
     guarded_run::{run_with_guards, start_watch},
     takeovers::TakeoverHistory,
 };
-use crate::advice;
+use crate::{advice, healing};
 
 /// The inputs of one attempt.
 pub struct Attempt {
@@ -97,10 +97,39 @@ impl Attempt {
         };
         // A finished load-only task is not repeated by later attempts.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
-        let mut end = self.run_unit(&context, unit, attachment, resume).await?;
+        match self.run_selected_units(&context, unit, attachment, resume).await {
+            Err(failure) => Box::pin(self.heal(&context, failure)).await,
+            end => end,
+        }
+    }
+
+    /// Lets the next attempt rebuild the tables that have caused a failure. Returns the failure if that is no remedy.
+    async fn heal(&self, context: &SubtaskContext, failure: Failure) -> Result<UnitEnd, Failure> {
+        let tables = healing::tables_to_rebuild(context, &failure)?;
+        if tables.is_empty() {
+            return Err(failure);
+        }
+        let rebuilding = async {
+            let (attachment, resume) = self.take_over_main_stream(context).await?;
+            let recorded =
+                Box::pin(healing::rebuild_tables(context, &attachment, &resume, &tables, failure)).await;
+            recorded.and(attachment.close().await.map_err(|e| self.target_error(&e)))
+        };
+        Ok(self.until_drained(rebuilding).await?.map_or(UnitEnd::Drained, |()| UnitEnd::Restart))
+    }
+
+    /// Runs `unit`, and the units that follow it.
+    async fn run_selected_units(
+        &self,
+        context: &SubtaskContext,
+        unit: SelectedUnit,
+        attachment: Attachment,
+        resume: ResumeState,
+    ) -> Result<UnitEnd, Failure> {
+        let mut end = self.run_unit(context, unit, attachment, resume).await?;
         // A sync unit follows a load. A unit that has switched from GTIDs to positions runs again.
         while end == UnitEnd::Restart || (end == UnitEnd::Finished && context.subtask.task_mode.syncs()) {
-            let Some((attachment, resume)) = self.until_drained(self.take_over_main_stream(&context)).await?
+            let Some((attachment, resume)) = self.until_drained(self.take_over_main_stream(context)).await?
             else {
                 return Ok(UnitEnd::Drained);
             };
@@ -109,10 +138,10 @@ impl Attempt {
             } else {
                 SelectedUnit::sync(Box::new(SyncUnit))
             };
-            end = self.run_unit(&context, unit, attachment, resume).await?;
+            end = self.run_unit(context, unit, attachment, resume).await?;
         }
         if end == UnitEnd::Finished {
-            verification::start_reporting(&context);
+            verification::start_reporting(context);
         }
         Ok(end)
     }
@@ -160,6 +189,7 @@ impl Attempt {
     async fn build_context(&self) -> Result<SubtaskContext, Failure> {
         let (source, task, subtask) = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
+        self.status.verification.update(|ledger| ledger.heals = subtask.diff.auto_repair);
         let is_after_switch = self.desired.start_position.is_some();
         self.status.set_host_names(is_after_switch.then(|| HostNames::new(&source.from, &subtask.target)));
         let identity = self.read_source_identity(&source).await?;
@@ -267,7 +297,13 @@ impl Attempt {
         let streams = kind == UnitKind::Sync
             || resume.checkpoint.is_some()
             || context.subtask.task_mode == TaskMode::All;
-        let watch = match self.until_drained(Box::pin(start_watch(context, streams))).await {
+        let starting = async {
+            if context.subtask.diff.auto_repair {
+                healing::read_exclusions(context).await?;
+            }
+            start_watch(context, streams).await
+        };
+        let watch = match self.until_drained(Box::pin(starting)).await {
             Ok(watch) => watch.flatten(),
             Err(failure) => {
                 if let Err(error) = attachment.close().await {

@@ -11,6 +11,8 @@ use dm_worker_db::failure::{Failure, RetryPolicy};
 use dm_worker_objects::keep_objects_current;
 use tracing::warn;
 
+use crate::healing::verify_suspected_tables;
+
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -30,7 +32,8 @@ pub async fn start_watch(
 }
 
 /// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
-/// unit and returns the hazard as the error. Keeps the views, routines and accounts current while a sync unit runs.
+/// unit and returns the hazard as the error. While a sync unit runs, keeps the views, routines and accounts current,
+/// and heals tables.
 pub async fn run_with_guards(
     context: &SubtaskContext,
     mut watch: GuardWatch<'_>,
@@ -42,11 +45,21 @@ pub async fn run_with_guards(
         }
         pending::<Infallible>().await
     };
+    let healing = async {
+        if context.subtask.diff.auto_repair
+            && context.status.unit() == Some(UnitKind::Sync)
+            && let Some(end) = context.drain.run_until_cancelled(verify_suspected_tables(context)).await
+        {
+            return end;
+        }
+        pending().await
+    };
     let hazard = async {
         tokio::select! {
-            hazard = watch.until_hazard() => hazard,
-            failover = RoleWatch::new(context).until_failover() => failover,
-        }
+                    hazard = watch.until_hazard() => hazard,
+                    failover = RoleWatch::new(context).until_failover() => failover,
+        end = Box::pin(healing) => end,
+                }
     };
     let end = tokio::select! {
         // The objects must count as outdated before the first check of the guards.

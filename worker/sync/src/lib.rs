@@ -19,5 +19,7 @@ mod target;
 mod unit;
 mod validate;
 
+pub use ddl::removes_rows;
 pub use operators::binlog_schema::edit_definition;
+pub use start::unfinished_ddl::resolve_pending_definitions;
 pub use unit::{SyncUnit, run_stream};

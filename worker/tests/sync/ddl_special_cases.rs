@@ -2,7 +2,6 @@
 use anyhow::Result;
 use dm_proto::worker::OperatorKind;
 use dm_tests::{Pair, Server, StandIn, Switch, TARGET_USER, pairs};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
     ddl_context::{assert_ddl_rejected, assert_same, replicate, start_replicating},
@@ -25,10 +24,7 @@ async fn start_with_tidb_target() -> Result<(WorkerFixture, StandIn)> {
 
 /// Returns the worker's metric of skipped DDL for this type of object.
 async fn skipped_ddl_count(fixture: &WorkerFixture, object: &str) -> Result<Option<String>> {
-    let mut stream = tokio::net::TcpStream::connect(&fixture.address).await?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await?;
+    let text = fixture.metrics().await?;
     let label = format!("type=\"{object}\"");
     let line =
         text.lines().find(|l| l.starts_with("dm_syncer_skipped_object_ddl_total") && l.contains(&label));

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000` | runs these seeds instead of the fixed ones |
 //! | `RAFT_DM_DIFFERENTIAL_LOAD=1` | makes the changes during the load, which copies two rows per round |
+//! | `RAFT_DM_DIFFERENTIAL_HEALING=1` | gives the tasks `auto-repair` |
 //! | `RAFT_DM_DIFFERENTIAL_GRAMMAR=FILE` | uses another grammar, without a rebuild |
 //! | `RAFT_DM_DIFFERENTIAL_SCRIPTS=FILE` | replays the cases in a file, in the form in which they are printed |
 //!
@@ -16,6 +17,7 @@
 mod casts;
 mod full_row_match;
 mod grammar;
+mod healing;
 mod implicit_values;
 mod known_differences;
 mod oracle;
@@ -105,6 +107,9 @@ async fn apply_rule(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &s
 
 async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
     let mut generator = Generator::new(grammar, seed);
+    if std::env::var_os("RAFT_DM_DIFFERENTIAL_HEALING").is_some() {
+        case.run_step("heal").await?;
+    }
     for line in generator.lines("setup", case.source())? {
         case.run_step(&line).await?;
     }

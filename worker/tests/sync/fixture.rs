@@ -12,6 +12,7 @@ use dm_tests::{
 };
 use dm_worker_db::connection::none_if_missing;
 use mysql_async::prelude::Queryable;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::leader::{Leader, request_pre_check};
 
@@ -301,6 +302,14 @@ impl WorkerFixture {
         self.worker().kill9()?;
         self.release(failpoint)?;
         self.start_worker()
+    }
+
+    pub async fn metrics(&self) -> Result<String> {
+        let mut stream = tokio::net::TcpStream::connect(&self.address).await?;
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await?;
+        Ok(text)
     }
 
     pub fn log_path(&self) -> PathBuf {

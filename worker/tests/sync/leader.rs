@@ -205,6 +205,21 @@ impl Leader {
         self.wait_for_subtask(stage.as_str_name(), Duration::from_secs(60), |s| s.stage() == stage).await
     }
 
+    /// Waits until the task has no table left to heal, or has stopped, in a report that is newer than this call.
+    pub async fn wait_until_healed(&self) -> Result<SubtaskReport> {
+        self.update_subtask(|_| {}).await?;
+        let revision = self.state.lock().authority.revision;
+        let is_new =
+            |report: &Report| report.obeyed.as_ref().is_some_and(|obeyed| obeyed.revision >= revision);
+        tokio::time::timeout(SESSION_TIMEOUT, self.reports.clone().wait_for(is_new)).await??;
+        self.wait_for_subtask("the end of the healing", Duration::from_secs(60), |subtask| {
+            let is_healed = subtask.verification.as_ref().is_some_and(|tables| tables.healing == 0);
+            (is_healed && subtask.unit == "Sync")
+                || (subtask.stage() == Stage::Paused && !subtask.errors.is_empty())
+        })
+        .await
+    }
+
     /// Returns why the session has ended, or `None` while it lasts.
     pub fn end_reason(&self) -> Option<String> {
         self.ended.borrow().clone()

@@ -35,6 +35,7 @@ mod first_version_meta;
 mod fixture;
 mod generated_columns;
 mod global_settings;
+mod healing;
 mod history;
 mod history_ddl;
 mod history_tables;

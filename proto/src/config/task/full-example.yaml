@@ -124,6 +124,7 @@ syncers:
 objects: [views, routines, triggers, events, accounts]
 diff:
   after-load: false
+  auto-repair: false
   interval: 24h
   connections: 8
   method: checksum

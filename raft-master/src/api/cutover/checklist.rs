@@ -111,8 +111,9 @@ async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<Check
     loop {
         let subtasks: Vec<_> =
             ctx.state(|state| channels.iter().filter_map(|c| observe(ctx, state, c)).collect());
-        let is_starting =
-            subtasks.iter().any(|s| matches!(s.view.state(), NoWorker | Starting | StateUnknown));
+        let is_starting = subtasks
+            .iter()
+            .any(|s| matches!(s.view.state(), NoWorker | Starting | StateUnknown) || s.view.is_healing());
         if !is_starting
             || Instant::now() >= deadline
             || timeout_at(deadline, reports.changed()).await.is_err()
@@ -236,7 +237,7 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
         let advice = "Wait for the result, which `dmctl diff --status` shows.";
         lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));
     }
-    let Some(Verification { different, outdated, never_verified, with_equal_rows, .. }) =
+    let Some(Verification { different, outdated, never_verified, with_equal_rows, healing, .. }) =
         subtask.view.verification
     else {
         lines.push(subtask.warning("diff", "has no result of a diff", COMPARE));
@@ -258,6 +259,11 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
         lines.push(subtask.blocker("diff", &predicate, "Make the rows equal with `dmctl diff --repair`."));
     }
+    if healing > 0 {
+        let predicate = format!("is still verifying {} after a change", count_tables(healing));
+        lines.push(subtask.blocker("diff", &predicate, "Wait until `dmctl query-status` shows `synced`."));
+    }
+    let outdated = outdated.saturating_sub(healing);
     for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
         if count > 0 {
             lines.push(subtask.warning("diff", &format!("has {} {problem}", count_tables(count)), COMPARE));

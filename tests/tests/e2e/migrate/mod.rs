@@ -2,6 +2,7 @@
 
 mod connections;
 mod copy;
+mod healing;
 mod lifecycle;
 mod selection;
 mod switch;

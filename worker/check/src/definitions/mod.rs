@@ -4,7 +4,7 @@
 //! table and dropped again.
 mod shapes;
 mod shards;
-mod trial;
+pub mod trial;
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},

@@ -5,12 +5,17 @@ use dm_dial::{ServerErrorClass, classify_server_error, query_until_error};
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
 use dm_target::{DdlTracking, Profile, session_statements};
-use dm_worker_core::{context::target_address, target_server, translation::DEFINITION_SESSION};
+use dm_worker_core::{
+    context::{SubtaskContext, target_address},
+    target_server,
+    translation::DEFINITION_SESSION,
+};
 use dm_worker_db::{
     catalog,
     connection::{QueryTimeout, UNKNOWN_DATABASE},
     failure::{Failure, from_mysql},
 };
+use futures::future::BoxFuture;
 use mysql_async::{Conn, Error, ServerError};
 use tokio::{sync::mpsc, time::Instant};
 use tracing::{Instrument as _, warn};
@@ -49,11 +54,7 @@ pub fn start_trial(
     candidates: Vec<Candidate>,
 ) -> mpsc::Receiver<TrialResult> {
     let (results, receiver) = mpsc::channel(candidates.len() + 1);
-    let session = [
-        session_statements(&target_address(subtask), false),
-        profile.settings.clone(),
-        DEFINITION_SESSION.map(str::to_owned).to_vec(),
-    ];
+    let session = trial_session(subtask, profile);
     // Each DDL job of TiDB takes about a second.
     let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_DEFINITIONS };
     let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
@@ -62,8 +63,7 @@ pub fn start_trial(
         profile.guard.text(&[(&other_tables, 0)]),
         format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
     ];
-    let trial =
-        Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, results };
+    let trial = Trial { scratch: scratch_table(subtask), session, drop_schema, batch, results };
     let subtask = subtask.clone();
     let work = async move {
         let message = "cannot create scratch tables on the target";
@@ -74,6 +74,50 @@ pub fn start_trial(
     };
     tokio::spawn(Box::pin(work).in_current_span());
     receiver
+}
+
+/// Creates a table under a scratch name, and returns how the target prints it, or why the target rejects it.
+pub fn print_on_target<'a>(
+    context: &'a SubtaskContext,
+    sql: &'a str,
+) -> BoxFuture<'a, Result<Result<String, ServerError>, Failure>> {
+    Box::pin(async move {
+        // A pre-check, or a worker that has lost the source, may be using its own scratch table.
+        let id = xxh3_64(format!("{}\0{}\0{}", context.task, context.source_id, context.epoch).as_bytes());
+        let scratch = TableName::new(context.subtask.meta_schema.as_str(), format!("trial_{id:016x}"));
+        let drop_table = format!("DROP TABLE IF EXISTS {}", scratch.quoted());
+        let mut conn = target_server::connect(&context.subtask).await?;
+        let printing = async {
+            let mut statements = trial_session(&context.subtask, &context.profile);
+            statements.extend([format!("USE {}", quote_identifier(&scratch.schema)), drop_table.clone()]);
+            let setup = statements.len();
+            statements.extend([
+                rewrite_for_scratch_table(sql, &scratch)?,
+                catalog::show_create_table_sql(&scratch),
+                drop_table,
+            ]);
+            let mut replies = query_until_error(&mut conn, &statements).await?;
+            conn.disconnect().await?;
+            match replies.pop() {
+                Some(Err(error)) if replies.len() == setup && is_rejection(&error) => Ok(Err(error)),
+                Some(Err(error)) => Err(Error::Server(error)),
+                _ => catalog::definition_from_result(replies.pop().and_then(Result::ok))
+                    .map(Ok)
+                    .ok_or_else(|| Error::Other("the target has printed no definition".into())),
+            }
+        };
+        TRIAL_TIMEOUT.query(&format!("cannot use the scratch table {scratch}"), printing).await
+    })
+}
+
+/// Returns the settings with which the load creates tables.
+fn trial_session(subtask: &SubtaskConfig, profile: &Profile) -> Vec<String> {
+    [
+        session_statements(&target_address(subtask), false),
+        profile.settings.clone(),
+        DEFINITION_SESSION.map(str::to_owned).to_vec(),
+    ]
+    .concat()
 }
 
 struct Trial {

@@ -1,5 +1,14 @@
 //! Hints from a failed attempt for the next attempts of its subtask.
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::{
+    sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+    time::{Duration, Instant},
+};
+
+use dm_schema::TableName;
+use parking_lot::Mutex;
+
+/// Failed row changes of a table within this time are taken to have the same cause.
+const REBUILD_MEMORY: Duration = Duration::from_secs(24 * 3600);
 
 /// Adjustments for retries. The subtask's actor keeps them across attempts, and they are not reported.
 #[derive(Default)]
@@ -12,6 +21,8 @@ pub struct RetryHints {
     keys_by_copy: AtomicBool,
     /// The number of times that the batch size was reduced.
     smaller_batches: AtomicU32,
+    /// The recent rebuilds that failed row changes have caused.
+    rebuilds: Mutex<Vec<(TableName, Instant)>>,
 }
 
 impl RetryHints {
@@ -74,6 +85,16 @@ impl RetryHints {
     /// Returns false if it has already switched.
     pub fn switch_indexes_to_table_copy(&self) -> bool {
         !self.keys_by_copy.swap(true, Ordering::AcqRel)
+    }
+
+    pub fn record_rebuild(&self, table: &TableName) {
+        self.rebuilds.lock().push((table.clone(), Instant::now()));
+    }
+
+    pub fn recent_rebuilds(&self, table: &TableName) -> usize {
+        let mut rebuilds = self.rebuilds.lock();
+        rebuilds.retain(|(_, at)| at.elapsed() < REBUILD_MEMORY);
+        rebuilds.iter().filter(|(name, _)| name == table).count()
     }
 
     pub fn builds_indexes_by_table_copy(&self) -> bool {

@@ -329,6 +329,8 @@ impl<'a> GuardWatch<'a> {
         let filtered =
             cascades::describe_lost_cascades(&cascades::lost_to_filters(&keys, subtask, &self.rules));
         status.set_findings(FILTERED_CASCADES, Hazard::Cascades.failure(&filtered).as_slice());
+        // Healing gives these tables their foreign keys and their rows.
+        let is_healing = |table: &dm_schema::TableName| matches!(self.rules.target_of(table), Ok(Some(to)) if status.verification.read(|ledger| ledger.is_healing(&to)));
         let (rules, target) = (&self.rules, &self.target);
         let read_missing = || async {
             let mut listed =
@@ -337,7 +339,10 @@ impl<'a> GuardWatch<'a> {
             if profile.lacks.contains(&Feature::ForeignKeys) {
                 listed.forget_keys();
             }
-            Ok::<_, Failure>(cascades::describe_lost_cascades(&listed.missing_cascades(&keys, rules)))
+            let settled = Vec::from_iter(
+                keys.iter().filter(|key| !is_healing(&key.child) && !is_healing(&key.parent)).cloned(),
+            );
+            Ok::<_, Failure>(cascades::describe_lost_cascades(&listed.missing_cascades(&settled, rules)))
         };
         let mut missing = if keys.is_empty() { Vec::new() } else { read_missing().await? };
         if !missing.is_empty() {

@@ -16,4 +16,4 @@ pub(crate) use rows::RowMetrics;
 pub use sync::SubtaskSyncMetrics;
 pub(crate) use sync::SyncMetrics;
 pub(crate) use validation::ValidationMetrics;
-pub use worker::Metrics;
+pub use worker::{HealingAction, Metrics};

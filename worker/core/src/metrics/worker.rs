@@ -20,6 +20,7 @@ pub struct Metrics {
     exits: [(UnitKind, IntCounterVec); 3],
     /// Requests that the target's fence rejected.
     fence_rejections: IntCounterVec,
+    healing: IntCounterVec,
     operate_error: IntCounterVec,
     goroutines: GaugeVec,
     security: Security,
@@ -30,6 +31,19 @@ pub struct Metrics {
     pub relay: RelayMetrics,
     /// Each scrape resets and refills these gauges. The lock hides that from concurrent scrapes.
     reported: Mutex<ReportedMetrics>,
+}
+
+/// What a task with `auto-repair` has done to a table.
+#[derive(Debug, Clone, Copy)]
+pub enum HealingAction {
+    Verify,
+    Repair,
+    Rebuild,
+    GiveUp,
+}
+
+impl HealingAction {
+    const LABELS: [&str; 4] = ["verify", "repair", "rebuild", "give-up"];
 }
 
 impl Metrics {
@@ -60,6 +74,13 @@ impl Metrics {
                 (UnitKind::Load, registry.add(exit("dm_loader_exit_with_error_count", "the full load")?)?),
                 (UnitKind::Dump, registry.add(exit("dm_dumpling_exit_with_error_count", "the dump")?)?),
             ],
+            healing: registry.add(IntCounterVec::new(
+                Opts::new(
+                    "dm_healing_actions_total",
+                    "What `auto-repair` has done to tables: `verify`, `repair`, `rebuild` or `give-up`",
+                ),
+                &["task", "source_id", "action"],
+            )?)?,
             fence_rejections: registry.add(IntCounterVec::new(
                 Opts::new(
                     "dm_target_refused_packets_total",
@@ -149,6 +170,9 @@ impl Metrics {
             }
         }
         self.fence_rejections.with_label_values(&labels);
+        for action in HealingAction::LABELS {
+            self.healing.with_label_values(&[task, source, action]);
+        }
     }
 
     /// Counts an error that stopped the dump, load or sync unit. Errors outside these units are not counted.
@@ -157,6 +181,10 @@ impl Metrics {
         if let Some((_, counter)) = self.exits.iter().find(|(kind, _)| Some(*kind) == unit) {
             counter.with_label_values(&[task, source, resumable]).inc();
         }
+    }
+
+    pub fn count_healing(&self, task: &str, source: &str, action: HealingAction) {
+        self.healing.with_label_values(&[task, source, HealingAction::LABELS[action as usize]]).inc();
     }
 
     pub fn count_fence_rejection(&self, task: &str, source: &str) {

@@ -27,6 +27,15 @@ impl DiffStatus {
         Self { state: Mutex::default(), changes }
     }
 
+    /// Sets what the diff is waiting for. Healing waits in the same way, possibly after the last diff has ended.
+    pub fn set_waiting(&self, reason: &str) {
+        self.update(|summary| {
+            if summary.stage() == dm_proto::pb::DiffStage::DiffRunning {
+                reason.clone_into(&mut summary.waiting);
+            }
+        });
+    }
+
     /// Discards the previous diff, and reports `summary` from now on.
     pub fn reset(&self, summary: Option<DiffProgress>) {
         *self.state.lock() = State { summary, ..State::default() };

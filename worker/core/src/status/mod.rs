@@ -29,5 +29,8 @@ pub use relay::RelayStatus;
 pub use replica_lag::ReplicaLag;
 pub use subtask::SubtaskStatus;
 pub use sync::SyncStats;
-pub use verification::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
+pub use verification::{
+    ALL_TABLES, Outcome, Ownership, PendingEvents, RowEffect, Suspicion, TableEvent, TableResult,
+    TargetHistory,
+};
 pub(crate) use verification::{Ledger, TableRecord, VerificationState};

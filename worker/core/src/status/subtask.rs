@@ -437,6 +437,13 @@ impl SubtaskStatus {
             diff: self.diff.progress(),
         };
         s.add_shard_state(&mut report);
+        // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
+        if let Some(sync) = &mut report.sync
+            && self.verification.read(super::Ledger::withholds_synced)
+        {
+            sync.synced = false;
+            sync.reached_end = false;
+        }
         report
     }
 

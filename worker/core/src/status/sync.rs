@@ -309,6 +309,10 @@ impl SyncStats {
             .then_some(s.rows)
     }
 
+    pub fn is_running_ddl(&self) -> bool {
+        !self.lock().blocking_ddl.is_empty()
+    }
+
     pub fn set_blocking_ddl(&self, sql: &str) {
         self.lock().blocking_ddl = sql.to_owned();
     }

@@ -13,6 +13,7 @@ pub mod other_sources;
 pub mod persisted;
 #[cfg(test)]
 mod persisted_tests;
+pub mod provenance;
 pub mod registry;
 mod row_definition;
 mod running_ddl;

@@ -227,9 +227,10 @@ impl TableRegistry {
         if referenced.is_some() {
             writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
         }
+        let is_own_copy = !self.tracker.is_merged(&target) && !self.tracker.others_write_to(&target);
         let table = Arc::new(ReplicatedTable {
             miss_observer: (!self.tracker.rules.explains_missed_rows(&name))
-                .then(|| verification::miss_observer(&self.status, &model, &target_model)),
+                .then(|| verification::miss_observer(&self.status, &model, &target_model, is_own_copy)),
             source: name,
             hints: model.column_hints(),
             writer,

@@ -11,16 +11,22 @@ use dm_schema::{
 use dm_target::MissObserver;
 use parking_lot::Mutex;
 
-use super::add_risk;
+use super::{RowEffect, Suspicion, update};
 use crate::status::SubtaskStatus;
 
 /// For each table, the keys of this many statements are logged per [`LOG_INTERVAL`].
 const MAX_LOGGED_STATEMENTS: u32 = 20;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_LOGGED_CHARACTERS: usize = 2000;
+const REASON: &str = "a row change matched no row on the target";
 
 /// Returns the observer that puts the target table at risk, and that extracts the keys of the rows for the log.
-pub fn miss_observer(status: &Arc<SubtaskStatus>, source: &TableModel, target: &TableModel) -> MissObserver {
+pub fn miss_observer(
+    status: &Arc<SubtaskStatus>,
+    source: &TableModel,
+    target: &TableModel,
+    may_heal: bool,
+) -> MissObserver {
     let (status, table) = (Arc::clone(status), target.name.clone());
     let keys = [source, target].into_iter().filter_map(TableModel::identity_key);
     let columns: Vec<String> = keys
@@ -29,7 +35,14 @@ pub fn miss_observer(status: &Arc<SubtaskStatus>, source: &TableModel, target: &
         .collect();
     let budget = Mutex::new((Instant::now(), MAX_LOGGED_STATEMENTS));
     MissObserver::new(move |sql| {
-        add_risk(&status, &table, "a row change matched no row on the target");
+        update(&status, |ledger| {
+            if may_heal && ledger.heals && ledger.healing_obstacle(&table).is_none() {
+                let rows = Suspicion::of_rows(REASON, RowEffect::Values);
+                ledger.suspect(&table, &Suspicion { concerns_cascades: true, ..rows });
+            } else {
+                ledger.add_risk(&table, REASON);
+            }
+        });
         let (renewed, remaining) = &mut *budget.lock();
         if renewed.elapsed() >= LOG_INTERVAL {
             (*renewed, *remaining) = (Instant::now(), MAX_LOGGED_STATEMENTS);

@@ -17,7 +17,9 @@ use tracing::warn;
 pub use self::background::start_reporting;
 pub(crate) use self::missed_rows::miss_observer;
 use self::store::LedgerStore;
-pub use crate::status::{ALL_TABLES, Outcome, PendingEvents, TableEvent, TableResult};
+pub use crate::status::{
+    ALL_TABLES, Outcome, Ownership, PendingEvents, RowEffect, Suspicion, TableEvent, TableResult,
+};
 use crate::{
     context::SubtaskContext,
     rules::Rules,
@@ -67,14 +69,18 @@ pub async fn kept_rows_reason(
 
 /// Stores the results of a diff. An equal result clears only the risks up to its serial.
 pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -> Result<(), Failure> {
-    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    let now_ms = unix_time_ms();
     if !context.status.is_starting_or_syncing() {
         // No stream reports the tables that the source has created or dropped.
         context.status.verification.listing_requests.notify_one();
     }
     update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result, now_ms)))
         .await
+}
+
+/// Returns the current Unix time in milliseconds.
+pub fn unix_time_ms() -> u64 {
+    u64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Returns a scalar SQL expression for the stored serial. From this call on, the serial advances before a
@@ -91,14 +97,19 @@ pub async fn begin_events(context: &SubtaskContext, events: &[TableEvent]) -> Re
 
 /// Records that the events have taken effect. The result is stored in the background.
 pub fn finish_events(status: &SubtaskStatus, pending: PendingEvents) {
-    status.verification.update(|ledger| ledger.finish(pending));
-    status.verification.save_requests.notify_one();
+    update(status, |ledger| ledger.finish(pending));
 }
 
 /// Records a risk that has already taken effect. It is visible at once, and is stored in the background.
 pub fn add_risk(status: &SubtaskStatus, table: &TableName, reason: &str) {
-    status.verification.update(|ledger| ledger.add_risk(table, reason));
+    update(status, |ledger| ledger.add_risk(table, reason));
+}
+
+/// Changes the ledger. The change is visible at once, and is stored in the background.
+pub fn update<T>(status: &SubtaskStatus, change: impl FnOnce(&mut Ledger) -> T) -> T {
+    let result = status.verification.update(change);
     status.verification.save_requests.notify_one();
+    result
 }
 
 /// Has the source's tables listed again if a statement may have created, dropped or renamed a migrated table.
@@ -135,7 +146,8 @@ async fn load(context: &SubtaskContext) -> Result<(), Failure> {
     Box::pin(LedgerStore::new(context).load(&context.target_connection)).await
 }
 
-async fn update_and_save<T>(
+/// Changes the ledger, and stores it.
+pub async fn update_and_save<T>(
     context: &SubtaskContext,
     update: impl FnOnce(&mut Ledger) -> T,
 ) -> Result<T, Failure> {

@@ -46,10 +46,7 @@ impl Alignment {
                 context.status.diff.update(|summary| summary.waiting.clear());
                 return held;
             }
-            context
-                .status
-                .diff
-                .update(|summary| summary.waiting = "the task has not caught up with the source".to_owned());
+            context.status.diff.set_waiting("the task has not caught up with the source");
         }
         context.status.diff.update(|summary| summary.waiting.clear());
         let (applied, mut blocked) = (context.status.sync.positions().1, self.blocked.lock());

@@ -52,6 +52,14 @@ impl LedgerState {
         self.tables.iter().filter(|(_, table)| !table.ranges.is_complete())
     }
 
+    pub fn is_detached(&self, name: &TableName) -> bool {
+        self.tables.get(name).is_some_and(|table| table.entry.is_detached)
+    }
+
+    pub fn detached_tables(&self) -> Vec<ManifestTable> {
+        self.tables.values().map(|table| &table.entry).filter(|entry| entry.is_detached).cloned().collect()
+    }
+
     pub fn table_mut(&mut self, name: &TableName) -> Result<&mut TableState, Failure> {
         self.tables
             .get_mut(name)

@@ -12,6 +12,7 @@ use dm_worker_core::{
     scan::{TableDefinition, list_tables},
 };
 use dm_worker_db::{failure::Failure, source::connect_for_scan};
+use mysql_async::Conn;
 
 use self::resume::{check_rules, check_source_history, detect_emptied_tables, protect_shared_tables};
 use crate::{
@@ -94,17 +95,27 @@ async fn recreate_tables(load: &Load<'_>, rules: &Rules, missing: &[TableName]) 
         return Ok(());
     }
     let mut conn = connect_for_scan(&load.context.source).await?;
+    let plan = plan_current_tables(&mut conn, rules, missing).await?;
+    create_tables(load.context, load.attachment, &plan, rules, drop).await
+}
+
+/// Reads the current definitions of those source tables in `names` that exist.
+pub async fn plan_current_tables(
+    conn: &mut Conn,
+    rules: &Rules,
+    names: &[TableName],
+) -> Result<LoadPlan, Failure> {
     let mut plan = LoadPlan::default();
-    for size in list_tables(&mut conn).await?.iter().filter(|size| missing.contains(&size.name)) {
+    for size in list_tables(conn).await?.iter().filter(|size| names.contains(&size.name)) {
         let Some(target) = rules.load_target_of(&size.name)?.or(rules.target_of(&size.name)?) else {
             continue;
         };
-        let table = LoadTable::describe(&mut conn, rules, size, target).await?;
+        let table = LoadTable::describe(conn, rules, size, target).await?;
         table.definition.check_creatable(&table.source, &table.target)?;
-        plan.databases.read_if_missing(&mut conn, &table.source.schema, &table.target.schema).await?;
+        plan.databases.read_if_missing(conn, &table.source.schema, &table.target.schema).await?;
         plan.tables.push(table);
     }
-    create_tables(load.context, load.attachment, &plan, rules, drop).await
+    Ok(plan)
 }
 
 /// Returns the manifest with only the tables that `rules` select, which excludes those of an earlier addition.

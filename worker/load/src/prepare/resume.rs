@@ -71,7 +71,7 @@ pub async fn detect_emptied_tables(ledger: &Ledger<'_>) -> Result<Vec<TableName>
     for ((entry, rows), found) in
         tables.into_iter().zip(target_occupancies(ledger.context, &Vec::from_iter(&targets)).await?)
     {
-        missing.extend((found == Occupancy::Missing).then(|| entry.source()));
+        missing.extend((found == Occupancy::Missing && !entry.is_detached).then(|| entry.source()));
         if found != Occupancy::HasRows && rows > 0 {
             ledger.insert(entry);
         }

@@ -2,11 +2,12 @@
 //!
 //! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile,
 //! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is
-//! impossible. `late_creation` creates many tables during the first rounds.
+//! impossible. `late_creation` creates many tables during the first rounds, and `rebuild` replaces tables.
 mod ddl;
 pub mod late_creation;
 mod open;
 pub mod order;
+mod rebuild;
 mod round;
 pub mod row_filter;
 mod settle;
@@ -89,7 +90,8 @@ impl<'a> Rounds<'a> {
         // Even complete tables of an earlier release are consistent only after their last snapshot.
         let mut position = self.catch_up(stream, &mut conn).await?;
         loop {
-            if !is_complete() {
+            let is_attached = Box::pin(self.rebuild_detached_tables(stream, &mut conn, &position)).await?;
+            if is_attached && !is_complete() {
                 setbacks = Box::pin(self.run_round(stream, &mut conn, &position, setbacks)).await?;
                 self.settle(&stream.tables().tracker).await?;
             }
@@ -216,6 +218,10 @@ impl OnlineLoad for Rounds<'_> {
 
     fn discards(&self, table: &TableMap) -> bool {
         self.has_no_use_for(&TableName::new(table.schema_lossy(), table.table_lossy()))
+    }
+
+    fn is_detached(&self, table: &TableName) -> bool {
+        self.load.ledger.lock().is_detached(table)
     }
 
     async fn filter_rows(

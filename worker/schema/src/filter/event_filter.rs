@@ -100,6 +100,18 @@ impl EventFilter {
         self.matching_rules(schema, table).map(|c| c.rule.name.as_str())
     }
 
+    /// Returns whether a rule can apply to a row change or a statement of a table, and not only to its database.
+    pub fn can_filter_table(&self, schema: &str, table: &str) -> bool {
+        self.matching_rules(schema, table).any(|CompiledRule { rule, .. }| {
+            rule.action == FilterAction::Do
+                || !rule.sql_patterns.is_empty()
+                || rule
+                    .events
+                    .iter()
+                    .any(|event| !event.ends_with(" database") && !event.ends_with(" schema"))
+        })
+    }
+
     fn matching_rules(&self, schema: &str, table: &str) -> impl Iterator<Item = &CompiledRule> {
         self.rules.iter().filter(move |c| {
             let tables = c.table.as_ref().is_none_or(|p| !table.is_empty() && p.matches(table));

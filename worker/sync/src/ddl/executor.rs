@@ -14,7 +14,7 @@ use dm_worker_core::{
         assembler::{Statement, Transaction, abbreviate_sql},
         recent::{OpenDdl, RecentTransactions},
     },
-    verification,
+    verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;
 use dm_worker_objects::release_names;
@@ -26,7 +26,7 @@ use super::{
     cross_source_guard::check_other_sources,
     kept_rows::row_removals,
     normalise::view_renames::skip_view_renames,
-    plan::{DdlEvent, Plan, set_event_position},
+    plan::{DdlEvent, Plan, ddl_rejection, set_event_position},
     planning::{
         catalog_changes::CatalogChanges,
         event::{normalise_statement, plan_event},
@@ -36,6 +36,7 @@ use super::{
     rule_runner::RuleRunner,
     session::target::adapt_steps_to_target,
     shards::coordinator::{Coordination, ShardCoordinator},
+    suspicions::{can_heal, changed_tables, inherited_exclusions, suspect_tables},
     table_events::table_events,
 };
 use crate::{
@@ -112,6 +113,14 @@ impl<'a> DdlExecutor<'a> {
             return self.execute_plan(state, plan, txn, transaction, rows_follow.then_some(rows)).await;
         }
 
+        if is_detached(rows, state.catalog(), statement)? {
+            info!(ddl = %abbreviate_sql(&statement.sql), "skipping DDL: its tables are going to be created again");
+            state.wait_for_concurrent_ddl().await?;
+            let pending =
+                routing::catalog_changes_of_skipped_event(transaction, state.catalog(), txn, |_| false);
+            return self.execute_plan(state, Plan::new(injected, pending), txn, transaction, None).await;
+        }
+
         // 1. Plan. A statement is planned against the definitions that the previous statement has left.
         if !is_excluded(&state.catalog().rules, statement)? {
             state.wait_for_concurrent_ddl().await?;
@@ -121,7 +130,8 @@ impl<'a> DdlExecutor<'a> {
         self.report_stored_objects(state.catalog(), statement);
         let names_lock = release_names(self.context, &state.catalog().rules, statement).await?;
         let removals = row_removals(state.catalog(), &statement.statements)?;
-        let mut plan = self.plan(state, event).await?;
+        let heals = injected.is_empty() && self.prepare_healing(state.catalog(), statement).await?;
+        let mut plan = self.plan(state, event, heals).await?;
 
         // 2. Coordinate with the other shards of a merged table.
         let mut coordinator = self.shard_coordinator(state, operators);
@@ -267,15 +277,42 @@ impl<'a> DdlExecutor<'a> {
     async fn record_intent(&mut self, state: &mut ApplyState<'a>, plan: &Plan) -> Result<(), Failure> {
         state.record_ddl_intent(&plan.pending).await?;
         check_other_sources(self.context, state, &mut self.runner, &plan.pending).await?;
-        let events = self.runner.run(state, |facts| table_events(facts, &plan.steps)).await?;
+        let mut events = self.runner.run(state, |facts| table_events(facts, plan)).await?;
+        if !plan.suspicions.is_empty() {
+            events.retain(|event| !matches!(event, TableEvent::Risk(..)));
+            events.extend_from_slice(&plan.suspicions);
+        }
         state.begin_table_events(&events).await
     }
 
+    /// Returns whether the task verifies the tables of a statement by itself.
+    async fn prepare_healing(&self, catalog: &SchemaTracker, statement: &Statement) -> Result<bool, Failure> {
+        let status = &self.context.status;
+        if !self.context.subtask.diff.auto_repair {
+            return Ok(false);
+        }
+        let exclusions = inherited_exclusions(status, catalog, &statement.statements)?;
+        if !exclusions.is_empty() {
+            verification::begin_events(self.context, &exclusions).await?;
+        }
+        can_heal(status, catalog, &statement.statements)
+    }
+
     /// Plans a DDL event, and updates the catalog's list of the tables that exist on the source.
-    async fn plan(&mut self, state: &mut ApplyState<'a>, event: DdlEvent<'_>) -> Result<Plan, Failure> {
+    async fn plan(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        event: DdlEvent<'_>,
+        heals: bool,
+    ) -> Result<Plan, Failure> {
         let DdlEvent { txn, transaction, statement } = event;
         state.tables_mut().tracker.add_existing(tables_existing_after(statement));
-        let mut plan = self.runner.run(state, |facts| plan_event(facts, txn, statement, transaction)).await?;
+        let mut plan =
+            self.runner.run(state, |facts| plan_event(facts, txn, statement, transaction, heals)).await?;
+        if heals {
+            plan.suspicions =
+                self.runner.run(state, |facts| suspect_tables(facts, &plan, &statement.statements)).await?;
+        }
         plan.log_notes();
         if let [part] = statement.statements.as_slice()
             && part.kind == DdlKind::DropDatabase
@@ -359,6 +396,24 @@ impl<'a> DdlExecutor<'a> {
                 warn!(object = object.name(), %name, "DDL of a view, trigger, routine or event is not replicated");
             }
         }
+    }
+}
+
+/// Returns whether a load is going to create all tables of a statement again. Fails if that holds only for some, so that
+/// the others are rebuilt too.
+fn is_detached(
+    rows: &RowApplier<'_>,
+    catalog: &SchemaTracker,
+    statement: &Statement,
+) -> Result<bool, Failure> {
+    let Some(load) = rows.load else { return Ok(false) };
+    let tables = changed_tables(&catalog.rules, &statement.statements);
+    match tables.iter().find(|table| load.is_detached(table)) {
+        None => Ok(false),
+        Some(_) if tables.iter().all(|table| load.is_detached(table)) => Ok(true),
+        Some(table) => Err(ddl_rejection(&format!(
+            "the statement involves {table}, which is being rebuilt, and other tables"
+        ))),
     }
 }
 

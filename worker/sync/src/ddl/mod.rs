@@ -9,6 +9,7 @@
 //! | [`shards`] | coordinates the DDL of source tables that are merged into one target table |
 //! | [`adapt`] | rewrites the planned steps for the target's server and tables |
 //! | [`table_events`] | finds the tables whose rows the steps remove, move or convert |
+//! | [`suspicions`] | finds what a task with `auto-repair` verifies afterwards, in place of most `checks` |
 //! | [`kept_rows`] | finds the tables that keep rows because a statement is not replicated |
 //!
 //! Except for the shard coordinator, these modules consist of *rules*: pure functions of a statement and of
@@ -29,6 +30,7 @@ mod planning;
 mod rule_runner;
 mod session;
 mod shards;
+mod suspicions;
 mod table_events;
 mod tokens;
 mod zone_rules;
@@ -39,3 +41,4 @@ pub use plan::{DdlEvent, Plan, set_event_position};
 pub use planning::catalog_changes::no_catalog_changes;
 pub use planning::routing::catalog_changes_of_skipped_event;
 pub use shards::{coordinator::Coordination, registration::register_shards};
+pub use suspicions::{changed_tables, removes_rows};

@@ -35,6 +35,10 @@ pub struct Plan {
     /// Whether the steps are the recorded statements of an online schema change, replayed at its cutover.
     pub is_cutover: bool,
     pub notes: Vec<PlanNote>,
+    /// Why the steps may give other rows than the source has. Only a task that heals its tables executes them then.
+    pub doubt: Option<String>,
+    /// The tables that the task verifies afterwards.
+    pub suspicions: Vec<dm_worker_core::verification::TableEvent>,
 }
 
 /// A log message about a difference between the source's statement and what the target executes.
@@ -67,7 +71,15 @@ impl PlanNote {
 
 impl Plan {
     pub fn new(steps: Vec<DdlStep>, pending: PendingDdl) -> Self {
-        Self { steps, pending, updates_online_change: false, is_cutover: false, notes: Vec::new() }
+        Self {
+            steps,
+            pending,
+            updates_online_change: false,
+            is_cutover: false,
+            notes: Vec::new(),
+            doubt: None,
+            suspicions: Vec::new(),
+        }
     }
 
     /// Returns the SQL of all steps, separated by semicolons.

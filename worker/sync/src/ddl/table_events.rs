@@ -7,16 +7,16 @@ use dm_schema::{
     lex::tokenize,
     quote_identifier,
 };
-use dm_target::DdlStep;
 use dm_worker_core::verification::TableEvent;
 
 use super::{
     facts::{Facts, RuleError},
-    plan::step_table,
+    plan::{Plan, step_table},
 };
 
-/// Returns the events of `steps`. There are none for statements that leave all stored values as they are.
-pub fn table_events(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<Vec<TableEvent>, RuleError> {
+/// Returns the events of a plan's steps. There are none for statements that leave all stored values as they are.
+pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, RuleError> {
+    let steps = &plan.steps;
     let may_convert = steps.iter().any(|step| redefines_columns(&String::from_utf8_lossy(&step.sql)));
     let mut models: HashMap<TableName, Option<TableModel>> = HashMap::new();
     let mut events = Vec::new();
@@ -37,6 +37,13 @@ pub fn table_events(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<Vec<TableEve
             let name = part.new_name.as_ref().map_or(table, |new| &new.name);
             events.extend(reason.map(|reason| TableEvent::Risk(name.clone(), reason)));
         }
+    }
+    // The tool has copied the rows at another time and in another session, and may have omitted some.
+    if let Some(table) = steps.iter().find_map(step_table).filter(|_| plan.is_cutover) {
+        events.push(TableEvent::Risk(
+            table,
+            "an online schema change has copied its rows on the source".to_owned(),
+        ));
     }
     Ok(events)
 }

@@ -6,13 +6,18 @@ mod contents;
 mod duplicates;
 mod reread;
 
+use std::collections::BTreeSet;
+
 use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
+use dm_schema::TableName;
 use dm_target::{Attachment, TargetError};
-use dm_worker_core::{context::SubtaskContext, tables::registry::TableRegistry, transaction::Transaction};
-use dm_worker_db::failure::Failure;
+use dm_worker_core::{
+    context::SubtaskContext, rules::Rules, tables::registry::TableRegistry, transaction::Transaction,
+};
+use dm_worker_db::failure::{Failure, TableFault};
 use tracing::warn;
 
-use crate::{stop_point::with_failed_transaction, validate::explain_duplicate_key};
+use crate::{ddl::changed_tables, stop_point::with_failed_transaction, validate::explain_duplicate_key};
 
 /// MySQL's error number `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
@@ -23,13 +28,13 @@ pub async fn describe_failed_transaction(
     context: &SubtaskContext,
     attachment: &Attachment,
     tables: Option<TableRegistry>,
-    failure: Failure,
+    mut failure: Failure,
 ) -> Failure {
     let Some(stop) = &failure.stop_point else { return failure };
     let error = attachment.failure();
     let is_duplicate = matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. }));
     let mut failed = FailedTransaction {
-        can_overwrite: is_duplicate && !error.is_some_and(|error| error.is_ddl_error()),
+        can_overwrite: is_duplicate && !error.as_ref().is_some_and(|error| error.is_ddl_error()),
         ..transaction_at(context, stop)
     };
     let describe = async {
@@ -38,6 +43,10 @@ pub async fn describe_failed_transaction(
             return Ok(());
         }
         let transaction = reread::read_transaction(context, stop, &attachment.executed()).await?;
+        if failure.tables.is_none() {
+            failure.tables =
+                Some(Box::new(faulty_tables(&Rules::for_attempt(context)?, &transaction, error.as_ref())));
+        }
         contents::describe_contents(context, &transaction, &mut failed).await?;
         failed.can_overwrite &= transaction.ddl.is_none();
         match tables.filter(|_| failed.can_overwrite) {
@@ -50,6 +59,32 @@ pub async fn describe_failed_transaction(
     }
     let failure = with_failed_transaction(failure, context, failed);
     if is_duplicate { Box::pin(explain_duplicate_key(context, failure)).await } else { failure }
+}
+
+/// Returns the source tables of a failed transaction, or only the one that the target's `error` names.
+fn faulty_tables(
+    rules: &Rules,
+    transaction: &Transaction,
+    error: Option<&TargetError>,
+) -> (TableFault, Vec<TableName>) {
+    if let Some(ddl) = &transaction.ddl {
+        return (TableFault::Statement, changed_tables(rules, &ddl.statements));
+    }
+    let written = match error {
+        Some(
+            TargetError::Sql { context, .. }
+            | TargetError::Warned { context, .. }
+            | TargetError::RowsMissed { context, .. },
+        ) => context.written_table(),
+        _ => None,
+    };
+    let is_written = |source: &TableName| matches!(rules.target_of(source), Ok(Some(target)) if written.is_none_or(|name| name == target.quoted()));
+    let tables = transaction
+        .events
+        .table_maps()
+        .into_iter()
+        .map(|map| TableName::new(map.schema_lossy(), map.table_lossy()));
+    (TableFault::Rows, Vec::from_iter(BTreeSet::from_iter(tables.filter(is_written))))
 }
 
 /// Works like [`describe_failed_transaction`] for a DDL transaction that is still in memory.

@@ -101,7 +101,12 @@ impl Pipeline<'_> {
         // The executor reports a statement whose result the load has only in part, unless an operator skips it.
         let is_included =
             self.rows.safe_mode().load_includes_ddl(statement, transaction, &self.state.catalog().rules);
-        if is_included != Ok(false) || !load.is_affected_by(statement) {
+        // The executor skips or rejects a statement on a detached table, so no target table changes its name.
+        let tables = crate::ddl::changed_tables(&self.state.catalog().rules, &statement.statements);
+        if is_included != Ok(false)
+            || tables.iter().any(|table| load.is_detached(table))
+            || !load.is_affected_by(statement)
+        {
             return Ok(false);
         }
         self.commit().await?;

@@ -1,5 +1,6 @@
 //! Applies the row events of a transaction.
 use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
+use dm_schema::TableName;
 use dm_target::TxnId;
 use dm_worker_core::{
     context::SubtaskContext,
@@ -13,7 +14,10 @@ use dm_worker_core::{
         spool::{SpooledEvent, SpooledRows},
     },
 };
-use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
+use dm_worker_db::{
+    failure::{Failure, TableFault},
+    source::corrupt_event_failure,
+};
 use tracing::info;
 
 use super::{
@@ -70,8 +74,11 @@ impl<'a> RowApplier<'a> {
             let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
             match held {
                 SpooledEvent::Rows(rows) => {
+                    let table = || TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
+                    let converted =
+                        self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await;
                     total +=
-                        self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await?
+                        converted.map_err(|failure| failure.concerning(TableFault::Rows, vec![table()]))?;
                 }
                 SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }

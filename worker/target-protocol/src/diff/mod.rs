@@ -29,6 +29,8 @@ const MAX_REQUEST_BYTES: usize = 256 << 10;
 pub struct DiffWriter {
     spec: TargetSpec,
     names: MetaNames,
+    /// The literal in the `source_id` column of this writer's rows.
+    key: String,
     /// Identifies the diff. Records of other diffs are deleted.
     run: u64,
     /// The random number that the claim has stored in the owner row.
@@ -42,11 +44,26 @@ pub struct DiffWriter {
 impl DiffWriter {
     /// Claims the diff's rows, creating their table if necessary, and returns the records that `run` has stored.
     /// Fails unless the lane rows have the epoch of `spec`.
-    pub async fn claim(mut spec: TargetSpec, run: u64) -> Result<(Self, Vec<Vec<u8>>), TargetError> {
+    pub async fn claim(spec: TargetSpec, run: u64) -> Result<(Self, Vec<Vec<u8>>), TargetError> {
+        let key = text_literal(&spec.source_id);
+        Self::claim_rows(spec, key, run).await
+    }
+
+    /// Claims a separate owner row for the task's own repairs, so that they do not end a user's diff.
+    pub async fn claim_for_healing(spec: TargetSpec) -> Result<Self, TargetError> {
+        let key = text_literal(&format!("{}#healing", spec.source_id));
+        Ok(Self::claim_rows(spec, key, 0).await?.0)
+    }
+
+    async fn claim_rows(
+        mut spec: TargetSpec,
+        key: String,
+        run: u64,
+    ) -> Result<(Self, Vec<Vec<u8>>), TargetError> {
         // A repair must change only the rows that it names.
         spec.foreign_key_checks = false;
         let (names, owner) = (MetaNames::new(&spec), rand::random::<u64>());
-        let (table, source) = (&names.diff, text_literal(&spec.source_id));
+        let (table, source) = (&names.diff, &key);
         let claim = [
             format!(
                 "CREATE TABLE IF NOT EXISTS {table} (`source_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, \
@@ -75,7 +92,10 @@ impl DiffWriter {
         let records = results.rows()?;
         let max_allowed_packet = results.first()?.unwrap_or(MAX_REQUEST_BYTES);
         let last_used = Instant::now();
-        Ok((Self { spec, names, run, owner, link, last_used, max_allowed_packet, script_pages: 0 }, records))
+        Ok((
+            Self { spec, names, key, run, owner, link, last_used, max_allowed_packet, script_pages: 0 },
+            records,
+        ))
     }
 
     /// Returns the target's `max_allowed_packet`.
@@ -92,7 +112,7 @@ impl DiffWriter {
     pub async fn store(&mut self, records: &[(String, Option<Vec<u8>>)]) -> Result<(), TargetError> {
         let mut remaining = records;
         while !remaining.is_empty() {
-            let (table, source) = (&self.names.diff, text_literal(&self.spec.source_id));
+            let (table, source) = (&self.names.diff, &self.key);
             let (mut request, mut values) = (self.begin(None), Vec::new());
             while let [(item, record), rest @ ..] = remaining
                 && request.text.len() + values.len() < MAX_REQUEST_BYTES
@@ -145,7 +165,7 @@ impl DiffWriter {
             let unchanged = format!("(`lane`, `seq`) IN ({})", pairs.join(","));
             request.add_fence(&match_lanes_sql(&self.spec, &self.names, &unchanged), lanes.len() as u64);
         }
-        let (table, source, owner) = (&self.names.diff, text_literal(&self.spec.source_id), self.owner);
+        let (table, source, owner) = (&self.names.diff, &self.key, self.owner);
         let claimed = format!(
             "UPDATE {table} SET `run` = `run` WHERE `source_id` = {source} AND `item` = '' AND `run` = {owner}"
         );

@@ -9,6 +9,7 @@
 //! | `source-grant PRIVILEGES ON OBJECT`, `target-grant ...` | the task uses an account with only these grants |
 //! | `source-file LINE`, `task-file LINE`, `syncer LINE` | adds a line to that configuration |
 //! | `route` | the task writes `d1` to `r1` |
+//! | `heal` | the task has `auto-repair`, and its account gets LOCK TABLES if the pre-check advises that |
 //! | `start` | runs the pre-check and the load, and compares |
 //! | `pause` | pauses the task, so that the following statements become a backlog |
 //! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
@@ -22,12 +23,13 @@ use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, TARGET_USER, wait_until, with
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    changes_during_load,
+    changes_during_load, healing,
     oracle::Oracle,
     snapshot::{Observer, Snapshot},
 };
 use crate::{
     fixture::WorkerFixture,
+    healing::AUTO_REPAIR,
     leader::{Leader, request_pre_check},
 };
 
@@ -70,7 +72,8 @@ impl fmt::Display for Outcome {
         match self {
             Self::Equal => Ok(()),
             Self::Refused(error) | Self::Stopped(error) => {
-                write!(f, ": {} {}", error.message, error.raw_cause)
+                let obstacle = error.workaround.split(". ").next().filter(|text| text.starts_with("Healing"));
+                write!(f, ": {} {} {}", error.message, error.raw_cause, obstacle.unwrap_or_default())
             }
             Self::Different(differences) => write!(f, ": {}", differences.join("\n")),
         }
@@ -84,6 +87,8 @@ pub struct Servers {
     source: Observer,
     target: Observer,
     oracle: Oracle,
+    /// The length of the worker's log that has been read.
+    log_offset: usize,
     epoch: u64,
 }
 
@@ -106,7 +111,7 @@ impl Servers {
         let oracle =
             Oracle { pair, target_collations: target.column(collations).await?.into_iter().collect() };
         let leader = fixture.leader(1).await?;
-        Ok(Self { fixture, leader, source, target, oracle, epoch: 0 })
+        Ok(Self { fixture, leader, source, target, oracle, epoch: 0, log_offset: 0 })
     }
 
     /// Runs a complete script, which ends with an implicit `compare`.
@@ -165,6 +170,8 @@ pub struct Case<'a> {
     task_lines: String,
     syncer_lines: String,
     routed: bool,
+    heals: bool,
+    advised_grants: Vec<String>,
     /// The source's states since the last comparison. The last one is the present state.
     states: Vec<Snapshot>,
     marker: u64,
@@ -186,6 +193,8 @@ impl<'a> Case<'a> {
             task_lines: String::new(),
             syncer_lines: String::new(),
             routed: false,
+            heals: false,
+            advised_grants: Vec::new(),
             states: vec![Snapshot::default()],
             marker: 0,
         }
@@ -218,6 +227,10 @@ impl<'a> Case<'a> {
             "task-file" => add_line(&mut self.task_lines, "", argument),
             "syncer" => add_line(&mut self.syncer_lines, "    ", argument),
             "route" => self.routed = true,
+            "heal" => {
+                self.heals = true;
+                add_line(&mut self.task_lines, "", AUTO_REPAIR);
+            }
             "start" | "start-slowly" => Box::pin(self.start(word != "start")).await?,
             "round" => self.wait_for_round().await?,
             "pause" => {
@@ -245,6 +258,9 @@ impl<'a> Case<'a> {
         within(STEP_TIMEOUT, "the end of the task", ended).await?;
         if let Some(session) = self.session.take() {
             session.disconnect().await?;
+        }
+        for grant in std::mem::take(&mut self.advised_grants) {
+            self.servers.source.run(&grant.replace("GRANT ", "REVOKE ").replace(" TO ", " FROM ")).await?;
         }
         for (side, name) in self.changed_globals.clone() {
             self.observer(side).run(&format!("SET GLOBAL {name} = @previous_{name}")).await?;
@@ -371,6 +387,10 @@ impl<'a> Case<'a> {
                 return Ok(());
             } else if item.state == "warning" {
                 self.script.push(format!("-- warning {}: {}", item.name, item.message.replace('\n', " ")));
+                for grant in item.grants.iter().filter(|_| self.heals && item.name == "dump_privilege") {
+                    self.servers.source.run(&grant.statement).await?;
+                    self.advised_grants.push(grant.statement.clone());
+                }
             }
         }
         sources[0].subtasks[0].load_limit =
@@ -450,10 +470,21 @@ impl<'a> Case<'a> {
             anyhow::Ok(None)
         };
         let caught_up = within(STEP_TIMEOUT, "the marker row on the target", caught_up).await;
-        let error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
+        let mut error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
+        let mut unverified = Vec::new();
+        if self.heals {
+            let report = self.servers.leader.wait_until_healed().await;
+            self.script.extend(healing::read_remedies(&self.servers.fixture, &mut self.servers.log_offset)?);
+            let report = report?;
+            unverified = healing::unverified_tables(&report);
+            error = healing::needs_operator(report);
+        }
         let target = self.target_snapshot().await?;
         if let Some(error) = error {
-            self.outcome = Some(stop_outcome(error, self.servers.oracle.damage(&self.states, &target)));
+            // A table that the status names does not differ silently.
+            let mut damage = self.servers.oracle.damage(&self.states, &target);
+            damage.retain(|found| !unverified.iter().any(|table| found.starts_with(&format!("{table}: "))));
+            self.outcome = Some(stop_outcome(error, damage));
         } else {
             let differences = self.servers.oracle.differences(self.source(), &target);
             self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));

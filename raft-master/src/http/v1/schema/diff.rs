@@ -219,6 +219,8 @@ pub struct Verification {
     pub never_verified: u64,
     /// The tables that an event, such as a skipped transaction, may have made differ.
     pub outdated: u64,
+    /// The outdated tables that the task is verifying or repairing by itself.
+    pub healing: u64,
     pub different: u64,
     /// At most 50 of the tables that are not verified.
     pub tables: Vec<UnverifiedTable>,

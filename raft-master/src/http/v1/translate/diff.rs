@@ -148,6 +148,7 @@ pub fn verification_json(verification: pb::Verification) -> Verification {
         verified: verification.verified,
         never_verified: verification.never_verified,
         outdated: verification.outdated,
+        healing: verification.healing,
         different: verification.different,
         oldest_verified_at_ms: verification.oldest_verified_at_ms,
         tables: verification.tables.into_iter().map(table).collect(),

@@ -2,10 +2,14 @@
 //!
 //! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
 //! clears a later event.
+mod healing;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
 use serde::{Deserialize, Serialize};
+
+use super::suspicion::Suspicion;
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
@@ -35,6 +39,10 @@ pub struct TableResult {
 pub enum TableEvent {
     /// The table, which may be [`ALL_TABLES`], may differ for this reason.
     Risk(TableName, String),
+    /// The task verifies the table by itself.
+    Suspect(TableName, Suspicion),
+    /// The table may have rows of another origin for this reason, whatever name it gets.
+    HasForeignRows(TableName, String),
     /// Rows are removed in the same way as on the source. Only the serial advances.
     RowsRemoved,
     Truncated(TableName),
@@ -80,6 +88,14 @@ pub struct TableRecord {
     /// Why the table has rows that the source has removed. No diff clears this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_rows: Option<String>,
+    /// See [`TableEvent::HasForeignRows`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    foreign_rows: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    suspicion: Option<Suspicion>,
+    /// The serial of the latest suspicion, which may have ended.
+    #[serde(skip)]
+    suspected_serial: u64,
 }
 
 impl TableRecord {
@@ -113,6 +129,7 @@ pub struct PendingEvents {
     /// The records of the tables that are renamed or receive rows, and `None` for names that disappear.
     records: BTreeMap<TableName, Option<TableRecord>>,
     risks: Vec<(TableName, String)>,
+    suspicions: Vec<(TableName, Suspicion)>,
     truncated: Vec<TableName>,
 }
 
@@ -127,6 +144,8 @@ pub struct Ledger {
     stored_serial: Option<u64>,
     /// Identifies the current source and target.
     servers: String,
+    /// Whether the task has `auto-repair`.
+    pub heals: bool,
     /// The epoch in which the records were read from the target.
     pub loaded_epoch: Option<u64>,
     /// The target names of the tables that the source has now, once they are listed.
@@ -184,6 +203,9 @@ impl Ledger {
             if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
                 self.add_risk(&table, &risk.reason);
             }
+            if let Some(suspicion) = previous.get(&table).and_then(|record| record.suspicion.as_ref()) {
+                self.suspect(&table, suspicion);
+            }
         }
         if has_failed_over {
             self.add_risk(&ALL_TABLES, FAILOVER_REASON);
@@ -234,11 +256,23 @@ impl Ledger {
     /// safe whether the statement runs, fails or is repeated after a crash.
     pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
         for event in events {
-            if let TableEvent::RowsKept(table, reason) = event {
-                self.edit(table).kept_rows = Some(reason.clone());
+            match event {
+                TableEvent::RowsKept(table, reason) => self.edit(table).kept_rows = Some(reason.clone()),
+                TableEvent::HasForeignRows(table, reason) => {
+                    self.edit(table).foreign_rows = Some(reason.clone())
+                }
+                _ => {}
             }
         }
         let pending = self.effects_of(events);
+        let inherited = pending
+            .records
+            .iter()
+            .filter_map(|(table, next)| Some((table, next.as_ref()?.suspicion.as_ref()?)));
+        for (table, suspicion) in inherited.chain(pending.suspicions.iter().map(|(table, own)| (table, own)))
+        {
+            self.suspect(table, suspicion);
+        }
         for (table, reason) in &pending.risks {
             self.add_risk(table, reason);
         }
@@ -251,6 +285,7 @@ impl Ledger {
             record.verified_at_ms = None;
             let Some(next) = next else { continue };
             record.replaced_serial = serial;
+            record.foreign_rows = record.foreign_rows.take().or_else(|| next.foreign_rows.clone());
             record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
             if let Some(reason) = next.inherited_reason() {
                 record.risk = Some(Risk { serial, reason });
@@ -276,6 +311,9 @@ impl Ledger {
                 None => self.records.remove(&table),
             };
         }
+        for (table, suspicion) in &pending.suspicions {
+            self.suspect(table, suspicion);
+        }
         for (table, reason) in &pending.risks {
             self.add_risk(table, reason);
         }
@@ -291,7 +329,10 @@ impl Ledger {
             };
             match event {
                 TableEvent::Risk(table, reason) => pending.risks.push((table.clone(), reason.clone())),
-                TableEvent::RowsRemoved | TableEvent::RowsKept(..) => {}
+                TableEvent::Suspect(table, suspicion) => {
+                    pending.suspicions.push((table.clone(), suspicion.clone()))
+                }
+                TableEvent::RowsRemoved | TableEvent::RowsKept(..) | TableEvent::HasForeignRows(..) => {}
                 TableEvent::Truncated(table) => pending.truncated.push(table.clone()),
                 TableEvent::Dropped(database) if database.is_schema() => {
                     let tables = self.records.keys().filter(|table| table.schema == database.schema);
@@ -308,6 +349,9 @@ impl Ledger {
                     record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
                     record.risk = current(to).open_risk().cloned();
                     record.kept_rows = record.kept_rows.or_else(|| origin.kept_rows.clone());
+                    pending
+                        .suspicions
+                        .extend(origin.suspicion.clone().map(|suspicion| (to.clone(), suspicion)));
                     pending.risks.extend(origin.inherited_reason().map(|reason| (to.clone(), reason)));
                     pending.records.insert(to.clone(), Some(record));
                 }
@@ -322,6 +366,13 @@ impl Ledger {
         // A serial from the future belongs to records that were deleted, and would clear risks yet to come.
         let is_obsolete = is_replaced || result.serial > self.serial;
         self.start_using();
+        let has_equal_rows = matches!(result.outcome, Outcome::Equal | Outcome::OnlyDefinitionDiffers);
+        if self.is_healing(&result.table) && result.outcome != Outcome::Equal {
+            // The task is about to remove the difference, or else reports it itself.
+            return;
+        } else if has_equal_rows && !is_obsolete && !self.is_healing(&result.table) {
+            self.clear_suspicion(&result.table, result.serial);
+        }
         match result.outcome {
             Outcome::Different | Outcome::OnlyDefinitionDiffers => {
                 let record = self.edit(&result.table);
@@ -347,8 +398,10 @@ impl Ledger {
 
     pub fn state_of(&self, table: &TableName) -> TableState<'_> {
         let record = self.records.get(table);
-        if record.is_some_and(|record| record.different) {
+        if record.is_some_and(|record| record.different) && !self.is_healing(table) {
             return TableState::Different;
+        } else if let Some(suspicion) = self.suspicion(table) {
+            return TableState::Outdated(&suspicion.reason);
         }
         let cleared = record.map_or(0, |record| record.cleared_serial);
         let general = self.general_risk().filter(|risk| risk.serial > cleared);
@@ -361,7 +414,7 @@ impl Ledger {
 
     /// Returns whether the last diff found a different table's rows equal.
     pub fn has_equal_rows(&self, table: &TableName) -> bool {
-        self.records.get(table).is_some_and(|record| record.has_equal_rows)
+        self.records.get(table).is_some_and(|record| record.different && record.has_equal_rows)
     }
 
     fn general_risk(&self) -> Option<&Risk> {

@@ -1,15 +1,30 @@
 //! The verification state that a subtask keeps across attempts. `crate::verification` loads and stores it.
 mod ledger;
 mod summary;
+mod suspicion;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::TableName;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
 
 pub use self::ledger::{ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult};
 use self::summary::Summary;
+pub use self::suspicion::{Ownership, RowEffect, Suspicion};
+
+/// The writers of target tables that the meta schema reveals, apart from the task's current sources.
+#[derive(Default)]
+pub struct TargetHistory {
+    pub has_removed_sources: bool,
+    /// The quoted target tables that had rows or other writers when they were loaded.
+    pub shared_targets: BTreeSet<String>,
+    /// The names of other tasks, by their target tables in lower case.
+    pub other_tasks: BTreeMap<TableName, String>,
+}
 
 /// Shared by a subtask's units, its diff, its reports and the task that stores the ledger.
 #[derive(Default)]
@@ -20,6 +35,9 @@ pub struct VerificationState {
     pub storage_lock: tokio::sync::Mutex<()>,
     pub save_requests: Notify,
     pub listing_requests: Notify,
+    /// Read only by a task that heals its tables.
+    pub history: Mutex<TargetHistory>,
+    changed: Notify,
     background_task: Mutex<Option<AbortHandle>>,
 }
 
@@ -31,7 +49,19 @@ impl VerificationState {
     pub fn update<T>(&self, update: impl FnOnce(&mut Ledger) -> T) -> T {
         let (ledger, summary) = &mut *self.ledger.lock();
         *summary = None;
+        // A waiter cannot read the ledger before the lock is released.
+        self.changed.notify_waiters();
         update(ledger)
+    }
+
+    pub async fn wait_until(&self, is_reached: impl Fn(&Ledger) -> bool) {
+        loop {
+            let changed = self.changed.notified();
+            if self.read(&is_reached) {
+                return;
+            }
+            changed.await;
+        }
     }
 
     pub(super) fn summary(&self, task: &str) -> Summary {

@@ -27,15 +27,25 @@ impl Summary {
     pub fn new(ledger: &Ledger, task: &str) -> Self {
         let Some(tables) = ledger.loaded_epoch.and(ledger.tables.as_ref()) else { return Self::default() };
         let (mut different, mut outdated, mut never, mut times) = (vec![], vec![], vec![], vec![]);
-        for table in tables {
+        // The list of tables lags behind DDL.
+        let healing =
+            Vec::from_iter(ledger.healing_tables().map(|(table, found)| (table, found.reason.as_str())));
+        for table in tables.iter().filter(|table| !ledger.is_healing(table)) {
             match ledger.state_of(table) {
-                TableState::Different => different.push((table, "")),
+                TableState::Different => {
+                    different.push((table, ledger.suspicion(table).map_or("", |found| &found.reason)))
+                }
                 TableState::Outdated(reason) => outdated.push((table, reason)),
                 TableState::NeverVerified => never.push((table, "")),
                 TableState::VerifiedAt(at) => times.push(at),
             }
         }
-        let groups = [("different", &different), ("outdated", &outdated), ("never-verified", &never)];
+        let groups = [
+            ("different", &different),
+            ("outdated", &healing),
+            ("outdated", &outdated),
+            ("never-verified", &never),
+        ];
         let listed = groups.into_iter().flat_map(|(state, tables)| {
             tables.iter().map(move |&(table, reason)| UnverifiedTable {
                 table: unquoted(table),
@@ -46,26 +56,35 @@ impl Summary {
         let verification = Verification {
             verified: times.len() as u64,
             never_verified: never.len() as u64,
-            outdated: outdated.len() as u64,
+            outdated: (outdated.len() + healing.len()) as u64,
+            healing: healing.len() as u64,
             different: different.len() as u64,
             with_equal_rows: different.iter().filter(|(table, _)| ledger.has_equal_rows(table)).count()
                 as u64,
             tables: listed.take(MAX_REPORTED_TABLES).collect(),
             oldest_verified_at_ms: times.into_iter().min().unwrap_or(0),
         };
-        Self { verification: Some(verification), findings: findings(task, &different, &outdated) }
+        Self { verification: Some(verification), findings: findings(ledger, task, &different, &outdated) }
     }
 }
 
-fn findings(task: &str, different: &Tables<'_>, outdated: &Tables<'_>) -> Vec<Error> {
+fn findings(ledger: &Ledger, task: &str, different: &Tables<'_>, outdated: &Tables<'_>) -> Vec<Error> {
     let mut findings = Vec::new();
     if !different.is_empty() {
         let message = format!("the last diff found differences in {}", describe(different));
-        findings.push(Code::TablesDiffer.error(message).with_workaround(format!(
-            "Run `{} --repair` to make the rows equal. If a table's definition differs, alter the table on the \
-             target first.",
-            diff_command(task, different)
-        )));
+        let command = diff_command(task, different);
+        let advice = match different.iter().filter(|(table, _)| ledger.has_equal_rows(table)).count() {
+            count if count == different.len() => {
+                format!(
+                    "The rows are equal. Run `{command}` to see how the definitions differ, and alter the target's."
+                )
+            }
+            _ => format!(
+                "Run `{command} --repair` to make the rows equal. If a table's definition differs, alter the table on \
+                 the target first."
+            ),
+        };
+        findings.push(Code::TablesDiffer.error(message).with_workaround(advice));
     }
     if !outdated.is_empty() {
         let message = format!("the target may differ from the source in {}", describe(outdated));

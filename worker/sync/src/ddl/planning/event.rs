@@ -32,12 +32,14 @@ use crate::ddl::{
     session::{recomputed_columns, target::adapt_steps_to_target},
 };
 
-/// Returns the plan for a DDL event, or rejects an event that cannot be replicated safely.
+/// Returns the plan for a DDL event, or rejects an event that cannot be replicated safely. If the task `heals` the
+/// tables, it verifies the result instead of predicting it.
 pub fn plan_event(
     facts: &Facts<'_>,
     txn: &TxnId,
     statement: &Statement,
     transaction: &Transaction,
+    heals: bool,
 ) -> Result<Plan, RuleError> {
     let (catalog, end) = (facts.catalog, &transaction.end);
     let mut named = statement.clone();
@@ -96,16 +98,23 @@ pub fn plan_event(
     if !plan.steps.is_empty() {
         reject_if_failed_on_source(&statement)?;
     }
-    nondeterministic::check_new_column_values(facts, &plan.steps)?;
-    row_order::check_row_order(facts, &plan.steps, &statement)?;
-    conversions::check_type_conversions(facts, &plan.steps, &statement)?;
-    partitions::check_partition_rows(facts, &plan.steps, &statement)?;
+    if !heals {
+        nondeterministic::check_new_column_values(facts, &plan.steps)?;
+        row_order::check_row_order(facts, &plan.steps, &statement)?;
+        conversions::check_type_conversions(facts, &plan.steps, &statement)?;
+    }
+    // Many applications drop a partition every day, which must not cause a comparison of the whole table.
+    match partitions::check_partition_rows(facts, &plan.steps, &statement) {
+        Err(RuleError::Rejected(failure)) if heals => plan.doubt = Some(failure.error.message.clone()),
+        checked => checked?,
+    }
     let (mut plan, mut mismatch) = adapt_steps_to_target(facts, plan, &statement)?;
     if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.is_cutover) {
         mismatch = recomputed_columns::adapt_column_recomputation(facts, step, &statement)?;
     }
     match mismatch {
         None => Ok(plan),
+        Some(ResultMismatch { reason, .. }) if heals => Ok(Plan { doubt: Some(reason), ..plan }),
         Some(ResultMismatch { reason, advice }) => {
             Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
         }

@@ -54,14 +54,14 @@ fn plan_sql(sql: &str, version: &str, cache: &FactCache) -> Result<Plan, RuleErr
     let end = BinlogPosition { file: "bin.000001".to_owned(), pos: 400 };
     let mut transaction = Transaction::default();
     transaction.end.clone_from(&end);
-    plan_event(&facts, &TxnId::Position { generation: 1, end }, &statement, &transaction).map_err(|error| {
-        match error {
+    plan_event(&facts, &TxnId::Position { generation: 1, end }, &statement, &transaction, false).map_err(
+        |error| match error {
             RuleError::Rejected(failure) => {
                 TransactionLocation::from_transaction(&transaction).locate(*failure).into()
             }
             missing => missing,
-        }
-    })
+        },
+    )
 }
 
 fn parse_table(create: &str) -> TableModel {

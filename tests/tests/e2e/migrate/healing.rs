@@ -1,0 +1,53 @@
+//! A migration heals its tables after schema changes, and its switch waits for that.
+
+use anyhow::Result;
+use dm_tests::wait_until;
+
+use super::user::{TIMEOUT, User, value};
+
+const RANDOM_COLUMN: &str = "ALTER TABLE shop.orders ADD token CHAR(36) DEFAULT (UUID())";
+const SWITCH: &str = "cutover shop --reverse --yes --admin root";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_switch_waits_for_the_healing_and_the_way_back_survives_ddl() -> Result<()> {
+    let user = User::new().await?;
+    user.source.run(&["CREATE USER app", "GRANT INSERT ON shop.* TO app"]).await?;
+    let hold = user.home.path().join("private/healing_repair");
+    std::fs::create_dir(user.path("private"))?;
+    let holds = format!("RAFT_DM_HOLD_DIR={}", user.path(""));
+    let run = user.migrate_with(&[&holds], ["shop", ""], &["--objects", "all"])?;
+    run.wait_for(&["ready to switch"]).await?;
+
+    let hold_repair = async |statements: &[&str]| {
+        std::fs::write(&hold, "")?;
+        user.source.run(statements).await?;
+        wait_until(TIMEOUT, "the repair", async || Ok(hold.with_extension("held").exists())).await
+    };
+    let release = || std::fs::remove_file(&hold).and(std::fs::remove_file(hold.with_extension("held")));
+    hold_repair(&[RANDOM_COLUMN, "CREATE TABLE shop.log (v INT)", "INSERT INTO shop.log VALUES (1), (2)"])
+        .await?;
+    run.wait_for(&["verifying changed tables"]).await?;
+    user.beside(&run, "query-status shop")?.expect(0, &["\"synced\": false", "shop.orders"]).await?;
+    release()?;
+    let is_ready_again = async || Ok(run.output()?.matches("ready to switch").count() > 1);
+    wait_until(TIMEOUT, "readiness without a diff", is_ready_again).await?;
+    user.assert_equal(&["shop"]).await?;
+
+    hold_repair(&[&RANDOM_COLUMN.replace("token", "second")]).await?;
+    let mut switch = user.beside(&run, SWITCH)?;
+    switch.wait_for(&["Waiting until the task has verified"]).await?;
+    release()?;
+    switch.expect(0, &[]).await?;
+    user.assert_equal(&["shop"]).await?;
+
+    // The reverse task verifies too, but it leaves every write to the idle side to the user.
+    user.target.run(&["ALTER TABLE shop.log ADD id INT AUTO_INCREMENT PRIMARY KEY"]).await?;
+    user.target.run(&[&RANDOM_COLUMN.replace("token", "third")]).await?;
+    run.wait_for(&["a cutover has started the task"]).await?;
+    let third = "SELECT MAX(third) FROM shop.orders";
+    assert_ne!(value::<String>(&user.source, third).await?, value::<String>(&user.target, third).await?);
+    user.beside(&run, "cutover shop --back --yes")?.expect(1, &["--repair"]).await?;
+    user.beside(&run, "diff shop_reverse --repair --yes")?.expect(0, &[]).await?;
+    user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
+    user.assert_equal(&["shop"]).await
+}

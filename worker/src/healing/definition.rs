@@ -1,0 +1,128 @@
+//! Compares a target table with the table that the load would create from the source's definition.
+//!
+//! Servers print the same definition differently. The target therefore creates the expected table under a scratch
+//! name, and prints both.
+use dm_proto::error::Code;
+use dm_schema::{
+    ColumnAttribute, Difference, TableModel, TableName, TableOption,
+    diff::{DefinitionPair, compare_definitions},
+    quote_identifier,
+};
+use dm_worker_check::print_on_target;
+use dm_worker_core::{
+    context::SubtaskContext,
+    rules::Rules,
+    scan::parse_definition,
+    target_server::TargetCatalog,
+    translation::{definition_dialect, preview_target_definition, unsupported_table_reason},
+};
+use dm_worker_db::failure::Failure;
+
+/// What the target makes of a source table's definition.
+pub struct ExpectedTable {
+    model: TableModel,
+    printed: String,
+    is_renamed: bool,
+}
+
+impl ExpectedTable {
+    /// Fails with [`Code::DefinitionRejected`] if the target cannot create the table.
+    pub async fn create(
+        context: &SubtaskContext,
+        (source, target): (&TableName, &TableName),
+        source_create: &str,
+    ) -> Result<Self, Failure> {
+        let rejected = |cause: String| {
+            Failure::new(Code::DefinitionRejected, format!("the target cannot create {target}")).cause(cause)
+        };
+        let dialect = definition_dialect(context.identity.flavor, &context.profile);
+        let rules = Rules::for_attempt(context)?;
+        let sql = preview_target_definition(source_create, (source, target), &rules, &dialect, |_| {})?;
+        let translated = parse_definition(&sql, target)?;
+        if let Some(reason) = unsupported_table_reason(&translated).or_else(|| dialect.rejection_reason(&sql))
+        {
+            return Err(rejected(reason));
+        }
+        let printed = print_on_target(context, &sql).await?.map_err(|error| rejected(error.to_string()))?;
+        // The scratch table refers to no real parent.
+        let model = TableModel {
+            name: target.clone(),
+            foreign_keys: translated.foreign_keys,
+            ..parse_definition(&printed, target)?
+        };
+        let model = TargetCatalog::new(context).with_server_defaults(model);
+        Ok(Self { model, printed, is_renamed: source.table != target.table })
+    }
+
+    /// Describes the first difference from a table that the target has printed.
+    pub fn deviation(&self, context: &SubtaskContext, actual_sql: &str) -> Result<Option<String>, Failure> {
+        let expected = &self.model;
+        let actual =
+            &TargetCatalog::new(context).with_server_defaults(parse_definition(actual_sql, &expected.name)?);
+        let pair = DefinitionPair {
+            expected,
+            expected_sql: &self.printed,
+            actual,
+            actual_sql,
+            extracted: &[],
+            merged: false,
+        };
+        let lacking = compare_definitions(&pair).differences.into_iter().next();
+        // TiDB discards parts of a definition, depending on the statement that has added them.
+        if lacking.is_some() || actual.utf8_only {
+            return Ok(lacking.map(|sentence| sentence.trim_end_matches('.').to_owned()));
+        }
+        let reversed = DefinitionPair {
+            expected: actual,
+            expected_sql: actual_sql,
+            actual: expected,
+            actual_sql: &self.printed,
+            ..pair
+        };
+        let has_more = !compare_definitions(&reversed).differences.is_empty();
+        // The generated name of a foreign key contains the name of its table.
+        let has_other_names = !self.is_renamed && foreign_key_names(expected) != foreign_key_names(actual);
+        let constraints = (has_more || has_other_names).then(|| "Its constraints differ".to_owned());
+        Ok(expected.diff(actual).into_iter().find_map(describe).or(constraints))
+    }
+}
+
+fn foreign_key_names(table: &TableModel) -> Vec<String> {
+    let mut names =
+        Vec::from_iter(table.foreign_keys.iter().filter_map(|key| Some(key.name.as_ref()?.to_lowercase())));
+    names.sort();
+    names
+}
+
+/// Describes a difference that applications or later statements can notice.
+fn describe(difference: Difference<'_>) -> Option<String> {
+    let (kind, name) = match difference {
+        Difference::ColumnChanged { old, attribute: ColumnAttribute::Length, .. }
+            if old.ty.kind.is_integer() =>
+        {
+            return None;
+        }
+        // The text of an expression depends on the session that has defined it.
+        Difference::ColumnChanged { old, new, attribute: ColumnAttribute::Default }
+            if [old, new]
+                .iter()
+                .any(|column| column.default.as_ref().is_none_or(|text| text.ends_with(')'))) =>
+        {
+            return None;
+        }
+        Difference::ColumnRemoved(column)
+        | Difference::ColumnAdded(column)
+        | Difference::ColumnMoved(column)
+        | Difference::ColumnChanged { new: column, .. } => ("Column", &column.name),
+        Difference::KeyRemoved(key) | Difference::KeyAdded(key) | Difference::KeyRenamed { new: key, .. } => {
+            ("Index", &key.name)
+        }
+        Difference::OptionChanged(TableOption::Charset | TableOption::Collation) => {
+            return Some("Its default collation differs".to_owned());
+        }
+        Difference::ForeignKeyRemoved(_) | Difference::ForeignKeyAdded(_) | Difference::OptionChanged(_) => {
+            return None;
+        }
+    };
+    Some(format!("{kind} {} differs", quote_identifier(name)))
+}

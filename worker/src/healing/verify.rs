@@ -1,0 +1,407 @@
+//! Works through the ledger's suspicions while the sync unit runs.
+use std::{collections::BTreeMap, time::Duration};
+
+use dm_proto::{error::Code, pb::DiffTable};
+use dm_schema::TableName;
+use dm_worker_core::{
+    checkpoint::stored::StoredTables,
+    context::{Backoff, SubtaskContext},
+    metrics::HealingAction,
+    scan::TableGraph,
+    tables::{names::lowercase_name, provenance::SEVERAL_WRITERS, registry::TableRegistry},
+    target_server::TargetCatalog,
+    verification::{self, Outcome, Ownership, RowEffect, Suspicion, TableResult},
+};
+use dm_worker_db::failure::{Failure, TableFault};
+use dm_worker_diff::{SettledTable, TableVerifier};
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use super::{
+    decision::{MAX_ATTEMPTS, Remedy, remedy_for_rows},
+    definition::ExpectedTable,
+    hold, read_exclusions,
+    rebuild::AFTER_SWITCH,
+};
+
+/// Statements often come in bursts, which one pass can verify together.
+const GATHER_DELAY: Duration = Duration::from_millis(50);
+const DDL_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The definitions of a pass are in memory together.
+const MAX_TABLES_PER_PASS: usize = 200;
+/// The name of the finding that a pass has failed.
+const PASS_FAILED: &str = "healing";
+
+/// Verifies and repairs tables until the unit must end, either for a rebuild or because healing has failed.
+pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
+    let status = &context.status;
+    let mut healer = Healer { context, incomplete_comparisons: BTreeMap::new(), has_progressed: false };
+    let mut backoff = Backoff::default();
+    let mut has_failed = false;
+    let end = loop {
+        status.verification.wait_until(|ledger| ledger.healing_tables().next().is_some()).await;
+        sleep(GATHER_DELAY).await;
+        hold("healing_pass").await;
+        let started = Instant::now();
+        match Box::pin(healer.run_pass()).await {
+            Ok(Some(end)) => break end,
+            Ok(None) => {
+                has_failed = false;
+                status.set_findings(PASS_FAILED, &[]);
+            }
+            Err(failure) => {
+                warn!(%failure, "cannot verify the changed tables; retrying");
+                if std::mem::replace(&mut has_failed, true) {
+                    status.set_findings(PASS_FAILED, &[failure.context("cannot verify the changed tables")]);
+                }
+            }
+        }
+        if std::mem::take(&mut healer.has_progressed) {
+            status.notify_change();
+            backoff = Backoff::default();
+        } else {
+            sleep(backoff.next_delay(started.elapsed())).await;
+        }
+    };
+    status.set_findings(PASS_FAILED, &[]);
+    // Ending the unit would restart a statement that may have run for hours.
+    while status.sync.is_running_ddl() {
+        sleep(DDL_POLL_INTERVAL).await;
+    }
+    end
+}
+
+struct Healer<'a> {
+    context: &'a SubtaskContext,
+    /// How often the rows of each table could not all be compared.
+    incomplete_comparisons: BTreeMap<TableName, u32>,
+    has_progressed: bool,
+}
+
+/// A table of one pass.
+struct Suspect<'a> {
+    /// The key of the table in the ledger.
+    name: &'a TableName,
+    table: &'a SettledTable,
+    /// The suspicion from before the definitions were read.
+    suspicion: &'a Suspicion,
+}
+
+impl Healer<'_> {
+    /// Handles the oldest suspicions once. Returns the failure with which the unit must end, if any.
+    async fn run_pass(&mut self) -> Result<Option<Failure>, Failure> {
+        self.suspect_children().await?;
+        let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
+            ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
+        });
+        suspicions.retain(|(_, suspicion)| !suspicion.concerns_references && !suspicion.concerns_cascades);
+        suspicions.sort_by_key(|(_, suspicion)| suspicion.serial);
+        suspicions.truncate(MAX_TABLES_PER_PASS);
+
+        let verifier = TableVerifier::open(self.context).await?;
+        let names: Vec<TableName> = suspicions.iter().map(|(name, _)| name.clone()).collect();
+        let needs_rows = suspicions.iter().any(|(_, suspicion)| suspicion.rows > RowEffect::None);
+        let settled = verifier.settle(&names, needs_rows).await?;
+        let mut suspects = Vec::new();
+        for (name, suspicion) in &suspicions {
+            match settled.get(name) {
+                Some(Some(table)) => suspects.push(Suspect { name, table, suspicion }),
+                Some(None) => self.clear(name, suspicion, None),
+                None => {}
+            }
+        }
+        suspects.sort_by_key(|suspect| {
+            (suspect.suspicion.rows > RowEffect::None, suspect.table.estimated_rows())
+        });
+        let verifying = async {
+            for suspect in &suspects {
+                if let Some(end) = Box::pin(self.verify(&verifier, suspect)).await? {
+                    return Ok(Some(end));
+                }
+            }
+            Ok(None)
+        };
+        tokio::select! {
+            end = verifying => end,
+            failure = verifier.throttle() => Err(failure),
+        }
+    }
+
+    /// Extends the suspicions to the tables whose foreign keys refer to a suspected table.
+    async fn suspect_children(&self) -> Result<(), Failure> {
+        let status = &self.context.status;
+        let concerns_children =
+            |suspicion: &Suspicion| suspicion.concerns_references || suspicion.concerns_cascades;
+        if !status
+            .verification
+            .read(|ledger| ledger.healing_tables().any(|(_, found)| concerns_children(found)))
+        {
+            return Ok(());
+        }
+        let keys = TargetCatalog::new(self.context).foreign_keys().await?;
+        let cascades =
+            TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)));
+        verification::update(status, |ledger| {
+            let parents = ledger.healing_tables().filter(|(_, suspicion)| concerns_children(suspicion));
+            for (table, suspicion) in
+                Vec::from_iter(parents.map(|(table, found)| (table.clone(), found.clone())))
+            {
+                let descendants = cascades.reachable(&table);
+                for (child, parent, _) in &keys {
+                    if ledger.healing_obstacle(child).is_some() {
+                        continue;
+                    }
+                    if suspicion.concerns_references
+                        && lowercase_name(parent) == lowercase_name(&table)
+                        && *child != table
+                    {
+                        ledger.suspect(
+                            child,
+                            &Suspicion::of_definition(format!("its parent {table} has changed")),
+                        );
+                    }
+                    if suspicion.concerns_cascades && descendants.contains(&lowercase_name(child)) {
+                        let reason = format!("it may have missed cascades from {table}");
+                        ledger.suspect(child, &Suspicion::of_rows(reason, RowEffect::Keys));
+                    }
+                }
+                ledger.edit_suspicion(&table, |suspicion| {
+                    suspicion.concerns_references = false;
+                    suspicion.concerns_cascades = false;
+                });
+            }
+        });
+        Ok(())
+    }
+
+    async fn verify(
+        &mut self,
+        verifier: &TableVerifier,
+        suspect: &Suspect<'_>,
+    ) -> Result<Option<Failure>, Failure> {
+        let Suspect { name, table, suspicion } = *suspect;
+        let mut needs_rows = suspicion.rows > RowEffect::None;
+        if suspicion.concerns_definition {
+            match self.compare_definition(suspect).await? {
+                DefinitionState::Equal => {}
+                DefinitionState::Differs(deviation) if suspicion.attempts >= MAX_ATTEMPTS => {
+                    return Ok(Some(self.give_up(suspect, &deviation)));
+                }
+                DefinitionState::Differs(deviation) => return Ok(Some(rebuild_request(table, &deviation))),
+                DefinitionState::LeftToUser => needs_rows = true,
+            }
+        }
+        if !needs_rows {
+            self.clear(name, suspicion, None);
+            return Ok(None);
+        }
+        if suspicion.rows == RowEffect::None {
+            // The next pass reads the table's size, without which a comparison cannot plan its chunks.
+            self.edit(name, |suspicion| suspicion.rows = suspicion.rows.max(RowEffect::Values));
+            return Ok(None);
+        }
+        match verifier.compare(table, false).await? {
+            None => {}
+            Some((Outcome::Different, report)) => return self.correct_rows(verifier, suspect, &report).await,
+            Some((Outcome::NotCompared, report)) => self.count_incomplete_comparison(suspect, &report),
+            Some((outcome, _)) => self.clear(name, suspicion, Some((&table.target, outcome))),
+        }
+        Ok(None)
+    }
+
+    async fn compare_definition(&self, suspect: &Suspect<'_>) -> Result<DefinitionState, Failure> {
+        let SettledTable { source, target, source_create, target_create, .. } = suspect.table;
+        if target_create.as_ref() == Some(source_create) {
+            return Ok(DefinitionState::Equal);
+        }
+        let is_kept = matches!(suspect.suspicion.ownership, Ownership::User(_))
+            || self.context.switch_position().is_some();
+        if !is_kept {
+            let deviation = match (
+                ExpectedTable::create(self.context, (source, target), source_create).await,
+                target_create,
+            ) {
+                (Ok(expected), Some(actual)) => Some(expected.deviation(self.context, actual)?),
+                (Ok(_), None) => Some(Some("The target lacks the table".to_owned())),
+                (Err(failure), _) if failure.error.is(Code::DefinitionRejected) => None,
+                (Err(failure), _) => return Err(failure),
+            };
+            if let Some(deviation) = deviation {
+                return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
+            }
+        }
+        let is_reported = self.context.status.verification.read(|ledger| ledger.has_equal_rows(suspect.name));
+        Ok(if suspect.table.lacks_part && !is_reported {
+            DefinitionState::LeftToUser
+        } else {
+            DefinitionState::Equal
+        })
+    }
+
+    async fn correct_rows(
+        &mut self,
+        verifier: &TableVerifier,
+        suspect: &Suspect<'_>,
+        report: &DiffTable,
+    ) -> Result<Option<Failure>, Failure> {
+        let context = self.context;
+        let Suspect { name, table, .. } = *suspect;
+        // DDL during the comparison may explain more than the suspicion with which the pass began.
+        let Some(current) = context.status.verification.read(|ledger| ledger.suspicion(name).cloned()) else {
+            return Ok(None);
+        };
+        let difference = describe_rows(report);
+        let obstacle = match (self.write_obstacle(suspect).await?, remedy_for_rows(&current, report)) {
+            (Some(obstacle), _) => obstacle,
+            (None, Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
+            (None, Remedy::Stop) => return Ok(Some(self.give_up(suspect, &difference))),
+            (None, Remedy::Rebuild) => return Ok(Some(rebuild_request(table, &difference))),
+            (None, Remedy::Repair) => {
+                warn!(table = %name, reason = current.reason, difference, "repairing rows");
+                // The next pass compares the children. After a crash, nothing else would show that they need it.
+                verification::update_and_save(context, |ledger| {
+                    ledger.edit_suspicion(name, |suspicion| suspicion.concerns_cascades = true)
+                })
+                .await?;
+                hold("healing_repair").await;
+                let repaired = verifier.compare(table, true).await?;
+                self.count(HealingAction::Repair);
+                self.suspect_children().await?;
+                match repaired {
+                    Some((outcome @ (Outcome::Equal | Outcome::OnlyDefinitionDiffers), _)) => {
+                        self.clear(name, suspect.suspicion, Some((&table.target, outcome)));
+                        self.has_progressed = true;
+                    }
+                    Some((Outcome::Different, report)) => {
+                        let difference = describe_rows(&report);
+                        if current.attempts + 1 >= MAX_ATTEMPTS {
+                            return Ok(Some(self.give_up(suspect, &difference)));
+                        }
+                        warn!(table = %name, difference, "the repair has left differences");
+                        self.edit(name, |suspicion| suspicion.attempts += 1);
+                    }
+                    Some((Outcome::NotCompared, _)) | None => {}
+                }
+                return Ok(None);
+            }
+        };
+        self.abandon(suspect, format!("{difference}, and the task does not repair them, because {obstacle}"));
+        Ok(None)
+    }
+
+    /// Returns why the task must not change the rows of a table.
+    async fn write_obstacle(&self, suspect: &Suspect<'_>) -> Result<Option<String>, Failure> {
+        let Self { context, .. } = *self;
+        if context.switch_position().is_some() {
+            return Ok(Some(AFTER_SWITCH.to_owned()));
+        } else if suspect.table.is_shared() {
+            return Ok(Some(SEVERAL_WRITERS.to_owned()));
+        }
+        // Another task may have started since this unit did.
+        read_exclusions(context).await?;
+        let catalog = TableRegistry::new(context, StoredTables::default())?.tracker;
+        let recorded = context
+            .status
+            .verification
+            .read(|ledger| ledger.healing_obstacle(suspect.name).map(str::to_owned));
+        Ok(recorded.or(catalog.healing_exclusion(
+            &context.status,
+            &suspect.table.source,
+            &suspect.table.target,
+        )?))
+    }
+
+    /// Leaves a table that no diff can compare as outdated. It would otherwise block the cutover for ever.
+    fn count_incomplete_comparison(&mut self, suspect: &Suspect<'_>, report: &DiffTable) {
+        let Suspect { name, suspicion, .. } = *suspect;
+        let count = self.incomplete_comparisons.entry(name.clone()).or_default();
+        *count += 1;
+        warn!(table = %name, reason = report.reason, "cannot compare all rows of a changed table");
+        if *count > MAX_ATTEMPTS {
+            verification::update(&self.context.status, |ledger| {
+                if ledger.clear_suspicion(name, suspicion.serial) {
+                    ledger.add_risk(name, &format!("{}, and {}", suspicion.reason, report.reason));
+                }
+            });
+        }
+    }
+
+    /// Ends a suspicion and records the `result` of comparing the rows, unless a later event has outdated both.
+    fn clear(&mut self, name: &TableName, suspicion: &Suspicion, result: Option<(&TableName, Outcome)>) {
+        let serial = suspicion.serial;
+        let is_cleared = verification::update(&self.context.status, |ledger| {
+            let is_cleared = ledger.clear_suspicion(name, serial);
+            if let (true, Some((table, outcome))) = (is_cleared, result) {
+                ledger.add_result(
+                    &TableResult { table: table.clone(), outcome, serial },
+                    verification::unix_time_ms(),
+                );
+            }
+            is_cleared
+        });
+        if is_cleared {
+            info!(table = %name, reason = suspicion.reason, compared_rows = result.is_some(), "verified a changed table");
+            self.incomplete_comparisons.remove(name);
+            self.count(HealingAction::Verify);
+            self.has_progressed = true;
+        }
+    }
+
+    /// Reports a table as different, and leaves it to the user.
+    fn abandon(&mut self, suspect: &Suspect<'_>, reason: String) {
+        warn!(table = %suspect.name, reason, "cannot heal a table");
+        self.count(HealingAction::GiveUp);
+        let table = suspect.table.target.clone();
+        let result = TableResult { table, outcome: Outcome::Different, serial: suspect.suspicion.serial };
+        verification::update(&self.context.status, |ledger| {
+            ledger.edit_suspicion(suspect.name, |suspicion| {
+                suspicion.reason = reason;
+                suspicion.is_abandoned = true;
+            });
+            ledger.add_result(&result, verification::unix_time_ms());
+        });
+        self.has_progressed = true;
+    }
+
+    /// Abandons a table, and returns the failure that stops the task.
+    fn give_up(&mut self, suspect: &Suspect<'_>, difference: &str) -> Failure {
+        self.abandon(suspect, format!("healing has failed twice: {difference}"));
+        let message = format!("table {} still differs after two attempts to heal it", suspect.name);
+        Failure::new(Code::HealingFailed, message).cause(difference)
+    }
+
+    fn edit(&mut self, name: &TableName, edit: impl FnOnce(&mut Suspicion)) {
+        verification::update(&self.context.status, |ledger| ledger.edit_suspicion(name, edit));
+        self.has_progressed = true;
+    }
+
+    fn count(&self, action: HealingAction) {
+        let SubtaskContext { process, task, source_id, .. } = self.context;
+        process.metrics.count_healing(task, source_id, action);
+    }
+}
+
+enum DefinitionState {
+    /// The target has the expected definition, or a variant that the user has chosen.
+    Equal,
+    Differs(String),
+    /// The target lacks a part of the definition, and the table cannot be rebuilt. A comparison reports that.
+    LeftToUser,
+}
+
+/// Returns the failure that ends the unit, so that its attempt rebuilds the table.
+fn rebuild_request(table: &SettledTable, difference: &str) -> Failure {
+    Failure::new(Code::HealingFailed, format!("table {} differs from its source", table.target))
+        .cause(difference)
+        .concerning(TableFault::Difference, vec![table.source.clone()])
+}
+
+/// Counts the differing rows, and names their columns without any values.
+fn describe_rows(report: &DiffTable) -> String {
+    let DiffTable { missing, extra, different, reason, samples, .. } = report;
+    let differing = samples.iter().flat_map(|row| &row.columns).find(|column| column.differs);
+    let column =
+        differing.map(|column| format!(", for example in column `{}`", column.name)).unwrap_or_default();
+    let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
+    format!("{missing} rows are missing, {extra} extra and {different} different{column}{reason}")
+}

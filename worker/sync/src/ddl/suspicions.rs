@@ -1,0 +1,142 @@
+//! Finds what a task with `auto-repair` must verify after a DDL statement.
+use dm_schema::{
+    Generated, TableName,
+    ddl::{DdlKind, DdlStatement, SequenceUse},
+};
+use dm_worker_core::{
+    added::objects_changed_by,
+    rules::Rules,
+    status::SubtaskStatus,
+    tables::{provenance::definition_ownership, schema_tracker::SchemaTracker},
+    verification::{Ownership, RowEffect, Suspicion, TableEvent},
+};
+use dm_worker_db::failure::Failure;
+
+use super::{
+    facts::{Facts, RuleError},
+    plan::Plan,
+    table_events::{has_words, table_events},
+};
+
+/// Returns the migrated source tables that a statement creates, changes or removes.
+pub fn changed_tables(rules: &Rules, parts: &[DdlStatement]) -> Vec<TableName> {
+    let is_about_tables = |part: &&DdlStatement| {
+        !matches!(part.kind, DdlKind::Skip(_)) && part.sequences != SequenceUse::Subject
+    };
+    let named = parts.iter().filter(is_about_tables).flat_map(objects_changed_by);
+    let is_migrated =
+        |name: &&TableName| !name.is_schema() && rules.target_of(name).is_ok_and(|to| to.is_some());
+    let mut tables: Vec<TableName> = named.filter(is_migrated).cloned().collect();
+    tables.sort();
+    tables.dedup();
+    tables
+}
+
+/// Returns whether the task may heal every table of a statement.
+pub fn can_heal(
+    status: &SubtaskStatus,
+    catalog: &SchemaTracker,
+    parts: &[DdlStatement],
+) -> Result<bool, Failure> {
+    let tables = changed_tables(&catalog.rules, parts);
+    for source in &tables {
+        let Some(target) = catalog.rules.target_of(source)? else { continue };
+        let has_obstacle = status.verification.read(|ledger| ledger.healing_obstacle(&target).is_some());
+        if has_obstacle || catalog.healing_exclusion(status, source, &target)?.is_some() {
+            return Ok(false);
+        }
+    }
+    Ok(!tables.is_empty())
+}
+
+/// Returns the events that keep renamed tables excluded from healing. The task's history knows only their old names.
+pub fn inherited_exclusions(
+    status: &SubtaskStatus,
+    catalog: &SchemaTracker,
+    parts: &[DdlStatement],
+) -> Result<Vec<TableEvent>, Failure> {
+    let mut events = Vec::new();
+    for source in parts.iter().filter(|part| part.new_name.is_some()).filter_map(DdlStatement::subject) {
+        let Some(target) = catalog.rules.target_of(source)? else { continue };
+        let reason = catalog.healing_exclusion(status, source, &target)?;
+        events.extend(reason.map(|reason| TableEvent::HasForeignRows(target, reason)));
+    }
+    Ok(events)
+}
+
+/// Returns a suspicion for each table that exists after a statement. The target must still have its previous tables.
+pub fn suspect_tables(
+    facts: &Facts<'_>,
+    plan: &Plan,
+    parts: &[DdlStatement],
+) -> Result<Vec<TableEvent>, RuleError> {
+    let rules = &facts.catalog.rules;
+    let risks = table_events(facts, plan)?;
+    let mut events = Vec::new();
+    for part in parts.iter().filter(|part| !matches!(part.kind, DdlKind::DropTable | DdlKind::TruncateTable))
+    {
+        for source in changed_tables(rules, std::slice::from_ref(part)) {
+            let Some(target) = rules.target_of(&source)? else { continue };
+            let before =
+                part.subject().filter(|_| part.new_name.is_some() && !plan.is_cutover).unwrap_or(&source);
+            let risk = risks.iter().find_map(|event| match event {
+                TableEvent::Risk(table, reason) if *table == target => Some(reason),
+                _ => None,
+            });
+            let suspicion = match plan.doubt.as_ref().or(risk) {
+                Some(reason) if removes_rows(part) => Suspicion::of_rows(reason, RowEffect::Removal),
+                Some(reason) => Suspicion::of_rows(reason, RowEffect::Keys),
+                None => suspicion_without_risk(facts, part, before)?,
+            };
+            let suspicion = Suspicion {
+                concerns_definition: true,
+                concerns_references: part.new_name.is_some(),
+                ownership: ownership(facts, before)?,
+                ..suspicion
+            };
+            events.push(TableEvent::Suspect(target, suspicion));
+        }
+    }
+    Ok(events)
+}
+
+fn suspicion_without_risk(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    before: &TableName,
+) -> Result<Suspicion, RuleError> {
+    Ok(match part.kind {
+        DdlKind::CreateTable | DdlKind::CreateTableLike => {
+            Suspicion::of_rows("the table was created", RowEffect::Keys)
+        }
+        DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex
+            if has_stored_columns(facts, before)? =>
+        {
+            Suspicion::of_rows("DDL may have computed its generated columns again", RowEffect::Keys)
+        }
+        _ => Suspicion::of_definition("DDL has changed its definition"),
+    })
+}
+
+fn has_stored_columns(facts: &Facts<'_>, table: &TableName) -> Result<bool, RuleError> {
+    let model = facts.table_before(table)?;
+    Ok(model.is_some_and(|model| model.columns.iter().any(|column| column.generated == Generated::Stored)))
+}
+
+/// Returns whether an ALTER TABLE can remove rows without logging them.
+pub fn removes_rows(part: &DdlStatement) -> bool {
+    part.kind == DdlKind::AlterTable
+        && (has_words(part.canonical(), &["IGNORE", "TABLE"])
+            || ["DROP", "TRUNCATE", "EXCHANGE", "CONVERT"]
+                .iter()
+                .any(|verb| has_words(part.canonical(), &[verb, "PARTITION"])))
+}
+
+fn ownership(facts: &Facts<'_>, source: &TableName) -> Result<Ownership, RuleError> {
+    let Some(target) = facts.catalog.rules.target_of(source)? else { return Ok(Ownership::Unknown) };
+    Ok(match (facts.catalog.get(source), facts.target_create_table(&target, None)?) {
+        (_, None) => Ownership::Task,
+        (Some(tracked), Some(create)) => definition_ownership(tracked, create, facts.target),
+        (None, Some(_)) => Ownership::Unknown,
+    })
+}

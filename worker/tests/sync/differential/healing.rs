@@ -1,0 +1,35 @@
+//! What the differential test observes of a task with `auto-repair`.
+use anyhow::Result;
+use dm_proto::{
+    error::Code,
+    worker::{ProcessError, SubtaskReport},
+};
+
+use crate::fixture::WorkerFixture;
+
+/// Returns the task's error, or else its finding about a table that it has left to the user.
+pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
+    let codes = [Code::TablesDiffer, Code::VerificationNeeded].map(Code::number);
+    let findings = report.findings.into_iter().filter(|finding| codes.contains(&finding.code));
+    report.errors.into_iter().chain(findings).next()
+}
+
+/// Returns the source names of the tables that the status shows as outdated or different.
+pub fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
+    let tables = report.verification.iter().flat_map(|verification| &verification.tables);
+    tables
+        .filter(|table| table.state != "never-verified")
+        .map(|table| table.table.replacen("r1.", "d1.", 1))
+        .collect()
+}
+
+/// Returns the repairs and rebuilds that the worker has logged after `offset`, as comments of a script.
+pub fn read_remedies(fixture: &WorkerFixture, offset: &mut usize) -> Result<Vec<String>> {
+    let log = std::fs::read(fixture.log_path())?;
+    let new = String::from_utf8_lossy(&log[std::mem::replace(offset, log.len())..]);
+    let messages =
+        ["repairing rows", "rebuilding a table", "cannot rebuild a table", "cannot verify the changed"];
+    let remedy =
+        |line: &str| Some(format!("-- {}", &line[messages.iter().find_map(|text| line.find(text))?..]));
+    Ok(new.lines().filter_map(remedy).collect())
+}
