@@ -17,7 +17,9 @@ pub(super) fn compare_constraints(pair: &DefinitionPair<'_>, report: &mut Defini
         report.add(keeps_constraints, format!("The target lacks {}.", format_foreign_key(key)));
     }
     for key in unmatched_foreign_keys(pair.actual, pair.expected) {
-        report.notes.push(format!("Only the target has {}.", format_foreign_key(key)));
+        // A change of the parent would delete or update rows that the source keeps.
+        let changes_rows = !cascading_actions(key).is_empty();
+        report.add(changes_rows, format!("Only the target has {}.", format_foreign_key(key)));
     }
     match [pair.expected_sql, pair.actual_sql].map(|sql| tokenize(sql, SqlMode::default())) {
         [Ok(expected), Ok(actual)] => {
@@ -86,26 +88,31 @@ fn unmatched_foreign_keys<'a>(
     table.foreign_keys.iter().filter(move |key| !others.contains(&foreign_key_words(table, key)))
 }
 
-/// Returns the columns, the parent and the actions of a foreign key. InnoDB treats all other actions as RESTRICT.
+/// Returns the columns, the parent and the actions of a foreign key.
 fn foreign_key_words(table: &TableModel, key: &ForeignKey) -> Vec<String> {
     let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).unwrap_or_default();
     let parent = [key.parent_schema.as_ref().unwrap_or(&table.name.schema), &key.parent_table];
     let mut words: Vec<_> = key.columns.iter().chain(parent).map(|name| name.to_lowercase()).collect();
     let referenced = tokens.iter().take_while(|token| !token.is_punct(')'));
     words.extend(referenced.filter_map(|token| Some(token.identifier()?.to_lowercase())));
+    words.extend(cascading_actions(key));
+    words
+}
+
+/// Returns the actions of a foreign key that change child rows. InnoDB treats all other actions as RESTRICT.
+fn cascading_actions(key: &ForeignKey) -> Vec<String> {
+    let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).unwrap_or_default();
     let actions: [&[&str]; 4] = [
         &["DELETE", "CASCADE"],
         &["DELETE", "SET", "NULL"],
         &["UPDATE", "CASCADE"],
         &["UPDATE", "SET", "NULL"],
     ];
-    words.extend(
-        actions
-            .into_iter()
-            .filter(|action| occurrences(&tokens, action).next().is_some())
-            .map(|action| action.join(" ")),
-    );
-    words
+    actions
+        .into_iter()
+        .filter(|action| occurrences(&tokens, action).next().is_some())
+        .map(|action| action.join(" "))
+        .collect()
 }
 
 /// Returns a cursor after each occurrence of a sequence of keywords.

@@ -1,7 +1,7 @@
 //! Compares the definition of a target table with the translated definition of its source table.
 //!
-//! What the target lacks is a difference, and a compatible change is a note. Different servers have printed the two
-//! definitions, so a spelling alone is never a difference.
+//! What the target lacks is a difference, and so is a cascade that only the target has. A compatible change is a note.
+//! Different servers have printed the two definitions, so a spelling alone is never a difference.
 
 use super::{column::effective_collation, constraints::compare_constraints};
 use crate::{
@@ -39,7 +39,7 @@ impl DefinitionPair<'_> {
 /// The result of [`compare_definitions`], as sentences.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DefinitionReport {
-    /// The parts of the definition that the target lacks.
+    /// The parts of the definition that the target lacks, and the cascades that only the target has.
     pub differences: Vec<String>,
     /// The compatible changes.
     pub notes: Vec<String>,

@@ -139,7 +139,10 @@ fn a_loss_is_a_difference_and_a_compatible_change_is_a_note() -> Result<()> {
         ("KEY l (c),", "", [1, 0, 0]),
         ("UNIQUE", "", [1, 1, 0]),
         ("u (a)", "u (a,b)", [1, 1, 0]),
-        ("CASCADE", "SET NULL", [1, 1, 0]),
+        ("CASCADE", "SET NULL", [2, 0, 1]),
+        ("CHECK", "FOREIGN KEY (id) REFERENCES q (id) ON DELETE RESTRICT, CHECK", [0, 1, 0]),
+        ("CHECK", "FOREIGN KEY (id) REFERENCES q (id) ON DELETE CASCADE, CHECK", [1, 0, 1]),
+        ("CHECK", "FOREIGN KEY (b) REFERENCES q (id) ON UPDATE SET NULL, CHECK", [1, 0, 1]),
         ("> 0)", "> 0) /*!80016 NOT ENFORCED */", [1, 0, 0]),
     ];
     for (old, new, counts) in cases {
