@@ -1,4 +1,4 @@
-//! Validation of merged tables and of partial row images.
+//! Validation of merged tables, of partial row images, and of columns whose types differ.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, RowErrorKind};
 use dm_tests::{DatabaseOptions, Flavor};
@@ -122,5 +122,37 @@ async fn the_enum_error_value_is_distinguished_from_an_empty_member() -> Result<
     fixture.target.run(&["UPDATE shop.t SET e = '' WHERE id = 1"]).await?;
     fixture.source.run(&["UPDATE shop.t SET v = 3"]).await?;
     wait_for_row_errors(&leader, 1).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn values_are_equal_exactly_if_the_diff_finds_them_equal() -> Result<()> {
+    let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
+    let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
+    configure_validator(&mut fixture, "full");
+    let source = "CREATE TABLE shop.t (id INT PRIMARY KEY, g INT AS (id) VIRTUAL, t VARCHAR(5000), \
+                  s SET('', 'x'), v INT) CHARSET=latin1";
+    let target = "CREATE TABLE shop.t (v INT, id INT PRIMARY KEY, g INT AS (id) VIRTUAL, t TEXT, \
+                  s SET('', 'x')) CHARSET=utf8mb4";
+    fixture.source.run(&["CREATE DATABASE shop", source]).await?;
+    fixture.target.run(&["CREATE DATABASE shop", target]).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    let rows = "INSERT INTO shop.t (id, t, s, v) SELECT seq, REPEAT('é', 5000), 0, 0 FROM shop.seq_1_to_4";
+    fixture.source.run(&[rows]).await?;
+    let done = wait_until_validated(&fixture, &leader).await?;
+    assert_eq!(done.errors_new, 0, "{done:?}");
+
+    let changes = [
+        "UPDATE shop.t SET s = 1 WHERE id = 1",
+        "UPDATE shop.t SET t = CONCAT(REPEAT('é', 4999), 'è') WHERE id = 2",
+        "ALTER TABLE shop.t MODIFY g INT AS (NULLIF(id, 3)) VIRTUAL",
+    ];
+    fixture.target.run(&changes).await?;
+    fixture.source.run(&["UPDATE shop.t SET v = 1"]).await?;
+    let found = wait_for_row_errors(&leader, 3).await?;
+    assert!(found.rows.iter().all(|row| !row.source_data.starts_with("[4,")), "{found:?}");
+    let table = found.tables.iter().find(|table| table.source == "`shop`.`t`").unwrap();
+    assert_eq!(table.columns, ["id", "t", "s", "v", "g"]);
     Ok(())
 }

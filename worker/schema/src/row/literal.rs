@@ -273,7 +273,7 @@ pub(super) fn uuid_text(stored: &[u8; 16]) -> String {
 #[cfg(test)]
 mod tests {
     use super::{super::plan::plan_columns, *};
-    use crate::{SqlMode, TableDefaults, TableModel, row::value_comparison::ValueComparison};
+    use crate::{SqlMode, TableDefaults, TableModel};
 
     #[test]
     fn a_vector_is_written_as_text_if_the_target_requires_it() {
@@ -288,9 +288,5 @@ mod tests {
         let (stored, mut out) = ([0.1_f32, -2.0].map(f32::to_le_bytes).concat(), Vec::new());
         push_value(&mut out, &plans[0], &Value::Vector(&stored)).unwrap();
         assert_eq!(out, b"_utf8mb4'[0.1,-2]'");
-        assert!(
-            ValueComparison::Vector.are_equal(&stored, b"[0.1,-2]")
-                && !ValueComparison::Vector.are_equal(&stored, b"[0.1,2]")
-        );
     }
 }

@@ -3,7 +3,6 @@
 use crate::row::{
     digits::strip_zerofill,
     json_numbers::{escape_unit_separators, parse_for_comparison, push_canonical_tokens},
-    value_comparison::{normalise_decimal, normalise_temporal, parse_double},
 };
 
 /// Starts the canonical bytes of a value that cannot be parsed. No parsed value starts with these bytes, which are
@@ -93,4 +92,87 @@ fn push_decimal(out: &mut Vec<u8>, text: &[u8]) {
 /// Removes the trailing bytes that occur in `padding`.
 pub(super) fn trim_end<'t>(text: &'t [u8], padding: &[u8]) -> &'t [u8] {
     &text[..text.iter().rposition(|byte| !padding.contains(byte)).map_or(0, |last| last + 1)]
+}
+
+pub(super) fn parse_double(text: &[u8]) -> Option<f64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Returns whether a decimal number is negative, and its integer and fractional digits without insignificant
+/// zeros.
+fn normalise_decimal(text: &[u8]) -> (bool, &[u8], &[u8]) {
+    let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
+    let point = text.iter().position(|b| *b == b'.').unwrap_or(text.len());
+    let (whole, fraction) = (&text[..point], text.get(point + 1..).unwrap_or_default());
+    let whole = &whole[whole.iter().position(|b| *b != b'0').unwrap_or(whole.len())..];
+    let fraction = &fraction[..fraction.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];
+    (negative && !(whole.is_empty() && fraction.is_empty()), whole, fraction)
+}
+
+/// Removes trailing zeros from the fraction of a temporal value, and the time from a DATETIME at midnight.
+fn normalise_temporal(text: &[u8]) -> &[u8] {
+    let mut text = text;
+    if text.contains(&b'.') {
+        text = &text[..text.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];
+        text = text.strip_suffix(b".").unwrap_or(text);
+    }
+    // A DATE may be stored in a DATETIME column.
+    text.strip_suffix(b" 00:00:00").unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CanonicalForm::{self, *};
+
+    #[test]
+    fn different_spellings_of_a_value_are_equal() {
+        let cases: [(CanonicalForm, &str, &str); 13] = [
+            (Json, "[1e15, -0.0, 1.5e-7]", "[1000000000000000, 0, 0.00000015]"),
+            (Decimal, "00042", "42"),
+            (Decimal, "1.50", "1.5000"),
+            (Decimal, "7", "7.00"),
+            (Decimal, "-0", "0"),
+            (Float, "1e15", "1000000000000000"),
+            (Float, "0.1", "1e-1"),
+            (Temporal, "2020-01-01", "2020-01-01 00:00:00"),
+            (Temporal, "10:00:00.120", "10:00:00.12"),
+            (Temporal, "10:00:00", "10:00:00.000000"),
+            (Members, "a,b", "b,a"),
+            (Json, r#"{"a": 1.10, "b": [1, null]}"#, r#"{"b":[1.0,null],"a":1.1}"#),
+            (Bytes, "x", "x"),
+        ];
+        for (form, a, b) in cases {
+            assert_eq!(form.to_bytes(a.as_bytes()), form.to_bytes(b.as_bytes()), "{form:?} {a} {b}");
+        }
+    }
+
+    #[test]
+    fn different_values_are_not_equal() {
+        let cases: [(CanonicalForm, &str, &str); 14] = [
+            (Json, "[25.529404008730594]", "[25.52940400873059]"),
+            (Json, "[9007199254740993]", "[9007199254740992]"),
+            (Json, "[1]", r#"["n1e0"]"#),
+            (Decimal, "42", "420"),
+            (Decimal, "1.5", "1.05"),
+            (Decimal, "-1", "1"),
+            (Float, "0.1", "0.10000000000000002"),
+            (Temporal, "2020-01-01 00:00:00", "2020-01-01 00:00:01"),
+            (Temporal, "10:00:00", "10:00:00.1"),
+            (Temporal, "10:00:10", "10:00:1"),
+            (Members, "a,b", "a"),
+            (Json, r#"{"a": 1}"#, r#"{"a": "1"}"#),
+            (Json, r#"{"a": 1}"#, r#"{"a": 1, "b": null}"#),
+            (Bytes, "x", "X"),
+        ];
+        for (form, a, b) in cases {
+            assert_ne!(form.to_bytes(a.as_bytes()), form.to_bytes(b.as_bytes()), "{form:?} {a} {b}");
+        }
+    }
+
+    #[test]
+    fn the_text_of_a_vector_equals_its_stored_bytes() {
+        let stored = [0.1_f32, -2.0].map(f32::to_le_bytes).concat();
+        assert_eq!(VectorText.to_bytes(b"[0.1,-2]"), stored);
+        assert_ne!(VectorText.to_bytes(b"[0.1,2]"), stored);
+    }
 }

@@ -2,10 +2,8 @@
 
 use super::{canonical::CanonicalForm, printable::hex_literal};
 use crate::{
-    Column, TableModel, Transcoder, TypeKind,
-    charset::default_collation,
-    quote_identifier,
-    row::{digits::decode_vector, value_comparison::ValueComparison},
+    Column, TableModel, Transcoder, TypeKind, charset::default_collation, quote_identifier,
+    row::digits::decode_vector,
 };
 
 /// The decisions about a column that the shards and the target share.
@@ -210,11 +208,11 @@ fn empty_member(column: &Column) -> Option<usize> {
 }
 
 pub(super) fn is_exact_number(kind: TypeKind) -> bool {
-    ValueComparison::for_types(kind, kind) == ValueComparison::Digits
+    kind.is_integer() || matches!(kind, TypeKind::Decimal | TypeKind::Bit | TypeKind::Year)
 }
 
 pub(super) fn is_temporal(kind: TypeKind) -> bool {
-    ValueComparison::for_types(kind, kind) == ValueComparison::Time
+    matches!(kind, TypeKind::Date | TypeKind::Time | TypeKind::DateTime | TypeKind::Timestamp)
 }
 
 /// Returns whether values of this type are numbers, dates or times.

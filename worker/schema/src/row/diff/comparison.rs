@@ -256,7 +256,14 @@ impl TableComparison {
             .collect()
     }
 
-    fn are_equal(&self, shard: usize, column: usize, source: Option<&[u8]>, target: Option<&[u8]>) -> bool {
+    /// Returns whether a shard and the target have the same value in a column.
+    pub(super) fn are_equal(
+        &self,
+        shard: usize,
+        column: usize,
+        source: Option<&[u8]>,
+        target: Option<&[u8]>,
+    ) -> bool {
         match (self.shards[shard].columns[column].form, self.target.columns[column].form) {
             (CanonicalForm::Bytes, CanonicalForm::Bytes) => source == target,
             (from, to) => source.map(|text| from.to_bytes(text)) == target.map(|text| to.to_bytes(text)),

@@ -6,17 +6,14 @@ use sha2::{Digest, Sha256};
 
 use super::{
     RowValues, Side, TableComparison,
-    canonical::CanonicalForm,
+    canonical::{CanonicalForm, parse_double},
     column::{SelectedColumn, is_exact_number, is_temporal, stored_charset},
     printable::{hex_digits, hex_literal, string_literal},
 };
 use crate::{
     TypeKind,
     charset::is_wide_charset,
-    row::{
-        literal::shift_timestamp_literal, plan::WARNING_INTRODUCERS, value_comparison::parse_double,
-        zone_search::collate_clause,
-    },
+    row::{literal::shift_timestamp_literal, plan::WARNING_INTRODUCERS, zone_search::collate_clause},
 };
 
 /// A condition compares longer values by their digest.

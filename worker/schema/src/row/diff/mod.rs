@@ -1,4 +1,5 @@
-//! Compares complete tables between the sources and the target, and writes the statements that repair them.
+//! Compares complete tables between the sources and the target, and writes the statements that repair them. The
+//! validator compares single rows by the same rules, through [`crate::RowComparer`].
 //!
 //! Rows are read through the text protocol, in sessions with `character_set_results=NULL`, the time zone +00:00 and the
 //! sql_mode ALLOW_INVALID_DATES. Statements are UTF-8.
@@ -13,6 +14,7 @@ mod constraints;
 mod definitions;
 mod printable;
 mod repair;
+pub(super) mod row_comparer;
 
 pub use change_keys::{ChangeKeys, TouchedRow};
 pub use comparison::{RowHash, ShardDefinition, Side, TableComparison};

@@ -1,24 +1,26 @@
 //! Builds the queries that read one row from the source and the target, and compares the results.
+//!
+//! [`TableComparison`] decides which columns are compared and which values are equal. This module only limits the size
+//! of the values, because the validator keeps many rows in memory.
 
-use super::{
-    extracted::append_extracted_columns,
-    finder::{RowFinder, column_bit},
-    plan::plan_columns,
-    predicate::push_exact_condition,
-    value_comparison::{LONG_JSON_PLACEHOLDER, ValueComparison},
-};
+use super::{ShardDefinition, Side, TableComparison, canonical::CanonicalForm, column::SelectedColumn};
 use crate::{
-    charset::normalise_charset,
-    filter::ExtractedColumn,
-    model::{Column, TableModel, TypeKind},
-    quote::quote_identifier,
+    ExtractedColumn, TableModel, TypeKind,
+    row::{
+        RowFinder, WriteError, extracted::append_extracted_columns, plan::plan_columns,
+        predicate::push_exact_condition,
+    },
 };
 
+/// The source table is the only shard of the comparison.
+const SHARD: usize = 0;
 /// Longer TEXT and BLOB values are compared by length and digest.
 const MAX_INLINE_BYTES: usize = 4096;
 /// Longer JSON documents are not compared. A digest would not work, because equal documents can have
 /// different texts.
 const MAX_JSON_BYTES: usize = 1 << 20;
+/// Replaces a JSON document that is too long to read. It is not valid JSON.
+const LONG_JSON_PLACEHOLDER: &str = "(long)";
 
 /// The reason why the rows of a table cannot be compared.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,14 +42,54 @@ pub enum Incomparable {
 ///
 /// The sessions need `SET NAMES binary`, time zone +00:00 and a sql_mode without ANSI_QUOTES and
 /// NO_BACKSLASH_ESCAPES.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct RowComparer {
     source_select: Vec<u8>,
     target_select: Vec<u8>,
     /// The conditions on extracted columns, which select this shard's row on the target.
     extracted_conditions: Vec<u8>,
-    columns: Vec<(usize, ValueComparison)>,
+    comparison: TableComparison,
+    columns: Vec<ComparedColumn>,
     names: Vec<String>,
+}
+
+/// One item of the select lists.
+#[derive(Debug)]
+struct ComparedColumn {
+    /// The column's number in the [`TableComparison`].
+    number: usize,
+    /// Whether either server generates the column.
+    is_generated: bool,
+    is_json: bool,
+    /// Whether a long value is read as its length and digest.
+    uses_digest: bool,
+}
+
+impl ComparedColumn {
+    fn new(comparison: &TableComparison, number: usize) -> Self {
+        let sides = [Side::Shard(SHARD), Side::Target].map(|side| &comparison.columns(side)[number]);
+        let is_large = sides.iter().any(|side| side.kind().is_text_or_blob() || side.kind() == TypeKind::Xml);
+        Self {
+            number,
+            is_generated: sides.iter().any(|side| side.definition.is_generated()),
+            is_json: sides.iter().any(|side| side.kind() == TypeKind::Json),
+            uses_digest: is_large && sides.iter().all(|side| side.form == CanonicalForm::Bytes),
+        }
+    }
+
+    /// Returns the diff's expression for the column on one side, with a limit on the size of its result.
+    fn bounded_expression(&self, selected: &SelectedColumn) -> String {
+        let value = &selected.expression;
+        if self.is_json {
+            let text = format!("CONVERT({value} USING utf8mb4)");
+            format!("IF(LENGTH({text})>{MAX_JSON_BYTES},'{LONG_JSON_PLACEHOLDER}',{text})")
+        } else if self.uses_digest {
+            let digest = format!("CONCAT(LENGTH({value}),' bytes, SHA-256 ',SHA2({value},256))");
+            format!("IF(LENGTH({value})>{MAX_INLINE_BYTES},{digest},{})", selected.binary_expression())
+        } else {
+            value.clone()
+        }
+    }
 }
 
 impl RowComparer {
@@ -64,7 +106,7 @@ impl RowComparer {
         finder: &RowFinder,
         compare_values: bool,
     ) -> Result<Self, Incomparable> {
-        let misfit = |e: super::error::WriteError| Incomparable::Definitions(e.to_string());
+        let misfit = |e: WriteError| Incomparable::Definitions(e.to_string());
         let (extended, added) = append_extracted_columns(source, target, extracted).map_err(misfit)?;
         let all = plan_columns(&extended, target).map_err(misfit)?;
         check_common_key(target, extracted, finder)?;
@@ -74,27 +116,29 @@ impl RowComparer {
             push_exact_condition(&mut extracted_conditions, plan, &value.value())
                 .map_err(|e| Incomparable::Definitions(e.to_string()))?;
         }
-        let (mut source_items, mut target_items, mut columns, mut names) =
-            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for (index, column) in source.columns.iter().enumerate().filter(|_| compare_values) {
-            let Some(other) = target.column(&column.name) else { continue };
-            // Generated columns are derived from the other columns.
-            if column.is_generated() || other.is_generated() {
-                continue;
-            }
-            source_items.push(comparable_expression(column, other, target.utf8_only));
-            target_items.push(comparable_expression(other, column, target.utf8_only));
-            columns.push((index, ValueComparison::for_types(column.ty.kind, other.ty.kind)));
-            names.push(column.name.clone());
+        let shard = ShardDefinition { model: source.clone(), extracted: Vec::new() };
+        let comparison = TableComparison::new(&[shard], target)?;
+        let mut columns = Vec::new();
+        if compare_values {
+            let numbers = source.columns.iter().filter_map(|column| comparison.column_number(&column.name));
+            columns.extend(numbers.map(|number| ComparedColumn::new(&comparison, number)));
         }
-        let select = |list: Vec<String>, table: &TableModel| {
+        // Stored errors list their values by position, and those of earlier releases have no generated columns.
+        columns.sort_by_key(|column| column.is_generated);
+        let on_source = comparison.columns(Side::Shard(SHARD));
+        let names = columns.iter().map(|column| on_source[column.number].definition.name.clone()).collect();
+        let select = |side: Side, table: &TableModel| {
+            let selected = comparison.columns(side);
+            let list: Vec<_> =
+                columns.iter().map(|column| column.bounded_expression(&selected[column.number])).collect();
             let list = if list.is_empty() { "1".to_owned() } else { list.join(",") };
             format!("SELECT {list} FROM {} WHERE ", table.name.quoted()).into_bytes()
         };
         Ok(Self {
-            source_select: select(source_items, source),
-            target_select: select(target_items, target),
+            source_select: select(Side::Shard(SHARD), source),
+            target_select: select(Side::Target, target),
             extracted_conditions,
+            comparison,
             columns,
             names,
         })
@@ -115,7 +159,18 @@ impl RowComparer {
 
     /// Returns a bit mask of the columns whose values differ, which is 0 for equal rows.
     pub fn difference_mask<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> u64 {
-        self.differing_positions(source, target).fold(0, |bits, n| bits | column_bit(self.columns[n].0))
+        let (generated, ordinary): (Vec<_>, Vec<_>) =
+            self.differing_positions(source, target).partition(|n| self.columns[*n].is_generated);
+        // A row image may omit a generated column whose input has changed, and the column would then seem to
+        // differ without a change. It therefore counts only if all its possible inputs are equal.
+        self.mask_of(if ordinary.is_empty() { generated } else { ordinary })
+    }
+
+    /// Converts positions in the select list to a bit mask of columns.
+    fn mask_of(&self, positions: impl IntoIterator<Item = usize>) -> u64 {
+        positions
+            .into_iter()
+            .fold(0, |bits, n| bits | self.comparison.column_bit(SHARD, self.columns[n].number))
     }
 
     /// Returns the names of the columns whose values differ.
@@ -130,22 +185,22 @@ impl RowComparer {
         target: &'a [Option<B>],
     ) -> impl Iterator<Item = usize> + 'a {
         let pairs = self.columns.iter().zip(source.iter().zip(target)).enumerate();
-        pairs.filter_map(|(n, ((_, comparison), (a, b)))| {
-            let same = match (a, b) {
-                (None, None) => true,
-                (Some(a), Some(b)) => comparison.are_equal(a.as_ref(), b.as_ref()),
-                _ => false,
-            };
-            (!same).then_some(n)
+        pairs.filter_map(|(n, (column, (source, target)))| {
+            let values = [source, target].map(|value| value.as_ref().map(B::as_ref));
+            let is_too_long = column.is_json
+                && values.contains(&Some(LONG_JSON_PLACEHOLDER.as_bytes()))
+                && !values.contains(&None);
+            let is_equal =
+                is_too_long || self.comparison.are_equal(SHARD, column.number, values[0], values[1]);
+            (!is_equal).then_some(n)
         })
     }
 
     /// Returns a bit mask of the columns that changed between two reads of a source row.
     pub fn changed_between_reads<B: AsRef<[u8]>>(&self, first: &[Option<B>], second: &[Option<B>]) -> u64 {
-        let value = |v: &Option<B>| v.as_ref().map(|v| v.as_ref().to_vec());
-        let pairs = self.columns.iter().zip(first.iter().zip(second));
-        let changed = pairs.filter(|(_, (a, b))| value(a) != value(b));
-        changed.fold(0, |bits, ((column, _), _)| bits | column_bit(*column))
+        let pairs = (0..self.columns.len()).zip(first.iter().zip(second));
+        let changed = pairs.filter(|(_, (a, b))| a.as_ref().map(B::as_ref) != b.as_ref().map(B::as_ref));
+        self.mask_of(changed.map(|(n, _)| n))
     }
 }
 
@@ -167,50 +222,4 @@ fn check_common_key(
         return Ok(());
     }
     Err(Incomparable::NoCommonKey { table: target.name.quoted(), key: key.join(", ") })
-}
-
-/// Returns the select expression for `column` whose result can be compared with that of `other` on the
-/// opposite server.
-fn comparable_expression(column: &Column, other: &Column, utf8_only: bool) -> String {
-    let name = quote_identifier(&column.name);
-    let kind = column.ty.kind;
-    let same_charset = match (&column.charset, &other.charset) {
-        _ if utf8_only => false,
-        (Some(a), Some(b)) => normalise_charset(a) == normalise_charset(b),
-        _ => true,
-    };
-    if kind == TypeKind::Json || other.ty.kind == TypeKind::Json {
-        let text = format!("CONVERT({name} USING utf8mb4)");
-        return format!("IF(LENGTH({text})>{MAX_JSON_BYTES},'{LONG_JSON_PLACEHOLDER}',{text})");
-    }
-    let text = match kind {
-        // The server prints only six digits of a FLOAT.
-        TypeKind::Float => return format!("{name}*1e0"),
-        TypeKind::Bit => return format!("CAST({name} AS UNSIGNED)"),
-        kind if (kind.is_text() || matches!(kind, TypeKind::Enum | TypeKind::Set)) && !same_charset => {
-            format!("CONVERT({name} USING utf8mb4)")
-        }
-        _ => name,
-    };
-    let is_empty = |column: &Column| column.ty.labels.iter().any(|label| label.trim_end().is_empty());
-    match kind {
-        // The error value (index 0) has the same text as an empty member.
-        TypeKind::Enum if is_empty(column) || is_empty(other) => {
-            format!("CONCAT(IF({name}=0,'0','1'),{text})", name = quote_identifier(&column.name))
-        }
-        TypeKind::TinyText
-        | TypeKind::Text
-        | TypeKind::MediumText
-        | TypeKind::LongText
-        | TypeKind::Xml
-        | TypeKind::TinyBlob
-        | TypeKind::Blob
-        | TypeKind::MediumBlob
-        | TypeKind::LongBlob => {
-            format!(
-                "IF(LENGTH({text})>{MAX_INLINE_BYTES},CONCAT(LENGTH({text}),' bytes, SHA-256 ',SHA2({text},256)),{text})"
-            )
-        }
-        _ => text,
-    }
 }
