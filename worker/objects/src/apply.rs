@@ -142,7 +142,11 @@ impl<'a> ObjectWriter<'a> {
                 written.insert(record.key.clone(), record);
             }
         }
-        let reading = Box::pin(self.read_back(comparison, groups, written));
+        // A replica with `replicate-do-db` must not attribute later DDL to the database of the last object.
+        TARGET_TIMEOUT.query(WRITE_ERROR, self.target.query_drop("USE information_schema")).await?;
+        // Later comparisons read without a default database, and a session cannot return to having none.
+        let mut reader = connect_target(self.subtask).await?;
+        let reading = Box::pin(Self::read_back(&mut reader, comparison, groups, written));
         results.extend(TARGET_TIMEOUT.query(TARGET_ERROR, reading).await?);
         Ok(results)
     }
@@ -176,18 +180,16 @@ impl<'a> ObjectWriter<'a> {
 
     /// Completes the records of new objects with the definitions that the target prints.
     async fn read_back(
-        &mut self,
+        reader: &mut Conn,
         comparison: &Comparison,
         groups: &BTreeSet<ObjectGroup>,
         mut written: BTreeMap<ObjectKey, Record>,
     ) -> mysql_async::Result<Vec<(ObjectKey, Need)>> {
-        // A session cannot return to having no default database.
-        self.target.query_drop("USE information_schema").await?;
         let schemas = written.keys().map(|key| key.name.schema.clone()).collect();
-        let mut listed = list_objects(&mut self.target, groups, &schemas).await?;
+        let mut listed = list_objects(reader, groups, &schemas).await?;
         listed.retain(|object| written.contains_key(&object.key));
         let mut results = Vec::new();
-        for (object, shown) in show_definitions(&mut self.target, listed).await? {
+        for (object, shown) in show_definitions(reader, listed).await? {
             let Some(record) = written.remove(&object.key) else { continue };
             let need = match shown {
                 Ok(actual) => Need::Nothing(Record { target_hash: actual.fingerprint(), ..record }),

@@ -110,8 +110,8 @@ pub async fn list_objects(
     Ok(objects)
 }
 
-/// Reads the definitions of the listed objects that still exist. A view's database must not be the default
-/// database, because the server would then print names without it.
+/// Reads the definitions of the listed objects that still exist. To read views, the session must have no
+/// default database, because the server would omit that database from the names in a view.
 pub async fn show_definitions(
     conn: &mut Conn,
     listed: Vec<ListedObject>,

@@ -219,3 +219,27 @@ async fn views_are_checked_and_reach_the_tidb_stand_in() -> Result<()> {
     })
     .await
 }
+
+/// MySQL 8.0 omits the session's default database from the names in a view.
+#[tokio::test]
+async fn views_on_system_databases_are_equal() -> Result<()> {
+    with_migration(pairs::MYSQL_57_TO_80, 1, async |m| {
+        m.grant_everything().await?;
+        let schema = [
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE VIEW shop.names AS SELECT table_name FROM information_schema.tables WHERE table_schema = 'shop'",
+            "CREATE VIEW shop.engines AS SELECT e.engine FROM information_schema.ENGINES e JOIN shop.t",
+            "CREATE VIEW shop.zones AS SELECT name FROM mysql.time_zone_name",
+        ];
+        m.source.run(&schema).await?;
+        m.start_task().await?;
+        m.wait_findings(&[]).await?;
+        assert_eq!(m.diff(&[]).await?, "3");
+        m.change(&["DROP VIEW zones", "ALTER VIEW names AS SELECT column_name FROM information_schema.columns"]).await?;
+        assert_eq!(m.diff(&[]).await?, "2");
+        m.target.run(&["ALTER VIEW shop.names AS SELECT column_name FROM information_schema.statistics"]).await?;
+        assert_eq!(m.diff(&[]).await?, "2; shop.names different");
+        Ok(())
+    })
+    .await
+}
