@@ -8,6 +8,7 @@ use dm_proto::{
     },
 };
 use dm_tests::{
+    DatabaseOptions,
     pairs::{MARIADB_TO_80, MARIADB_TO_MARIADB, MYSQL_57_TO_80, MYSQL_80_TO_57, Pair},
     wait_until,
 };
@@ -182,6 +183,85 @@ async fn a_new_trigger_stops_the_task_which_is_never_synced_with_its_rows() -> R
         }
         wait_for_synced(&fixture).await?;
         assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+    }
+    Ok(())
+}
+
+/// Runs statements on the target between two polls of the guards, and returns whether the task then suspects a
+/// trigger.
+async fn suspects_trigger_after(
+    fixture: &mut WorkerFixture,
+    writes_rows: bool,
+    statements: &[&str],
+) -> Result<bool> {
+    if writes_rows {
+        fixture.source.run(&["UPDATE shop.t SET v = v + 1"]).await?;
+        fixture.wait_caught_up().await?;
+    }
+    fixture.worker().freeze()?;
+    fixture.target.run(statements).await?;
+    fixture.worker().thaw()?;
+    // The task reports `synced` for a new position only after another poll.
+    fixture.source.run(&["CREATE DATABASE IF NOT EXISTS shop"]).await?;
+    wait_for_synced(fixture).await?;
+    let mut client = WorkerClient::connect(format!("http://{}", fixture.address)).await?;
+    let status = client.query_status(QueryStatusRequest { name: TASK.to_owned() }).await?.into_inner();
+    Ok(status.sub_task_status.iter().flat_map(|s| &s.findings).any(|finding| finding.err_code == 51102))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_trigger_is_a_finding_only_if_it_may_have_changed_migrated_rows() -> Result<()> {
+    const CREATE: &str = "CREATE TRIGGER crm.x BEFORE INSERT ON crm.t FOR EACH ROW SET NEW.v = 0";
+    const DROP: &str = "DROP TRIGGER crm.x";
+    const FIRE: &str = "INSERT INTO crm.t VALUES (1)";
+    for (pair, has_digests) in [(MARIADB_TO_MARIADB, false), (MARIADB_TO_80, true), (MYSQL_80_TO_57, true)] {
+        let options =
+            DatabaseOptions::default().line(format!("performance-schema={}", u8::from(has_digests)));
+        let mut fixture =
+            WorkerFixture::start_between((pair.0, DatabaseOptions::default()), (pair.1, options)).await?;
+        if has_digests {
+            // The default account cannot read the system databases.
+            fixture.target.create_user("admin", fixture.target.password(), "ALL").await?;
+            fixture.target_user = "admin";
+        }
+        fixture.target.run(&["CREATE DATABASE crm", "CREATE TABLE crm.t (v INT)", CREATE]).await?;
+        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&[TABLE[0], TABLE[1], "INSERT INTO shop.t VALUES (1, 1)"]).await?;
+        fixture.wait_caught_up().await?;
+        wait_for_synced(&fixture).await?;
+        if has_digests {
+            let unqualified = ["USE crm", DROP, &CREATE.replace("crm.", ""), FIRE, DROP, CREATE, DROP];
+            assert!(
+                !suspects_trigger_after(&mut fixture, true, &unqualified).await?,
+                "the digests name the table"
+            );
+        } else {
+            assert!(
+                !suspects_trigger_after(&mut fixture, true, &[DROP, CREATE, FIRE]).await?,
+                "it is listed"
+            );
+            assert!(
+                !suspects_trigger_after(&mut fixture, true, &[DROP, CREATE, DROP]).await?,
+                "it never fired"
+            );
+            assert!(
+                !suspects_trigger_after(&mut fixture, false, &[CREATE, FIRE, DROP]).await?,
+                "the task was idle"
+            );
+        }
+        // An unrelated trigger in the same interval must not hide the harmful trigger.
+        let harmful = [
+            DOUBLING_TRIGGER,
+            "REPLACE INTO shop.t VALUES (2, 1)",
+            "DROP TRIGGER shop.twice",
+            "DROP TRIGGER IF EXISTS crm.x",
+            CREATE,
+        ];
+        // A periodic poll can fall between the task's write and the trigger, but not twice in a row.
+        assert!(
+            suspects_trigger_after(&mut fixture, true, &harmful).await?
+                || suspects_trigger_after(&mut fixture, true, &harmful).await?
+        );
     }
     Ok(())
 }

@@ -16,10 +16,10 @@ use crate::rules::Rules;
 
 /// This query needs no privilege, and takes the same time for any number of tables.
 const COUNTERS_SQL: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
-     'Com_create_event', 'Com_alter_event', 'Com_alter_table')";
+     'Com_create_event', 'Com_alter_event', 'Com_alter_table', 'Executed_triggers')";
 const LOWER_CASE_NAMES_SQL: &str = "SHOW VARIABLES WHERE Variable_name = 'lower_case_table_names'";
-const TRIGGERS_SQL: &str =
-    "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME FROM information_schema.TRIGGERS";
+const TRIGGERS_SQL: &str = "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME, CONCAT(CREATED) \
+     FROM information_schema.TRIGGERS";
 const EVENTS_SQL: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, EVENT_DEFINITION, LAST_EXECUTED IS NOT NULL \
      FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
 /// The server was started with the event scheduler disabled, so no event can run.
@@ -33,6 +33,8 @@ pub struct StatementCounts {
     pub drop_trigger: u64,
     pub create_or_alter_event: u64,
     pub alter_table: u64,
+    /// How often any trigger has fired. Only MariaDB counts this.
+    pub executed_triggers: Option<u64>,
 }
 
 impl StatementCounts {
@@ -44,15 +46,20 @@ impl StatementCounts {
     }
 
     fn from_status_rows(rows: &[(String, u64)]) -> Self {
-        let count = |name: &str| rows.iter().find(|(counter, _)| counter == name).map_or(0, |(_, n)| *n);
+        let find = |name: &str| rows.iter().find(|(counter, _)| counter == name).map(|(_, n)| *n);
+        let count = |name: &str| find(name).unwrap_or(0);
         Self {
             create_trigger: count("Com_create_trigger"),
             drop_trigger: count("Com_drop_trigger"),
             create_or_alter_event: count("Com_create_event") + count("Com_alter_event"),
             alter_table: count("Com_alter_table"),
+            executed_triggers: find("Executed_triggers"),
         }
     }
 }
+
+/// The name of a trigger and the time of its creation, which changes when the trigger is replaced.
+pub(super) type TriggerVersion = (TableName, Option<String>);
 
 struct Event {
     name: TableName,
@@ -69,6 +76,8 @@ pub struct TriggersAndEvents {
     folds_names: bool,
     /// The table and the name of each trigger.
     triggers: Vec<(TableName, String)>,
+    /// Includes the triggers of system databases and of write barriers.
+    pub(super) trigger_versions: HashSet<TriggerVersion>,
     events: Vec<Event>,
     /// The databases that a write barrier protects, also from the events of other databases.
     barred_schemas: HashSet<String>,
@@ -102,19 +111,24 @@ impl TriggersAndEvents {
         let counts = StatementCounts::from_status_rows(&rows_or_empty(results.next())?);
         let comments: Vec<String> = rows_or_empty(results.next())?;
         let folds_names: Vec<(String, String)> = rows_or_empty(results.next())?;
-        let triggers: Vec<(String, String, String)> = rows_or_empty(results.next())?;
+        let triggers: Vec<(String, String, String, Option<String>)> = rows_or_empty(results.next())?;
         let events: Vec<(String, String, Option<Vec<u8>>, bool)> = rows_or_empty(results.next())?;
+        let trigger_versions = triggers
+            .iter()
+            .map(|(schema, _, name, created)| (TableName::new(schema, name), created.clone()))
+            .collect();
         let (barriers, triggers): (Vec<_>, Vec<_>) =
-            triggers.into_iter().partition(|(.., name)| name.starts_with(catalog::OWN_OBJECT_PREFIX));
+            triggers.into_iter().partition(|(_, _, name, _)| name.starts_with(catalog::OWN_OBJECT_PREFIX));
         Ok(Self {
             counts,
+            trigger_versions,
             barred_schemas: barriers.into_iter().map(|(schema, ..)| schema).collect(),
             legacy_task: comments.iter().any(|comment| !comment.contains(GUARDED_TASK_COMMENT)),
             folds_names: folds_names.iter().any(|(_, value)| value != "0"),
             triggers: triggers
                 .into_iter()
                 .filter(|(schema, ..)| !is_system_schema(schema))
-                .map(|(schema, table, name)| (TableName::new(schema, table), name))
+                .map(|(schema, table, name, _)| (TableName::new(schema, table), name))
                 .collect(),
             events: events
                 .into_iter()

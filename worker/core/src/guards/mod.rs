@@ -10,6 +10,7 @@ mod migrated;
 pub mod replica;
 pub mod roles;
 mod timeout;
+mod unseen_triggers;
 pub mod visibility;
 mod watch;
 

@@ -4,7 +4,7 @@
 //! counters, and reads the lists again only when a counter or the stream shows a change.
 use std::time::Duration;
 
-use dm_proto::error::{Code, Scope};
+use dm_proto::{UnitKind, error::Scope};
 use dm_target::Feature;
 use dm_worker_db::{
     connection::SharedConnection,
@@ -23,6 +23,7 @@ use super::{
     migrated::MigratedTables,
     replica::{logs_replicated_changes, unlogged_changes},
     timeout::{with_guard_timeout, with_timeout},
+    unseen_triggers::UnseenTriggers,
     visibility,
 };
 use crate::{context::SubtaskContext, rules::Rules, status::DdlCounts};
@@ -93,6 +94,7 @@ pub struct GuardWatch<'a> {
     survey: Option<Survey>,
     next_survey: Instant,
     blind_to_triggers: bool,
+    unseen_triggers: UnseenTriggers,
     /// The stream's row count at the last check that found nothing, if no row was in flight then.
     clean_at_rows: Option<u64>,
     started: bool,
@@ -114,6 +116,7 @@ impl<'a> GuardWatch<'a> {
             survey: None,
             next_survey: Instant::now(),
             blind_to_triggers: false,
+            unseen_triggers: UnseenTriggers::new(),
             clean_at_rows: streams.then(|| context.status.sync.rows_read()),
             started: false,
         })
@@ -167,6 +170,7 @@ impl<'a> GuardWatch<'a> {
         let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
         let reached_end = reached_end.filter(|_| status.guards.objects.is_current());
         let outcome = Box::pin(self.poll_target()).await;
+        status.set_findings(UNSEEN_TRIGGER, self.unseen_triggers.finding().as_slice());
         let mut complete = self.record_outcome(SCAN_FAILED, outcome)?;
         if self.streams {
             let outcome =
@@ -207,6 +211,9 @@ impl<'a> GuardWatch<'a> {
         let reading = StatementCounts::read(&mut self.target);
         let counts = with_timeout(POLL_TIMEOUT, Scope::Downstream, CHECK_ERROR_MESSAGE, reading).await?;
         self.update_counts(counts);
+        if Instant::now() >= self.rescan_until {
+            self.unseen_triggers.start_period();
+        }
         let ddl = self.context.status.guards.ddl_counts();
         let is_current =
             |scan: &Scan| scan.at.elapsed() < MAX_LIST_AGE && (scan.ddl == ddl || !scan.found_objects);
@@ -217,27 +224,23 @@ impl<'a> GuardWatch<'a> {
     }
 
     /// Stores the target's statement counters. Schedules a rescan if a trigger or an event was created, and
-    /// reports a trigger that a scan may miss.
+    /// records whether a scan may miss that trigger.
     fn update_counts(&mut self, counts: StatementCounts) {
         let previous = std::mem::replace(&mut self.counts, counts);
         if self.scan.is_none() {
             return;
         }
-        let created = counts.create_trigger > previous.create_trigger;
-        if created || counts.create_or_alter_event > previous.create_or_alter_event {
+        let created = counts.create_trigger.saturating_sub(previous.create_trigger);
+        if created > 0 || counts.create_or_alter_event > previous.create_or_alter_event {
             self.rescan_until = Instant::now() + RESCAN_WINDOW;
         }
-        let may_be_unseen = self.blind_to_triggers || counts.drop_trigger > previous.drop_trigger;
-        if created && may_be_unseen && !is_ignored(&self.context.subtask, Hazard::Triggers.item()) {
-            let finding = Failure::new(
-                Code::TargetAutomation,
-                "CREATE TRIGGER ran on the target server, and the trigger may be hidden from the account or already dropped",
-            )
-            .workaround(
-                "If the trigger was on a migrated table, drop it and run `dmctl diff --repair`. To clear \
-                 this finding, run `pause-task` and `resume-task`.",
-            );
-            self.context.status.set_findings(UNSEEN_TRIGGER, &[finding]);
+        if created > 0 && !is_ignored(&self.context.subtask, Hazard::Triggers.item()) {
+            let none_fired =
+                counts.executed_triggers.is_some() && counts.executed_triggers == previous.executed_triggers;
+            let may_have_fired = self.wrote_or_loaded_rows() && !none_fired;
+            let may_be_dropped = counts.drop_trigger > previous.drop_trigger;
+            self.unseen_triggers
+                .record_statements(created, self.blind_to_triggers || (may_be_dropped && may_have_fired));
         }
     }
 
@@ -249,21 +252,29 @@ impl<'a> GuardWatch<'a> {
         let automation = TriggersAndEvents::read(&mut self.target, &context.subtask).await?;
         context.status.guards.set_legacy(automation.legacy_task);
         self.update_counts(automation.counts);
+        self.unseen_triggers.record_list(automation.trigger_versions.clone());
+        let loads_files = !self.streams && context.subtask.task_mode.reads_files();
+        let mut source = SharedConnection::new(context.source.from.clone());
         let offenders = if automation.is_empty() {
             Offenders::default()
-        } else if !self.streams && context.subtask.task_mode.reads_files() {
+        } else if loads_files {
             automation.affecting_rules(&self.rules)
         } else {
-            let mut source = SharedConnection::new(context.source.from.clone());
             automation.affecting_tables(&MigratedTables::read(&mut source, &self.rules).await?)
         };
         // Evaluate both hazards before failing, so that the findings of each are current when the task stops.
-        let triggers = self.enforce_hazard(Hazard::Triggers, &offenders.triggers, self.wrote_rows()).await;
+        let triggers =
+            self.enforce_hazard(Hazard::Triggers, &offenders.triggers, self.wrote_or_loaded_rows()).await;
         let events = self
             .enforce_hazard(Hazard::Events, &offenders.events, offenders.event_has_run && self.started)
             .await;
         triggers.and(events)?;
         self.scan = Some(Scan { at: Instant::now(), ddl, found_objects: !automation.is_empty() });
+        // The tables of a load from files need not exist on the source.
+        if !loads_files && let Some(tables) = self.unseen_triggers.read_tables(&mut self.target).await? {
+            self.unseen_triggers
+                .record_tables(&tables, &MigratedTables::read(&mut source, &self.rules).await?);
+        }
         Ok(())
     }
 
@@ -385,6 +396,11 @@ impl<'a> GuardWatch<'a> {
     /// Returns whether the unit may have written rows since the last check that found nothing.
     fn wrote_rows(&self) -> bool {
         self.started && self.clean_at_rows != Some(self.context.status.sync.rows_read())
+    }
+
+    /// Like [`Self::wrote_rows`], but includes the rows of a load, which the stream does not count.
+    fn wrote_or_loaded_rows(&self) -> bool {
+        self.wrote_rows() || (self.started && self.context.status.unit() != Some(UnitKind::Sync))
     }
 
     /// Returns an error that stops the task, unless `objects` is empty or the hazard is ignored. Objects that
