@@ -186,7 +186,8 @@ groups:
           summary: Tables of task {{ $labels.task }} differ from source {{ $labels.source_id }} ({{ $value }})
           description: >-
             `dmctl query-status '{{ $labels.task }}'` names the tables. Stop any other client that writes to them on the
-            target, then run `dmctl diff '{{ $labels.task }}' --repair`.
+            target, and fix any definition that differs there. If rows differ, run
+            `dmctl diff '{{ $labels.task }}' --repair`.
 
       - alert: DM_cutover_stalled
         expr: max without (instance) (dm_master_cutover_stalled) == 1

@@ -45,6 +45,32 @@ impl Migration {
         Ok(report)
     }
 
+    /// Returns a remedy for each kind of difference in `report`. A repair changes neither definitions nor objects.
+    pub fn difference_advice(&self, report: &DiffReport) -> String {
+        let mut advice = Vec::new();
+        if report.response.tables.iter().any(|table| !table.definition_differences.is_empty()) {
+            advice.push("Fix the listed table definitions on the target.".to_owned());
+        }
+        if report.object_totals().different > 0 {
+            advice.push("Fix the listed objects on the target.".to_owned());
+        }
+        if report.incomplete_tables() > 0 || report.object_totals().not_compared > 0 {
+            advice.push("Fix the listed causes of the incomplete comparison.".to_owned());
+        }
+        let rows_differ = report.repairable_tables().next().is_some();
+        let repair = format!("`{}` makes the rows equal", report.scope.task_command("--repair"));
+        advice.push(match (rows_differ, self.plan.args.copy_only) {
+            (true, true) => format!("Stop the writes on the source. {}", self.start_over_advice()),
+            (false, true) => self.start_over_advice(),
+            (true, false) if self.data_dir.is_some() => {
+                format!("{repair}, while `dmctl migrate` runs without --once and --cutover.")
+            }
+            (true, false) => format!("{repair}."),
+            (false, false) => "Run the same command again to repeat the verification.".to_owned(),
+        });
+        advice.join(" ")
+    }
+
     async fn wait_for_diff(&mut self, id: u64) -> Result<(), Failure> {
         let mut rate = DiffRate::default();
         loop {

@@ -89,7 +89,11 @@ pub fn foreign_write_finding(state: &State, cutover: &Cutover) -> Option<Finding
     let repairs: Vec<String> = running.iter().map(|task| with_task("`dmctl diff --repair`", task)).collect();
     let resolution = match repairs.is_empty() {
         true => with_task("The finding stays until `dmctl cutover --finish --allow foreign-writes`.", task),
-        false => format!("Then run {}, which reverts the change on the idle side.", repairs.join(" and ")),
+        false => format!(
+            "Then run {}, which reverts the changed rows on the idle side. \
+             Revert a change of a definition or an object there yourself.",
+            repairs.join(" and ")
+        ),
     };
     Some(Finding {
         since_ms,

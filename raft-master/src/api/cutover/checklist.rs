@@ -257,7 +257,9 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
     let different = different.saturating_sub(with_equal_rows);
     if different > 0 {
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
-        lines.push(subtask.blocker("diff", &predicate, "Make the rows equal with `dmctl diff --repair`."));
+        let advice = "Make the rows equal with `dmctl diff --repair`. If a table's definition differs, alter the \
+                      table on the target first.";
+        lines.push(subtask.blocker("diff", &predicate, advice));
     }
     if healing > 0 {
         let predicate = format!("is still verifying {} after a change", count_tables(healing));
