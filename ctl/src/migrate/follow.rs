@@ -113,6 +113,8 @@ impl Readiness {
             status.findings.iter().find(|finding| finding.code == Code::ServerNotPrimary.number())
         {
             Some(finding.cause.clone())
+        } else if tables.with_equal_rows > 0 {
+            Some(format!("table definitions differ. Fix them on the target, then run `dmctl diff {task}`"))
         } else if tables.different > 0 {
             Some(format!("tables differ. Run `dmctl diff {task} --repair`"))
         } else if tables.healing > 0 {

@@ -125,14 +125,7 @@ impl Migration {
             1 => Code::TablesDiffer.error(format!("the target of task {task} differs from its source")),
             _ => Code::MigrationStopped.error(format!("task {task} could not be verified completely")),
         };
-        let repair = format!("`dmctl diff {task} --repair` makes the rows equal");
-        let advice = match (self.plan.args.copy_only, &self.data_dir) {
-            (true, _) => {
-                format!("If rows differ, stop the writes on the source. {}", self.start_over_advice())
-            }
-            (false, Some(_)) => format!("{repair}, while `dmctl migrate` runs without --once and --cutover."),
-            (false, None) => format!("{repair}."),
-        };
+        let advice = self.difference_advice(report);
         let error = report.error().unwrap_or_else(|| error.with_workaround(advice));
         Err(Failure::Report { code, stdout: String::new(), error: Some(error.to_string()) })
     }

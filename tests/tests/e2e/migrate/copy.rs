@@ -102,6 +102,30 @@ async fn a_target_that_differs_is_neither_done_nor_ready() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_repair_is_not_advised_for_a_definition_or_an_object() -> Result<()> {
+    let user = User::new().await?;
+    let child = "CREATE TABLE shop.parcels (id INT PRIMARY KEY)";
+    user.source.run(&[child]).await?;
+    user.target.run(&["CREATE DATABASE shop", "CREATE VIEW shop.totals AS SELECT 0 AS n"]).await?;
+    let output = user.migrate(&["--once"])?.expect(1, &["Fix the listed objects"]).await?;
+    ensure!(!output.contains("--repair"), "{output}");
+
+    let cascade = "ALTER TABLE shop.parcels ADD CONSTRAINT f FOREIGN KEY (id) REFERENCES shop.orders (id) ON DELETE CASCADE";
+    user.target.run(&["DROP VIEW shop.totals", cascade]).await?;
+    let words = ["Only the target has", "Fix the listed table definitions"];
+    let output = user.migrate(&["--once"])?.expect(1, &words).await?;
+    ensure!(!output.contains("--repair` makes"), "{output}");
+
+    let mut run = user.migrate(&[])?;
+    run.wait_for(&["Not ready", "table definitions differ"]).await?;
+    user.target.run(&["ALTER TABLE shop.parcels DROP FOREIGN KEY f"]).await?;
+    let advice = run.after("definitions differ. Fix them on the target, then run `dmctl ")?;
+    user.beside(&run, advice.strip_suffix("`.").context("no command")?)?.expect(0, &[]).await?;
+    run.wait_for(&["Not ready", "ready to switch"]).await?;
+    run.interrupt(0).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_failed_task_ends_an_unattended_run_and_resumes_after_the_repair() -> Result<()> {
     let user = User::new().await?;
     user.target.run(&["RENAME USER owner TO absent"]).await?;
