@@ -51,8 +51,8 @@ pub use merge::{
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
     TableDefaults, TableModel, TableOption, TypeKind, Verbatim, check_ddl_syntax, create_table_from_map,
-    format_on_one_line, implicit_timestamp_attributes, repair_show_create, utf8_alias_offsets,
-    with_portable_types,
+    format_foreign_key, format_on_one_line, implicit_timestamp_attributes, repair_show_create,
+    utf8_alias_offsets, with_portable_types,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};

@@ -58,6 +58,7 @@ mod merged_tables;
 mod missing_rows;
 mod online_ddl;
 mod online_ddl_errors;
+mod online_ddl_swaps;
 mod online_ddl_tool;
 mod operators;
 mod pace;

@@ -27,11 +27,17 @@ const INSERT_MANY_ROWS: &str = "INSERT INTO shop.t (v, w) WITH RECURSIVE n AS (S
 
 /// Alters `shop.t` with pt-online-schema-change and waits for the tool to succeed.
 async fn alter_with_tool(source: &Database, alter: &str) -> Result<()> {
-    let dsn = format!("h=127.0.0.1,P={},u=root,p={},D=shop,t=t", source.port(), source.password());
+    run_tool(source, "shop", alter, &[]).await
+}
+
+/// Alters the table `t` of a database with pt-online-schema-change and these additional flags.
+pub async fn run_tool(source: &Database, schema: &str, alter: &str, flags: &[&str]) -> Result<()> {
+    let dsn = format!("h=127.0.0.1,P={},u=root,p={},D={schema},t=t", source.port(), source.password());
     let mut command = Command::new(TOOL);
     command
         .args(["--execute", "--no-version-check", "--recursion-method", "none", "--charset", "utf8mb4"])
         .args(["--chunk-size", "200", "--chunk-time", "0", "--max-load", "", "--critical-load", ""])
+        .args(flags)
         .args(["--alter", alter, &dsn])
         .stdin(Stdio::null())
         .kill_on_drop(true);
@@ -40,7 +46,7 @@ async fn alter_with_tool(source: &Database, alter: &str) -> Result<()> {
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     ensure!(output.status.success(), "{TOOL} --alter {alter:?} has failed:\n{stdout}\n{stderr}");
     // The tool also exits with 0 if it had nothing to do.
-    ensure!(stdout.contains("Successfully altered `shop`.`t`"), "{stdout}\n{stderr}");
+    ensure!(stdout.contains(&format!("Successfully altered `{schema}`.`t`")), "{stdout}\n{stderr}");
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     compression::decompress_if_needed,
-    stored::{StoredOnlineDdl, StoredStatement},
+    stored::{ShadowState, StoredOnlineDdl, StoredStatement},
 };
 use crate::{context::SubtaskContext, rules::Rules};
 
@@ -26,15 +26,26 @@ const GUARD: &str = "written by a later version: run that one";
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum OnlineRecord {
-    Change { schema: String, table: String, real: String, statements: Vec<StoredStatement> },
-    Lookalike { schema: String, table: String, statements: String },
+    Change {
+        schema: String,
+        table: String,
+        real: String,
+        statements: Vec<StoredStatement>,
+        #[serde(default, skip_serializing_if = "ShadowState::is_empty")]
+        shadow: ShadowState,
+    },
+    Lookalike {
+        schema: String,
+        table: String,
+        statements: String,
+    },
 }
 
 impl From<StoredOnlineDdl> for OnlineRecord {
-    fn from(StoredOnlineDdl { schema, table, real, statements }: StoredOnlineDdl) -> Self {
+    fn from(StoredOnlineDdl { schema, table, real, statements, shadow }: StoredOnlineDdl) -> Self {
         match real.is_empty() {
             true => Self::Lookalike { schema, table, statements: GUARD.to_owned() },
-            false => Self::Change { schema, table, real, statements },
+            false => Self::Change { schema, table, real, statements, shadow },
         }
     }
 }
@@ -42,8 +53,8 @@ impl From<StoredOnlineDdl> for OnlineRecord {
 impl From<OnlineRecord> for StoredOnlineDdl {
     fn from(record: OnlineRecord) -> Self {
         match record {
-            OnlineRecord::Change { schema, table, real, statements } => {
-                Self { schema, table, real, statements }
+            OnlineRecord::Change { schema, table, real, statements, shadow } => {
+                Self { schema, table, real, statements, shadow }
             }
             OnlineRecord::Lookalike { schema, table, .. } => Self::lookalike(TableName { schema, table }),
         }

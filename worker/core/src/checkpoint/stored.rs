@@ -3,7 +3,10 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use dm_binlog::{BinlogPosition, Gtid, GtidSet};
 use dm_proto::error::Code;
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel, TableName,
+    ddl::{DdlKind, DdlStatement},
+};
 use dm_worker_db::failure::Failure;
 use serde::{Deserialize, Serialize};
 
@@ -100,6 +103,25 @@ pub struct StoredOnlineDdl {
     pub real: String,
     /// The statements that have altered the shadow table since its creation, in order.
     pub statements: Vec<StoredStatement>,
+    pub shadow: ShadowState,
+}
+
+/// How a shadow table was created, and how far its swap has come. Earlier releases did not store it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ShadowState {
+    /// The definition before the first recorded statement, if it is known.
+    pub initial: Option<Box<StoredTable>>,
+    /// Whether CREATE TABLE ... LIKE has created the table.
+    pub is_created_like: bool,
+    /// Whether the source has removed the original table in the first of a swap's two statements.
+    pub awaits_rename: bool,
+}
+
+impl ShadowState {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// A statement to be executed later.
@@ -128,6 +150,29 @@ impl StoredOnlineDdl {
 
     pub fn real_table(&self) -> TableName {
         TableName::new(&self.schema, &self.real)
+    }
+
+    /// Returns whether an event may be the DROP TABLE with which pt-online-schema-change's `drop_swap` begins.
+    pub fn is_drop_swap(&self, parts: &[DdlStatement]) -> bool {
+        let [part] = parts else { return false };
+        part.kind == DdlKind::DropTable
+            && part.subject() == Some(&self.real_table())
+            && !self.statements.is_empty()
+    }
+
+    /// Returns whether a statement shows that the shadow table will not replace the removed original table, because it
+    /// removes the shadow table or gives the name to another table.
+    pub fn is_abandoned_by(&self, part: &DdlStatement) -> bool {
+        if !self.shadow.awaits_rename {
+            return false;
+        }
+        let creates = matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike);
+        let is_on_shadow = part.subject() == Some(&self.shadow_table());
+        match &part.new_name {
+            Some(new) => is_on_shadow != (new.name == self.real_table()),
+            None if is_on_shadow => part.kind == DdlKind::DropTable || (creates && !part.if_not_exists),
+            None => creates && part.subject() == Some(&self.real_table()),
+        }
     }
 }
 

@@ -6,6 +6,7 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
+    checkpoint::stored::StoredOnlineDdl,
     rules::{OnlineDdlRole, Rules},
     tables::{named_objects::NamedObjects, schema_tracker::SchemaTracker},
     transaction::assembler::Statement,
@@ -23,13 +24,22 @@ impl Rounds<'_> {
     /// While tables are missing, any statement may need one of them.
     pub(super) fn concerns(&self, statement: &Statement) -> bool {
         let named = NamedObjects::of(&statement.statements);
+        // Dropping a shadow table can abandon a swap whose original table is already gone.
+        let names_shadow = named
+            .iter()
+            .any(|name| matches!(self.load.rules.online_ddl_role(name), OnlineDdlRole::Shadow(_)));
+        let drops_shadow =
+            names_shadow && statement.statements.iter().any(|part| part.kind == DdlKind::DropTable);
         let names_table = |name: &TableName| {
             let state = self.load.ledger.lock();
             state.tables.contains_key(name)
                 || (name.is_schema() && state.tables.keys().any(|table| table.schema == name.schema))
         };
         let awaits_tables = self.load.ledger.lock().header.creates_late;
-        awaits_tables || named.iter().any(names_table) || self.may_change_foreign_keys(statement)
+        awaits_tables
+            || drops_shadow
+            || named.iter().any(names_table)
+            || self.may_change_foreign_keys(statement)
     }
 
     fn may_change_foreign_keys(&self, statement: &Statement) -> bool {
@@ -69,6 +79,13 @@ impl Rounds<'_> {
                 }
             }
         }
+        let online = definitions.online_ddls();
+        for change in online.iter().filter(|change| swap_adds_unique_key(change, &statement.statements)) {
+            let real = change.real_table();
+            if ledger.lock().incomplete().any(|(name, _)| *name == real) {
+                self.reset_table(&real, "an online schema change may have removed duplicates", definitions)?;
+            }
+        }
         self.settle(definitions).await?;
         let has_changed = {
             let mut state = ledger.lock();
@@ -83,7 +100,7 @@ impl Rounds<'_> {
                 ledger.progress.mark_indexes_built(table.progress_index);
                 has_changed = true;
             }
-            let names = moved_tables(state.tables.keys(), &statement.statements, rules);
+            let names = moved_tables(state.tables.keys(), &statement.statements, rules, online);
             state.header.pending =
                 (!names.is_empty()).then(|| PendingMoves { transaction: txn.to_string(), names });
             has_changed || state.header.pending.is_some()
@@ -148,17 +165,36 @@ fn needs_all_rows(part: &DdlStatement) -> bool {
     part.kind == DdlKind::AlterTable && (has("IGNORE", "TABLE") || moves_partition)
 }
 
+/// Returns whether an event completes an online schema change that may add a unique key. Which duplicates the tool has
+/// skipped depends on rows that may not be copied yet.
+fn swap_adds_unique_key(change: &StoredOnlineDdl, parts: &[DdlStatement]) -> bool {
+    let names_key = |sql: &str| {
+        let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+        tokens.iter().any(|token| token.is_word("UNIQUE") || token.is_word("PRIMARY"))
+    };
+    parts.iter().any(|part| part.new_name.is_some() && part.subject() == Some(&change.shadow_table()))
+        && change.statements.iter().any(|statement| names_key(&statement.sql))
+}
+
 /// Returns the `tables` that a statement renames or drops, each with its name afterwards.
 fn moved_tables<'t>(
     tables: impl Iterator<Item = &'t TableName>,
     parts: &[DdlStatement],
     rules: &Rules,
+    online: &[StoredOnlineDdl],
 ) -> Vec<(StoredName, Option<StoredName>)> {
     let stored = |name: &TableName| (name.schema.clone(), name.table.clone());
     let mut moved = Vec::new();
+    if online.iter().any(|change| change.is_drop_swap(parts)) {
+        // The target keeps the table, unless a later statement abandons the swap.
+        return moved;
+    }
     for table in tables {
         let after = parts.iter().try_fold(table, |name, part| match (part.subject(), &part.new_name) {
             (Some(database), _) if part.kind == DdlKind::DropDatabase && database.schema == name.schema => {
+                None
+            }
+            _ if online.iter().any(|change| change.is_abandoned_by(part) && change.real_table() == *name) => {
                 None
             }
             (subject, _) if subject != Some(name) => Some(name),

@@ -219,7 +219,10 @@ fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
 
 /// Returns whether a name has the form `CONSTRAINT_<number>`, which MariaDB generates.
 pub(super) fn is_mariadb_generated_name(name: &str) -> bool {
-    name.strip_prefix("CONSTRAINT_").is_some_and(|number| number.parse::<u32>().is_ok())
+    // pt-online-schema-change prepends underscores.
+    name.trim_start_matches('_')
+        .strip_prefix("CONSTRAINT_")
+        .is_some_and(|number| number.parse::<u32>().is_ok())
 }
 
 /// Returns the constraint name `<table>_chk_<suffix>`, or `None` if it would be too long.

@@ -110,7 +110,8 @@ pub(crate) fn format_key(key: &Key) -> String {
     format!("{kind}KEY {} ({})", quote_identifier(&key.name), parts.join(","))
 }
 
-pub(crate) fn format_foreign_key(key: &ForeignKey) -> String {
+/// Formats a foreign key as in CREATE TABLE.
+pub fn format_foreign_key(key: &ForeignKey) -> String {
     let name = key.name.as_ref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
     let columns: Vec<String> = key.columns.iter().map(|c| quote_identifier(c)).collect();
     let schema = key.parent_schema.as_ref().map(|s| format!("{}.", quote_identifier(s))).unwrap_or_default();

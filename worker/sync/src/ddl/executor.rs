@@ -31,6 +31,7 @@ use super::{
         catalog_changes::CatalogChanges,
         event::{normalise_statement, plan_event},
         lookalikes::{introduced_name, new_lookalikes},
+        online::swap::{Preparation, Swap},
         routing,
     },
     rule_runner::RuleRunner,
@@ -147,6 +148,10 @@ impl<'a> DdlExecutor<'a> {
             verification::begin_events(self.context, &kept).await?;
         }
 
+        if let Some(swap) = Swap::from_plan(state.catalog(), &plan, event) {
+            Box::pin(self.prepare_swap(state, swap, &mut plan, event)).await?;
+        }
+
         // 3. Adapt the steps to the target. A plan without steps still has to be recorded if it changes the source's
         // definitions, as a filtered ALTER TABLE or the rename of a shard does.
         let PendingDdl { gone, after, charsets, .. } = &plan.pending;
@@ -165,6 +170,44 @@ impl<'a> DdlExecutor<'a> {
         if names_lock.is_some() {
             state.wait_for_concurrent_ddl().await?;
         }
+        Ok(())
+    }
+
+    /// Executes the steps that precede the replay of an online schema change, and adapts `plan` to the target's rows.
+    async fn prepare_swap(
+        &mut self,
+        state: &mut ApplyState<'a>,
+        mut swap: Swap,
+        plan: &mut Plan,
+        event: DdlEvent<'_>,
+    ) -> Result<(), Failure> {
+        swap.deletion_obstacle = match self.context.switch_position() {
+            Some(_) => Some("the application may have to return to the target after the cutover".to_owned()),
+            None => verification::kept_rows_reason(self.context, &swap.target).await?,
+        };
+        set_event_position(&mut plan.pending, event.transaction);
+        let executed = self.executed_steps.iter().filter(|done| done.txn.as_ref() == Some(event.txn));
+        let executed: Vec<u32> = executed.map(|done| done.ordinal).collect();
+        for preparation in Preparation::remaining(&executed) {
+            let mut prepared =
+                self.runner.run(state, |facts| swap.plan_preparation(facts, preparation)).await?;
+            prepared.log_notes();
+            let Some(step) = prepared.steps.pop() else { continue };
+            let sql = String::from_utf8_lossy(&step.sql).into_owned();
+            info!(ddl = %sql, "preparing the target table for an online schema change");
+            state.drain().await?;
+            state.record_ddl_intent(&plan.pending).await?;
+            self.context.status.sync.set_blocking_ddl(&sql);
+            state
+                .target()
+                .execute_ddl(step)
+                .await
+                .map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
+            self.context.status.sync.set_blocking_ddl("");
+            // The cached foreign keys may be outdated now.
+            state.tables_mut().apply_ddl(PendingDdl::default());
+        }
+        plan.steps = self.runner.run(state, |facts| swap.replay_steps(facts)).await?;
         Ok(())
     }
 

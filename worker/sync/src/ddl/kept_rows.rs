@@ -33,6 +33,10 @@ impl RowRemoval {
 /// Returns the removals of an event. Call it before planning, while the catalog knows a dropped database's tables.
 pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<Vec<RowRemoval>, Failure> {
     let mut removals = Vec::new();
+    if catalog.online_ddls().iter().any(|change| change.is_drop_swap(parts)) {
+        // The source still has the rows, in the shadow table.
+        return Ok(removals);
+    }
     for (ordinal, part) in parts.iter().enumerate() {
         let Some((subject, action)) = part.subject().zip(removing_action(part)) else { continue };
         let sources = match (subject.is_schema(), part.kind, &part.new_name) {

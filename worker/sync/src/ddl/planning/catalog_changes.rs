@@ -5,10 +5,11 @@ use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
     ddl::{DdlKind, DdlStatement, Rewritten, SequenceUse, TableObjects},
+    quote_identifier,
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::stored::{PendingDdl, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
+    checkpoint::stored::{PendingDdl, ShadowState, StoredDdl, StoredOnlineDdl, StoredStatement, StoredTable},
     rules::OnlineDdlRole,
     tables::schema_tracker::SchemaTracker,
     transaction::assembler::abbreviate_sql,
@@ -20,6 +21,22 @@ use crate::ddl::planning::{lookalikes::introduced_name, online::OnlineAction};
 /// Returns the pending changes of a transaction that changes no definition.
 pub fn no_catalog_changes(txn: &TxnId) -> PendingDdl {
     PendingDdl { transaction: txn.to_string(), ..PendingDdl::default() }
+}
+
+/// Removes the foreign keys from a copied definition, because CREATE TABLE ... LIKE copies only their indexes.
+fn remove_foreign_keys(table: &mut StoredTable) -> Result<(), Failure> {
+    let keys = table.model()?.foreign_keys;
+    let names = keys.iter().filter_map(|key| key.name.as_deref());
+    let drops: Vec<String> =
+        names.map(|name| format!("DROP FOREIGN KEY {}", quote_identifier(name))).collect();
+    if !drops.is_empty() {
+        let name = table.name().quoted();
+        // The stored statements name the template, and generated names follow the table's name.
+        for clauses in [format!("RENAME TO {name}"), drops.join(", ")] {
+            table.altered.push(StoredDdl { sql: format!("ALTER TABLE {name} {clauses}"), mode: 0 });
+        }
+    }
+    Ok(())
 }
 
 /// The changes that the parts of an event have made so far, as an overlay on the unchanged catalog.
@@ -82,9 +99,23 @@ impl<'a> CatalogChanges<'a> {
 
     /// Stops tracking the online schema change that uses this shadow table.
     pub fn forget_online_change(&mut self, shadow: &TableName) {
-        if self.online_change(shadow).is_some() {
+        if let Some(change) = self.online_change(shadow) {
+            if change.shadow.awaits_rename {
+                self.remove_definition(&change.real_table());
+            }
             self.online =
                 Some(self.online_changes().iter().filter(|c| c.shadow_table() != *shadow).cloned().collect());
+        }
+    }
+
+    /// Records whether the shadow tables of `real` may take its name with a separate statement.
+    fn set_awaits_rename(&mut self, real: &TableName, awaits_rename: bool) {
+        let mut online = self.online_changes().to_vec();
+        for change in online.iter_mut().filter(|change| change.real_table() == *real) {
+            change.shadow.awaits_rename = awaits_rename;
+        }
+        if online != self.online_changes() {
+            self.online = Some(online);
         }
     }
 
@@ -103,6 +134,7 @@ impl<'a> CatalogChanges<'a> {
         match action {
             OnlineAction::Begin => {
                 self.forget_online_change(subject);
+                self.apply_statement(part, mode, included)?;
                 if let OnlineDdlRole::Shadow(real) = self.catalog.rules.online_ddl_role(subject) {
                     let mut online = self.online_changes().to_vec();
                     online.push(StoredOnlineDdl {
@@ -110,10 +142,15 @@ impl<'a> CatalogChanges<'a> {
                         table: subject.table.clone(),
                         real: real.table,
                         statements: Vec::new(),
+                        shadow: ShadowState {
+                            initial: self.definition(subject).map(Box::new),
+                            is_created_like: part.kind == DdlKind::CreateTableLike,
+                            awaits_rename: false,
+                        },
                     });
                     self.online = Some(online);
                 }
-                self.apply_statement(part, mode, included)
+                Ok(())
             }
             OnlineAction::Record => {
                 let mut online = self.online_changes().to_vec();
@@ -141,8 +178,14 @@ impl<'a> CatalogChanges<'a> {
                 self.remove_definition(subject);
                 Ok(())
             }
+            OnlineAction::AwaitRename => {
+                // The definition stays, because the second half compares it with the shadow table's.
+                self.set_awaits_rename(subject, true);
+                Ok(())
+            }
             OnlineAction::CutOver(real) => {
                 self.forget_online_change(subject);
+                self.set_awaits_rename(real, false);
                 let model = self.definition(subject);
                 self.remove_definition(subject);
                 if let Some(model) = model {
@@ -207,6 +250,9 @@ impl<'a> CatalogChanges<'a> {
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
         self.track_lookalikes(part, subject);
+        while let Some(change) = self.online_changes().iter().find(|change| change.is_abandoned_by(part)) {
+            self.forget_online_change(&change.shadow_table());
+        }
         if part.sequences == SequenceUse::Subject {
             // All sequences have the same definition, which is read when the first value arrives.
             self.remove_definition(subject);
@@ -235,6 +281,7 @@ impl<'a> CatalogChanges<'a> {
                     Some(mut model) => {
                         model.schema.clone_from(&subject.schema);
                         model.table.clone_from(&subject.table);
+                        remove_foreign_keys(&mut model)?;
                         self.set_definition(model);
                     }
                     None => self.remove_definition(subject),

@@ -23,7 +23,7 @@ use crate::ddl::{
         databases,
         event_filter::is_skipped_by_filter,
         extracted_columns::check_extract_target_exists,
-        online::{OnlineAction, online_actions},
+        online::{OnlineAction, online_actions, two_step::check_two_step_swap},
         other_writers::{
             find_affected_writer, removed_target_table, shared_rows_rejection, skips_shard_removal,
         },
@@ -52,6 +52,7 @@ pub fn plan_event(
     let actions = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
     let (mut skipped_ordinals, mut removes) = (Vec::new(), Vec::new());
     for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
+        check_two_step_swap(facts, part, action)?;
         match action {
             OnlineAction::CutOver(real) => check_cutover_is_tracked(facts, part, real)?,
             OnlineAction::Ignore if part.kind == DdlKind::CreateTable => {

@@ -4,7 +4,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-use super::online::cutover_table;
+use super::online::{cutover_table, two_step_action};
 use crate::ddl::facts::{Facts, RuleError};
 
 /// Returns the table that a statement creates, or the new name of the table that it renames.
@@ -18,7 +18,9 @@ pub fn introduced_name(part: &DdlStatement) -> Option<&TableName> {
 /// Returns the lookalikes that the parts of a DDL event introduce.
 pub fn new_lookalikes(facts: &Facts<'_>, parts: &[DdlStatement]) -> Result<Vec<TableName>, RuleError> {
     let (rules, mut found) = (&facts.catalog.rules, Vec::new());
-    if cutover_table(parts, rules)?.is_some() {
+    if cutover_table(parts, rules)?.is_some()
+        || two_step_action(parts, rules, facts.catalog.online_ddls()).is_some()
+    {
         return Ok(found);
     }
     // A swap with a lookalike runs on the target as it is written, so the target needs all of its tables.

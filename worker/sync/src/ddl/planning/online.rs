@@ -2,8 +2,18 @@
 //!
 //! Such a tool creates a shadow table, alters it, copies the rows, and swaps the names (the cutover). The
 //! shadow table never exists on the target: its ALTER statements are recorded in the checkpoint and replayed
-//! on the original table at the cutover. Only the tools' exact form of RENAME TABLE counts as a cutover. Any
+//! on the original table at the cutover. Only the tools' exact statements count as a cutover. Any
 //! other rename between their tables and a replicated table stops the task.
+//!
+//! [`swap`] covers what the replay alone would miss: the shadow table's constraints, and the rows that the tool
+//! has changed or skipped.
+mod checks;
+mod copied_rows;
+mod differences;
+mod foreign_keys;
+pub mod swap;
+pub mod two_step;
+
 use dm_proto::error::Code;
 use dm_schema::{
     Dialect, SqlMode, TableName,
@@ -36,6 +46,8 @@ pub enum OnlineAction {
     Forget,
     /// The first half of a cutover, which renames the original table to a trash table.
     RetireOriginal,
+    /// The first half of a cutover as a separate statement, which drops or renames the original table.
+    AwaitRename,
     /// The second half of a cutover, which gives the shadow table this name.
     CutOver(TableName),
     /// The statement is ambiguous and stops the task. The fields are the reason and the workaround.
@@ -51,7 +63,35 @@ pub fn online_actions(
     if let Some(real) = cutover_table(parts, rules)? {
         return Ok(vec![OnlineAction::RetireOriginal, OnlineAction::CutOver(real)]);
     }
+    if let Some(action) = two_step_action(parts, rules, in_progress) {
+        return Ok(vec![action]);
+    }
     parts.iter().map(|part| classify_part(part, rules, in_progress)).collect()
+}
+
+/// Returns the action of an event that is one half of a cutover.
+pub fn two_step_action(
+    parts: &[DdlStatement],
+    rules: &Rules,
+    in_progress: &[StoredOnlineDdl],
+) -> Option<OnlineAction> {
+    if in_progress.iter().any(|change| change.is_drop_swap(parts)) {
+        return Some(OnlineAction::AwaitRename);
+    }
+    let [part] = parts else { return None };
+    let old = part.subject()?;
+    let new = &part.new_name.as_ref().filter(|new| new.is_only_change)?.name;
+    // gh-ost renames with ALTER TABLE.
+    let retires = part.kind == DdlKind::AlterTable && rules.online_ddl_role(new) == OnlineDdlRole::Trash;
+    for change in in_progress.iter().filter(|change| !change.statements.is_empty()) {
+        if retires && change.real_table() == *old {
+            return Some(OnlineAction::AwaitRename);
+        }
+        if change.shadow.awaits_rename && change.shadow_table() == *old && change.real_table() == *new {
+            return Some(OnlineAction::CutOver(new.clone()));
+        }
+    }
+    None
 }
 
 /// Returns `t` if the event is exactly `RENAME TABLE t TO trash, shadow TO t` and `t` is replicated.
@@ -141,7 +181,8 @@ fn reject_drop(subject: &TableName, change: &StoredOnlineDdl) -> OnlineAction {
     );
     let workaround = format!(
         "If the shadow table replaces the table next, skip this statement with `binlog skip` and use \
-         binlog replace to replace the rename that follows. {}",
+         binlog replace to replace the rename that follows. If the shadow table is abandoned, drop the \
+         statement's tables on the target before you skip it. {}",
         describe_recorded_statements(std::slice::from_ref(change), &change.shadow_table())
     );
     OnlineAction::Reject(reason, workaround)

@@ -24,6 +24,7 @@ fn online_change(statements: &[&str]) -> StoredOnlineDdl {
             .iter()
             .map(|sql| StoredStatement { sql: (*sql).to_owned(), ..StoredStatement::default() })
             .collect(),
+        ..StoredOnlineDdl::default()
     }
 }
 
@@ -96,7 +97,9 @@ fn a_manual_rename_is_not_a_cutover() {
     };
     assert!(workaround.contains("ADD v int") && workaround.contains("online-ddl: false"), "{workaround}");
     // pt-online-schema-change can drop the original table first if foreign keys refer to it.
-    assert!(is_rejected(&classify("DROP TABLE IF EXISTS `shop`.`t`", &rules, &open)));
+    assert_eq!(classify("DROP TABLE IF EXISTS `shop`.`t`", &rules, &open), [OnlineAction::AwaitRename]);
+    assert!(is_rejected(&classify("DROP TABLE t, u", &rules, &open)));
+    assert!(is_rejected(&classify("DROP TABLE t", &rules, &[online_change(&[])])));
     assert!(!is_rejected(&classify("DROP TABLE IF EXISTS `shop`.`t`", &rules, &[])));
 }
 
