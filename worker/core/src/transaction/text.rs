@@ -6,12 +6,32 @@ use dm_schema::{
     DefaultCollations, SqlMode,
     charset::default_collation,
     lex::{TokenKind, tokenize},
+    repair_show_create,
 };
 use encoding_rs::Encoding;
 
 /// Returns the text of a QUERY event, and `true` if decoding failed and the non-ASCII bytes were replaced.
 pub(crate) fn decode_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
-    decode(&query.query, text_collation(query))
+    match printed_definition(&query.query) {
+        Some(sql) => (sql, false),
+        None => decode(&query.query, text_collation(query)),
+    }
+}
+
+/// Returns the text of a definition that the server has printed, or `None` for any other statement. The server prints
+/// the defaults and members of binary columns as raw bytes, which become hexadecimal literals here.
+fn printed_definition(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let text = String::from_utf8_lossy(bytes);
+    printed_options(&text)?;
+    if matches!(text, Cow::Borrowed(_)) {
+        return Some(text);
+    }
+    // Bytes that are not UTF-8 anywhere else show that a client has sent the text in its own character set.
+    let is_binary =
+        |line: &str| [" binary(", " varbinary(", " CHARACTER SET binary"].iter().any(|ty| line.contains(ty));
+    let is_printed = text.lines().filter(|line| line.contains(char::REPLACEMENT_CHARACTER)).all(is_binary);
+    let repaired = repair_show_create(bytes);
+    (is_printed && !repaired.contains(char::REPLACEMENT_CHARACTER)).then_some(repaired)
 }
 
 /// Returns the collation of an event's text, or `None` for UTF-8. A server writes its own statements in UTF-8, but labels
@@ -19,8 +39,7 @@ pub(crate) fn decode_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool
 pub(crate) fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
     let is_savepoint =
         [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
-    let is_own =
-        is_savepoint || std::str::from_utf8(&query.query).is_ok_and(|sql| printed_options(sql).is_some());
+    let is_own = is_savepoint || printed_definition(&query.query).is_some();
     query.vars.charset_client.filter(|_| !is_own)
 }
 
