@@ -49,6 +49,13 @@ async fn mysql_80_to_mariadb() -> Result<()> {
         CHANGED_AUTOMATIC_DEFAULT,
         NULL_BECOMES_NOT_NULL,
         (
+            "NULL in a JSON column that becomes NOT NULL",
+            "stopped 51101",
+            "CREATE TABLE t (id INT PRIMARY KEY, j JSON) ;; INSERT INTO t VALUES (1, NULL)
+             start
+             SET sql_mode = '' ;; ALTER TABLE t MODIFY j JSON NOT NULL",
+        ),
+        (
             "utf8 on a target where it means utf8mb4",
             "equal",
             "target-global old_mode = ''

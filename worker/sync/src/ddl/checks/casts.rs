@@ -194,6 +194,6 @@ pub fn has_date(kind: TypeKind) -> bool {
     matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
 }
 
-fn is_number(kind: TypeKind) -> bool {
+pub fn is_number(kind: TypeKind) -> bool {
     kind.is_integer() || kind.is_float() || kind == TypeKind::Decimal
 }

@@ -6,7 +6,7 @@ use dm_target::DdlStep;
 use dm_worker_core::transaction::assembler::Statement;
 use dm_worker_db::failure::Failure;
 
-use super::casts::{Cast, ConversionHazard, ServerDifferences, has_date};
+use super::casts::{Cast, ConversionHazard, ServerDifferences, has_date, is_number};
 use crate::ddl::{
     facts::{Facts, RuleError},
     plan::step_table,
@@ -139,17 +139,33 @@ fn current_date_hazard(facts: &Facts<'_>, statement: &Statement, old: &Column) -
 }
 
 /// Returns a hazard for a column that becomes NOT NULL. MySQL replaces NULL with the type's zero value, while
-/// MariaDB can use the column's previous default.
+/// MariaDB uses the column's previous default unless it copies the table.
 fn null_replacement_hazard(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<ConversionHazard> {
-    let has_default =
-        |column: &Column| column.default.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
-    let may_differ = !facts.dialect.is_same_family() && (has_default(old) || has_default(new));
+    // No server changes an integer type in place.
+    let is_copied =
+        old.ty.kind.is_integer() && (old.ty.kind != new.ty.kind || old.ty.unsigned != new.ty.unsigned);
+    // A TIMESTAMP column can get the current time instead.
+    let may_get_default = (has_nonzero_default(old) && !is_copied)
+        || (new.ty.kind == TypeKind::Timestamp && has_nonzero_default(new));
+    // The zero value of JSON is `null` in MySQL, and the empty string in MariaDB.
+    let may_differ = !facts.dialect.is_same_family() && (may_get_default || new.ty.kind == TypeKind::Json);
     (may_differ && old.nullable && !new.nullable).then(|| {
         ConversionHazard::new(
             format!("{} IS NULL", quote_identifier(&old.name)),
             "MySQL and MariaDB replace NULL with different values",
         )
     })
+}
+
+/// Returns whether a column has a default other than NULL, the number 0 or the empty string.
+fn has_nonzero_default(column: &Column) -> bool {
+    let Some(default) = column.default.as_deref() else { return false };
+    match column.ty.kind {
+        _ if default.eq_ignore_ascii_case("NULL") => false,
+        kind if is_number(kind) => default.contains(|c| !matches!(c, '0' | '.' | '\'')),
+        kind if kind.is_text() || kind.is_binary() => default != "''",
+        _ => true,
+    }
 }
 
 /// Returns a hazard for a TEXT or BLOB column that shrinks. Of 400 bytes, MySQL 5.7 keeps 144 in a TINYTEXT,
