@@ -6,6 +6,7 @@ use super::{
     columns::INVISIBLE_COLUMNS,
     defaults::{self, TypeClass, ZERO_TIMESTAMP},
     edits::Edits,
+    keys,
     outline::Outline,
     servers::{ServerVersion, Servers, Syntax},
 };
@@ -76,6 +77,7 @@ pub(super) fn adapt_alter_table(
             }
         }
     }
+    adapt_columns_of_kept_primary_key(edits, servers, outline, table);
     if !servers.source.supports(Syntax::Checks) || !servers.target.supports(Syntax::Checks) {
         return;
     }
@@ -84,6 +86,28 @@ pub(super) fn adapt_alter_table(
     checks::adapt_between_families(edits, servers, outline, &existing);
     if servers.is_to_mysql() {
         update_checks_of_changed_columns(edits, outline, table, &existing, renames);
+    }
+}
+
+/// Translates the new definitions of columns that stay in the table's primary key.
+fn adapt_columns_of_kept_primary_key(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    outline: &Outline,
+    table: &TargetTable<'_, '_>,
+) {
+    let drops_key = outline.clauses.iter().any(|clause| {
+        edits.is_words(clause.range.start, &["DROP"])
+            && clause.range.clone().any(|at| same_name(&edits.name(at), "PRIMARY"))
+    });
+    if drops_key {
+        return;
+    }
+    let primary_key = keys::primary_key_columns(&table.text, &table.outline);
+    for column in &outline.columns {
+        if let Some(old) = &column.replaces {
+            keys::adapt_primary_key_column(edits, servers, column, old, &primary_key);
+        }
     }
 }
 
@@ -257,4 +281,40 @@ fn update_checks_of_changed_columns(
             );
         }
     }
+}
+
+/// Makes a statement leave all CHECK constraints of its table NOT ENFORCED, and returns the names of those that have
+/// to be enforced afterwards. `may_have_run` means that the table already has the statement's column names.
+pub(super) fn suspend_checks(
+    edits: &mut Edits<'_, '_>,
+    outline: &Outline,
+    table: &TargetTable<'_, '_>,
+    may_have_run: bool,
+) -> Vec<String> {
+    if may_have_run && table.checks.iter().all(|check| !check.enforced) {
+        // The worker has restarted between the two statements.
+        return table.check_names().map(str::to_owned).collect();
+    }
+    let mut suspended = Vec::new();
+    for name in table.checks.iter().filter(|check| check.enforced).filter_map(|check| check.name.as_ref()) {
+        let is_dropped = outline.clauses.iter().map(|clause| &clause.range).any(|range| {
+            edits.is_words(range.start, &["DROP"])
+                && edits.is_any_word(range.start + 1, &["CHECK", "CONSTRAINT"])
+                && same_name(&edits.name(range.end - 1), name)
+        });
+        if !is_dropped {
+            edits.insert_before(
+                outline.tail,
+                &format!("ALTER CHECK {} NOT ENFORCED, ", quote_identifier(name)),
+            );
+            suspended.push(name.clone());
+        }
+    }
+    for check in checks::find_checks(edits, outline) {
+        if let Some(name) = check.name {
+            edits.insert_after(check.expression.end - 1, " NOT ENFORCED");
+            suspended.push(name);
+        }
+    }
+    suspended
 }

@@ -30,7 +30,7 @@ pub(super) struct CheckConstraint {
     pub name: Option<String>,
     /// The tokens of the expression, including its parentheses.
     pub expression: Range<usize>,
-    enforced: bool,
+    pub enforced: bool,
     clause: Clause,
     /// The column in whose definition the constraint is written.
     column: Option<ColumnClause>,

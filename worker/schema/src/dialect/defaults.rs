@@ -216,7 +216,7 @@ fn without_parens<'t, 'a>(edits: &Edits<'t, 'a>, value: &Range<usize>) -> Vec<&'
     edits.tokens.get(value.clone()).unwrap_or_default().iter().filter(|token| !is_paren(token)).collect()
 }
 
-fn is_null(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
+pub(super) fn is_null(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
     matches!(without_parens(edits, value).as_slice(), [word] if word.is_word("NULL"))
 }
 

@@ -2,13 +2,20 @@
 use std::ops::Range;
 
 use super::{
+    defaults,
     edits::Edits,
-    outline::Outline,
+    outline::{ColumnClause, Outline},
     servers::{ServerVersion, Servers, Syntax},
 };
+use crate::{lex::TokenKind, model::same_name};
 
 /// Translates the indexes that a CREATE TABLE or ALTER TABLE defines or alters.
 pub(super) fn adapt_table_indexes(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) {
+    let primary_key = primary_key_columns(edits, outline);
+    for column in &outline.columns {
+        let name = edits.name(column.name);
+        adapt_primary_key_column(edits, servers, column, &name, &primary_key);
+    }
     for clause in outline.clauses.iter().filter(|clause| outline.column_defined_by(clause).is_none()) {
         let range = clause.range.clone();
         if clause.listed || edits.is_words(range.start, &["ADD"]) {
@@ -21,6 +28,53 @@ pub(super) fn adapt_table_indexes(edits: &mut Edits<'_, '_>, servers: &Servers, 
                 false => edits.remove(range),
             }
         }
+    }
+}
+
+/// Returns the names of the columns in the primary key that a statement defines.
+pub(super) fn primary_key_columns(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<String> {
+    for clause in outline.clauses.iter().filter(|clause| !edits.is_words(clause.range.start, &["DROP"])) {
+        if let Some(column) = outline.column_defined_by(clause) {
+            // In a column definition, KEY alone means PRIMARY KEY.
+            let is_primary =
+                |at: &usize| edits.is_words(*at, &["KEY"]) && !edits.is_words(at - 1, &["UNIQUE"]);
+            if column.attributes.iter().any(is_primary) {
+                return vec![edits.name(column.name)];
+            }
+        } else if edits
+            .top_level(clause.range.clone())
+            .into_iter()
+            .any(|at| edits.is_words(at, &["PRIMARY", "KEY"]))
+        {
+            let parts = clause.range.clone().skip_while(|at| !edits.is_punct(*at, '('));
+            let names = parts.filter(|at| edits.tokens[*at].kind == TokenKind::QuotedIdent);
+            return names.map(|at| edits.name(at)).collect();
+        }
+    }
+    Vec::new()
+}
+
+/// Removes NULL and DEFAULT NULL from the definition of a column if `name` is in `primary_key`. MariaDB ignores both
+/// attributes there, and MySQL rejects them.
+pub(super) fn adapt_primary_key_column(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    column: &ColumnClause,
+    name: &str,
+    primary_key: &[String],
+) {
+    // Without the attributes, such a target would add ON UPDATE CURRENT_TIMESTAMP.
+    let would_auto_update = servers.implicit_timestamps && edits.is_words(column.name + 1, &["TIMESTAMP"]);
+    if !servers.is_to_mysql() || would_auto_update || !primary_key.iter().any(|part| same_name(part, name)) {
+        return;
+    }
+    if let Some(null) = column.nullability(edits).filter(|_| !column.is_not_null(edits)) {
+        edits.remove(null);
+    }
+    if let Some(value) =
+        defaults::default_value_range(edits, column).filter(|value| defaults::is_null(edits, value))
+    {
+        edits.remove(value.start - 1..value.end);
     }
 }
 

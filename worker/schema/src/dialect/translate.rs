@@ -138,6 +138,20 @@ impl Dialect {
         edits.finish()
     }
 
+    /// Returns a translated ALTER TABLE in a form that leaves the CHECK constraints of a MySQL table NOT ENFORCED, and
+    /// the names of the constraints to enforce afterwards. Returns `None` if there are none.
+    ///
+    /// `create` is the target's SHOW CREATE TABLE, and `may_have_run` means that it already has the statement's column names.
+    pub fn suspend_checks(sql: &str, create: &str, may_have_run: bool) -> Option<(String, Vec<String>)> {
+        let tokens = tokenize(sql, SqlMode::default()).ok()?;
+        let printed = tokenize(create, SqlMode::default()).ok()?;
+        let table = alter::TargetTable::parse(Edits::new(create, &printed))?;
+        let mut edits = Edits::new(sql, &tokens);
+        let outline = Outline::parse(&edits).filter(|outline| !outline.is_create)?;
+        let names = alter::suspend_checks(&mut edits, &outline, &table, may_have_run);
+        (!names.is_empty()).then(|| (edits.finish().unwrap_or_else(|| sql.to_owned()), names))
+    }
+
     /// Explains why a translated statement must not run although the target would accept it.
     pub fn rejection_reason(&self, sql: &str) -> Option<String> {
         let tokens = self.servers.implicit_timestamps.then(|| tokenize(sql, SqlMode::default()).ok())??;

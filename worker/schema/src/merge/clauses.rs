@@ -63,6 +63,14 @@ impl AlterClauses {
         self.prepend(format!("ALGORITHM={algorithm}"));
     }
 
+    /// Returns the old and the new name of each column that the statement renames.
+    pub fn renamed_columns(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.clauses.iter().filter_map(|part| match &part.kind {
+            ClauseKind::ChangeColumn(old, new) if !same_name(old, new) => Some((old.as_str(), new.as_str())),
+            _ => None,
+        })
+    }
+
     /// Returns the name that an existing column has after the statement, or `None` if it is dropped.
     pub fn new_name_of<'n>(&'n self, column: &'n str) -> Option<&'n str> {
         let changed = self.0.clauses.iter().find_map(|part| match &part.kind {

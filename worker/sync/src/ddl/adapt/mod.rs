@@ -5,3 +5,4 @@ pub mod decidable;
 pub mod implicit_changes;
 pub mod json_columns;
 pub mod rewrite;
+pub mod suspended_checks;

@@ -17,7 +17,7 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
-    adapt::{implicit_changes, json_columns},
+    adapt::{implicit_changes, json_columns, suspended_checks},
     facts::{Facts, RuleError},
     plan::{recovery_class, second_step, step_table},
     session::source::SessionVariable,
@@ -48,6 +48,8 @@ pub fn rewrite_for_target(
     }
     if let [step] = steps.as_mut_slice() {
         implicit_changes::add_implicit_changes(facts, step, statement)?;
+        let enforce = suspended_checks::suspend_checks_for_rename(facts, step)?;
+        steps.extend(enforce);
     }
     steps = steps.into_iter().flat_map(|step| split_rename_clause(facts, step)).collect();
     if facts.dialect.is_to_mariadb() {
