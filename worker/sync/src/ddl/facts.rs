@@ -5,7 +5,7 @@
 //! only the necessary queries run, and tests can supply the results themselves.
 use std::collections::BTreeMap;
 
-use dm_schema::{Dialect, TableModel, TableName};
+use dm_schema::{Dialect, TableModel, TableName, ddl::DdlStatement};
 use dm_target::{DdlTracking, Profile};
 use dm_worker_core::{
     tables::{other_sources::OtherSourcesSnapshot, schema_tracker::SchemaTracker},
@@ -55,6 +55,8 @@ pub enum FactRequest {
     SourceCharsets,
     /// The source's current `SHOW CREATE TABLE`.
     SourceCreateTable(TableName),
+    /// The statements that change a source table or database later in the binlog.
+    LaterDdl(TableName),
     /// The value of a global variable of the source.
     SourceGlobal(&'static str),
     /// The rules of the time zone that a server knows by this name.
@@ -96,6 +98,8 @@ pub struct FactCache {
     pub source_table_names: Option<Vec<TableName>>,
     pub source_charsets: Option<Vec<(String, String)>>,
     pub source_create_tables: BTreeMap<TableName, Option<String>>,
+    /// `None` means that the backlog is too long to read.
+    pub later_ddl: BTreeMap<TableName, Option<Vec<DdlStatement>>>,
     pub source_globals: BTreeMap<&'static str, Option<String>>,
     pub time_zones: BTreeMap<(Side, String), Option<ZoneRules>>,
     pub target_scans: BTreeMap<TargetScan, Vec<(i64, i64)>>,
@@ -131,6 +135,13 @@ impl<'a> Facts<'a> {
         known
             .map(Option::as_deref)
             .ok_or_else(|| RuleError::MissingFact(FactRequest::SourceCreateTable(name.clone())))
+    }
+
+    /// Returns the statements after the current one that change its table or database `name`, or `None` if the
+    /// backlog is too long to read.
+    pub fn later_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
+        let known = self.cache.later_ddl.get(name);
+        known.map(Option::as_deref).ok_or_else(|| RuleError::MissingFact(FactRequest::LaterDdl(name.clone())))
     }
 
     /// Returns the current value of a global variable of the source.
@@ -230,13 +241,12 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns a source table's definition before the statement: the stored one, or else that of its target
-    /// table.
+    /// table. Returns `None` for a table that is not migrated, which the account may not be allowed to read.
     pub fn table_before(&self, table: &TableName) -> Result<Option<TableModel>, RuleError> {
         if let Some(known) = self.catalog.get(table) {
             return Ok(Some(known.model()?));
         }
-        // A table that is not migrated, such as the parent of a foreign key, keeps its name.
-        let target = self.catalog.rules.target_of(table)?;
-        Ok(self.target_table(target.as_ref().unwrap_or(table))?.cloned())
+        let Some(target) = self.catalog.rules.target_of(table)? else { return Ok(None) };
+        Ok(self.target_table(&target)?.cloned())
     }
 }

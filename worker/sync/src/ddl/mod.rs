@@ -23,6 +23,7 @@ mod cross_source_guard;
 mod executor;
 mod facts;
 mod kept_rows;
+mod later_ddl;
 mod normalise;
 mod origins;
 mod plan;

@@ -15,6 +15,7 @@ use mysql_async::Conn;
 
 use super::{
     facts::{FactCache, FactRequest, Facts, RuleError, Side},
+    later_ddl::read_later_ddl,
     zone_rules::{ZoneRules, read_zone_rules},
 };
 use crate::apply_state::ApplyState;
@@ -89,6 +90,12 @@ impl<'a> RuleRunner<'a> {
             FactRequest::SourceCreateTable(name) => {
                 let text = servers.source.read_definition(&name).await?.map(|definition| definition.create);
                 cache.source_create_tables.insert(name, text);
+            }
+            FactRequest::LaterDdl(name) => {
+                let until = servers.source.binlog_end().await?.position;
+                let executed = state.target().executed();
+                let later = Box::pin(read_later_ddl(self.context, &executed, &until, &name)).await?;
+                cache.later_ddl.insert(name, later);
             }
             FactRequest::SourceGlobal(variable) => {
                 let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));

@@ -3,11 +3,11 @@
 //! clause.
 use dm_binlog::Flavor;
 use dm_schema::{
-    SqlMode, TableDefaults, TableModel,
+    SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, DdlStatement, ReferencesClause, references_clauses},
     quote_identifier,
 };
-use dm_worker_core::transaction::assembler::Statement;
+use dm_worker_core::{rules::OnlineDdlRole, transaction::assembler::Statement};
 
 use crate::ddl::facts::{Facts, RuleError};
 
@@ -51,6 +51,13 @@ fn parent_primary_key(
         let defaults = TableDefaults::default();
         let own = TableModel::parse_create(part.canonical(), SqlMode::default(), &parent.schema, &defaults);
         return Ok(own.ok().as_ref().and_then(primary_key_columns));
+    }
+    let rules = &facts.catalog.rules;
+    let is_replicated =
+        |table: &TableName| rules.migrates(table) || rules.online_ddl_role(table) != OnlineDdlRole::Ordinary;
+    if !rules.migrates(parent) && part.subject().is_some_and(is_replicated) {
+        // The target's foreign key will refer to the target's own table of that name.
+        return Ok(facts.target_table(parent)?.and_then(primary_key_columns));
     }
     Ok(facts.table_before(parent)?.as_ref().and_then(primary_key_columns))
 }

@@ -3,7 +3,8 @@
 use dm_schema::{
     DefaultCollations, SqlMode, TableDefaults, TableModel, TableName,
     charset::default_collation,
-    ddl::{DdlKind, DdlStatement},
+    ddl::{DdlKind, DdlStatement, defined_columns},
+    lex::tokenize,
     normalise_charset, utf8_alias_offsets,
 };
 use dm_worker_core::{checkpoint::stored::StoredTable, transaction::assembler::Statement};
@@ -18,7 +19,7 @@ pub fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Resul
     let Some(by_default) = facts.source.utf8_is_utf8mb4() else { return Ok(()) };
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
         let offsets = utf8_alias_offsets(part.canonical());
-        if offsets.is_empty() || !source_used_utf8mb4(facts, part)?.unwrap_or(by_default) {
+        if offsets.is_empty() || !source_used_utf8mb4(facts, part, by_default)? {
             continue;
         }
         let suffixes: Vec<_> = offsets.into_iter().map(|at| (at, "mb4".to_owned())).collect();
@@ -29,22 +30,56 @@ pub fn resolve_utf8_alias(facts: &Facts<'_>, statement: &mut Statement) -> Resul
     Ok(())
 }
 
-/// Returns whether the source's current table or database shows that `utf8` meant utf8mb4, or `None` if there
-/// is no evidence.
-fn source_used_utf8mb4(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<bool>, RuleError> {
-    let Some(subject) = part.subject() else { return Ok(None) };
-    if facts.catalog.rules.target_of(subject)?.is_none() {
+/// Returns whether `utf8` meant utf8mb4 in a statement. `by_default` is its meaning under the global `old_mode`.
+fn source_used_utf8mb4(facts: &Facts<'_>, part: &DdlStatement, by_default: bool) -> Result<bool, RuleError> {
+    let Some(subject) = part.subject() else { return Ok(by_default) };
+    let name = part.new_name.as_ref().map_or(subject, |new| &new.name);
+    let rules = &facts.catalog.rules;
+    if rules.target_of(subject)?.is_none() || rules.target_of(name)?.is_none() {
+        return Ok(by_default);
+    }
+    if is_utf8mb4_now(facts, part, name, &[])? != Some(!by_default) {
+        return Ok(by_default);
+    }
+    // Either the session had its own `old_mode`, or a later statement has changed the character set.
+    let Some(later) = facts.later_ddl(name)? else { return Ok(by_default) };
+    Ok(is_utf8mb4_now(facts, part, name, later)?.unwrap_or(by_default))
+}
+
+/// Returns whether the source's current table or database `name` shows that `utf8` meant utf8mb4, or `None` if there
+/// is no evidence. What the `later` statements redefine is no evidence.
+fn is_utf8mb4_now(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    name: &TableName,
+    later: &[DdlStatement],
+) -> Result<Option<bool>, RuleError> {
+    if later.iter().any(may_change_all_charsets) {
         return Ok(None);
     }
-    if subject.is_schema() {
-        let own = facts.source_charsets()?.iter().find(|(schema, _)| *schema == subject.schema);
+    if name.is_schema() {
+        let own = facts.source_charsets()?.iter().find(|(schema, _)| *schema == name.schema);
         return Ok(own.and_then(|(_, charset)| is_utf8mb4(&normalise_charset(charset))));
     }
-    let name = part.new_name.as_ref().map_or(subject, |new| &new.name);
-    let Some(current) = facts.source_table(name)? else { return Ok(None) };
-    let before = facts.catalog.get(subject).filter(|_| part.kind == DdlKind::AlterTable);
-    let before = before.map(StoredTable::model).transpose()?;
-    Ok(columns_became_utf8mb4(part, before.as_ref(), current, subject))
+    let Some(mut current) = facts.source_table(name)?.cloned() else { return Ok(None) };
+    for redefined in later.iter().flat_map(|part| defined_columns(part.canonical())) {
+        current.columns.retain(|column| !column.is_named(&redefined.column.name));
+    }
+    let before = part.subject().and_then(|subject| facts.catalog.get(subject));
+    let before = before.filter(|_| part.kind == DdlKind::AlterTable).map(StoredTable::model).transpose()?;
+    Ok(columns_became_utf8mb4(part, before.as_ref(), &current, name))
+}
+
+/// Returns whether a statement may convert or replace its table or database as a whole.
+fn may_change_all_charsets(part: &DdlStatement) -> bool {
+    match part.kind {
+        DdlKind::CreateIndex | DdlKind::DropIndex | DdlKind::TruncateTable => false,
+        DdlKind::AlterTable => {
+            let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
+            part.new_name.is_some() || tokens.iter().any(|token| token.is_word("CONVERT"))
+        }
+        _ => true,
+    }
 }
 
 /// Returns whether the columns that a statement declares as `utf8` are utf8mb4 in the `current` definition.
