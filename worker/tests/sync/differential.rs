@@ -20,6 +20,7 @@ mod grammar;
 mod healing;
 mod implicit_values;
 mod known_differences;
+mod needless_stops;
 mod oracle;
 mod printed_definitions;
 mod regressions;
