@@ -147,7 +147,9 @@ fn render_choices(task: &str, failed: &FailedTransaction, screen: &Screen) -> Ve
                     that row or the index on the target, then resume the task.";
         lines.extend(paragraph(Tone::Plain, text, screen));
     }
-    if !failed.statement.is_empty() {
+    if failed.statement_rejected {
+        lines.extend(choice("To run DDL that the target accepts instead:", "replace", " STATEMENT"));
+    } else if !failed.statement.is_empty() {
         let statement = format!(" {}", shell_word(&failed.statement));
         lines.extend(choice("To run other DDL instead, edit the statement:", "replace", &statement));
     }

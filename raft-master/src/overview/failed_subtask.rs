@@ -37,7 +37,12 @@ fn add_remedies(
     finding.remedies.push(command("skip", &[]));
     // Only a statement can be replaced. The master rejects the placeholder if the user does not edit it.
     let original = failed.map(|failed| failed.statement.as_str()).filter(|text| !text.is_empty());
-    if let Some(statement) = original.or(has_origin_sql(&finding.cause).then_some("STATEMENT")) {
+    if original.is_some() || has_origin_sql(&finding.cause) {
+        let is_rejected = failed.is_some_and(|failed| failed.statement_rejected);
+        let statement = match original {
+            Some(original) if !is_rejected => original,
+            _ => "STATEMENT",
+        };
         finding.remedies.push(command("replace", &[statement]));
     }
 }

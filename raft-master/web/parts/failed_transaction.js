@@ -120,6 +120,7 @@ export function confirmOverwrite(finding) {
 export function confirmReplace(finding) {
   const { task, source, place, transaction } = finding;
   let text = transaction?.statement ?? "";
+  const isRejected = () => transaction?.statementRejected && text.trim() === transaction.statement;
   const oninput = (event) => {
     text = event.target.value;
     store.draw();
@@ -139,12 +140,16 @@ export function confirmReplace(finding) {
         text &&
         h(
           "p.outdated",
-          t(
-            "The statement is unchanged. Replacing it with itself runs it on the target, even if the task stopped to protect data.",
-          ),
+          isRejected()
+            ? t("The statement is unchanged, and the target has rejected it. Edit it first.")
+            : t(
+                "The statement is unchanged. Replacing it with itself runs it on the target, even if the task stopped to protect data.",
+              ),
         ),
     ],
-    commands: () => [dmctlCommand("binlog", "replace", task, "-s", source, "-b", place, text.trim())],
+    commands: () => [
+      dmctlCommand("binlog", "replace", task, "-s", source, "-b", place, isRejected() ? "STATEMENT" : text.trim()),
+    ],
     confirm: t("Replace"),
     run: () => setBinlogOperator(finding, "Replace", [text.trim()]),
   });

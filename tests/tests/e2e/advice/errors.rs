@@ -142,6 +142,20 @@ async fn a_change_that_safe_mode_cannot_replay_is_not_offered_for_a_skip() -> Re
 }
 
 #[tokio::test]
+async fn advice_does_not_repeat_a_statement_that_the_target_has_rejected() -> Result<()> {
+    let m = start(pairs::MARIADB_TO_MARIADB).await?;
+    let duplicates = "INSERT INTO $t (id, n) VALUES (8, 8), (9, 8)";
+    let workaround = m.provoke(duplicates, "ALTER TABLE $t ADD UNIQUE refused (n)").await?;
+    ensure!(!workaround.contains("refused"), "{workaround}");
+    for command in [&["binlog", "show"][..], &["query-status"]] {
+        let output = m.cluster.dmctl(&[command, &[&m.task.name, "--output", "table"]].concat()).await?.stdout;
+        let replace = output.lines().find(|line| line.contains("$ dmctl binlog replace"));
+        ensure!(replace.is_some_and(|line| line.ends_with(" STATEMENT")), "{output}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn advice_fixes_the_definitions_of_tables() -> Result<()> {
     Box::pin(table_defects(&start(pairs::MYSQL_57_TO_84).await?)).await
 }

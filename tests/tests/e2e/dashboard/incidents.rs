@@ -93,7 +93,8 @@ async fn check_resume_replace_and_skip(fixture: &Fixture, browser: &Browser) -> 
     browser
         .wait_for_script("return document.querySelector('textarea').value.endsWith('ADD UNIQUE (b)')")
         .await?;
-    browser.wait_for_text("dialog", &["The statement is unchanged"]).await?;
+    browser.wait_for_text("dialog", &["The statement is unchanged, and the target has rejected it"]).await?;
+    browser.wait_for_text("dialog .command", &[" STATEMENT"]).await?;
     browser.fill("Statements", "ALTR TABLE crm.people ADD b INT").await?;
     browser.click("dialog .actions", "Replace").await?;
     browser.wait_for_text("dialog .error", &["ALTR"]).await?;

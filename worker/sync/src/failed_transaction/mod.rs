@@ -33,8 +33,10 @@ pub async fn describe_failed_transaction(
     let Some(stop) = &failure.stop_point else { return failure };
     let error = attachment.failure();
     let is_duplicate = matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. }));
+    let statement_rejected = error.as_ref().is_some_and(|error| error.is_ddl_error());
     let mut failed = FailedTransaction {
-        can_overwrite: is_duplicate && !error.as_ref().is_some_and(|error| error.is_ddl_error()),
+        can_overwrite: is_duplicate && !statement_rejected,
+        statement_rejected,
         ..transaction_at(context, stop)
     };
     let describe = async {
