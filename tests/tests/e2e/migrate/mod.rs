@@ -6,4 +6,4 @@ mod healing;
 mod lifecycle;
 mod selection;
 mod switch;
-mod user;
+pub mod user;

@@ -1,4 +1,4 @@
-//! The unpacked Debian packages of Kea and HAProxy.
+//! The unpacked Debian packages of the applications.
 
 use std::path::{Path, PathBuf};
 
