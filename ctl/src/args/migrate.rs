@@ -45,6 +45,9 @@ pub struct MigrateArgs {
     /// Let a new migration discard an earlier checkpoint, and overwrite target rows that have the key of a source row
     #[arg(long)]
     pub overwrite: bool,
+    /// Stop at DDL whose result may differ on the target, instead of verifying and healing the table
+    #[arg(long)]
+    pub no_auto_repair: bool,
     /// Name of the task. Default: the name of the first database on the target.
     #[arg(long)]
     pub name: Option<String>,

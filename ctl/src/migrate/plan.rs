@@ -139,7 +139,7 @@ impl Plan {
             }},
         });
         if !self.args.copy_only {
-            file["diff"] = json!({"auto-repair": true});
+            file["diff"] = json!({"auto-repair": !self.args.no_auto_repair});
             // Replicating a tool's shadow table gives exactly its rows and definition. A selection of tables would
             // include only one of the two names of a swap.
             let selection = &self.args.selection;

@@ -86,6 +86,7 @@ impl Migration {
         paths.extend(ACCOUNT_KEYS.map(|key| vec!["target-database", key]));
         paths.extend(limits.map(|key| vec!["loaders", BLOCK_NAME, key]));
         paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
+        paths.extend(self.plan.args.no_auto_repair.then(|| vec!["diff", "auto-repair"]));
         copy_settings(stored, &wanted, &paths)
     }
 

@@ -547,7 +547,7 @@ codes! {
         "Correct the request as the message describes. A task has one diff at a time: the flag `--status` shows it, and `--stop` stops it.";
     TablesDiffer 51112 "validator" Downstream High NeedsPerson,
         "The last diff found differences between the source and the target.",
-        "Run `dmctl diff --repair` to make the rows equal. If a table's definition differs, alter the table on the target first.";
+        "If a table's definition differs, alter the table on the target. If rows differ, run `dmctl diff --repair`.";
     VerificationNeeded 51113 "validator" Downstream Medium NeedsPerson,
         "Tables may differ because of a skipped transaction, a missed row, or DDL that converted values.",
         "Run `dmctl diff` to compare the rows, or `dmctl diff --repair` to also make them equal.";

@@ -8,7 +8,7 @@ use dm_worker_core::{
     checkpoint::{rule_history::StoredRules, stored_format::checkpoint_tables_sql},
     context::{SubtaskContext, foreign_key_checks},
     rules::{Rules, stored::parse_rules_text},
-    scan::{Progress, list_tables},
+    scan::{Progress, list_tables, single_snapshot_reason},
     status::TargetHistory,
     tables::{
         names::lowercase_name,
@@ -21,19 +21,26 @@ use dm_worker_db::{
     catalog::{Occupancy, TableSize},
     connection::BatchQuery,
     failure::Failure,
+    server::Capability,
     source::connect_for_scan,
 };
 use futures::future::BoxFuture;
 use tracing::info;
 
 use crate::{
-    ledger::Ledger,
+    ledger::{
+        Ledger,
+        table::{ReadMethod, TableShape},
+    },
     manifest::{LoadManifest, ManifestTable},
     overwrite::{TARGET_SCAN_TIMEOUT, TargetWriters, list_removed_sources, target_occupancies},
-    prepare::has_unfinished_load,
+    plan::LoadTable,
+    prepare::{has_unfinished_load, plan_current_tables},
     rounds::order::ForeignKeyOrder,
 };
 
+/// No user has asked for a rebuild, so it locks only tables up to this size.
+const MAX_LOCKED_BYTES: u64 = 8 << 20;
 const READ_ERROR: &str = "cannot read the meta tables on the target";
 
 /// The tables to copy again.
@@ -58,7 +65,14 @@ impl Reload {
         context: &'a SubtaskContext,
         tables: &'a [TableName],
     ) -> BoxFuture<'a, Result<Self, Failure>> {
-        Self::select(context, &[], tables)
+        Box::pin(async move {
+            let rules = Rules::for_attempt(context)?;
+            let mut conn = connect_for_scan(&context.source).await?;
+            for table in plan_current_tables(&mut conn, &rules, tables).await?.tables {
+                check_read_lock(context, &rules, &table)?;
+            }
+            Self::select(context, &[], tables).await
+        })
     }
 
     /// Returns whether the stored load is already going to create all of these source tables again.
@@ -224,6 +238,32 @@ fn check_stream(context: &SubtaskContext) -> Result<(), Failure> {
     }
     if !context.subtask.task_mode.syncs() {
         return Err(rejection(context, "it does not replicate the binlog"));
+    }
+    Ok(())
+}
+
+/// Fails if the copy of a table would block its writers for more than a moment, or needs a lock that is not granted.
+fn check_read_lock(context: &SubtaskContext, rules: &Rules, table: &LoadTable) -> Result<(), Failure> {
+    let source = &table.source;
+    let needs_single_snapshot = single_snapshot_reason(source, table.model(), rules).is_some();
+    if TableShape::new(table.model(), needs_single_snapshot).method != ReadMethod::Locked {
+        return Ok(());
+    }
+    if table.rows_estimate.saturating_mul(table.row_bytes) > MAX_LOCKED_BYTES {
+        return Err(rejection(
+            context,
+            &format!("writes to the non-transactional table {source} would wait for its copy"),
+        ));
+    }
+    if !context
+        .identity
+        .missing_on(Capability::LockTables, &TableName::schema_only(&source.schema))
+        .is_empty()
+    {
+        return Err(rejection(
+            context,
+            &format!("the source account lacks LOCK TABLES, which {source} needs"),
+        ));
     }
     Ok(())
 }

@@ -6,7 +6,7 @@ use dm_proto::error::Code;
 use dm_schema::{
     ColumnAttribute, Difference, TableModel, TableName, TableOption,
     diff::{DefinitionPair, compare_definitions},
-    quote_identifier,
+    normalise_charset, quote_identifier,
 };
 use dm_worker_check::print_on_target;
 use dm_worker_core::{
@@ -48,17 +48,16 @@ impl ExpectedTable {
         let model = TableModel {
             name: target.clone(),
             foreign_keys: translated.foreign_keys,
-            ..parse_definition(&printed, target)?
+            ..parse_printed(context, &printed, target)?
         };
-        let model = TargetCatalog::new(context).with_server_defaults(model);
+
         Ok(Self { model, printed, is_renamed: source.table != target.table })
     }
 
     /// Describes the first difference from a table that the target has printed.
     pub fn deviation(&self, context: &SubtaskContext, actual_sql: &str) -> Result<Option<String>, Failure> {
         let expected = &self.model;
-        let actual =
-            &TargetCatalog::new(context).with_server_defaults(parse_definition(actual_sql, &expected.name)?);
+        let actual = &parse_printed(context, actual_sql, &expected.name)?;
         let pair = DefinitionPair {
             expected,
             expected_sql: &self.printed,
@@ -87,6 +86,21 @@ impl ExpectedTable {
     }
 }
 
+/// Parses a definition from the target. Whether that prints a default collation depends on the table's history.
+fn parse_printed(context: &SubtaskContext, create: &str, name: &TableName) -> Result<TableModel, Failure> {
+    let default_of = |charset: &Option<String>| {
+        let mut defaults = context.profile.default_collations.iter();
+        let (_, collation) = defaults.find(|(known, _)| Some(normalise_charset(known)) == *charset)?;
+        Some(collation.replace("utf8_", "utf8mb3_"))
+    };
+    let mut model = TargetCatalog::new(context).with_server_defaults(parse_definition(create, name)?);
+    model.collation = model.collation.take().or_else(|| default_of(&model.charset));
+    for column in &mut model.columns {
+        column.collation = column.collation.take().or_else(|| default_of(&column.charset));
+    }
+    Ok(model)
+}
+
 fn foreign_key_names(table: &TableModel) -> Vec<String> {
     let mut names =
         Vec::from_iter(table.foreign_keys.iter().filter_map(|key| Some(key.name.as_ref()?.to_lowercase())));
@@ -102,6 +116,10 @@ fn describe(difference: Difference<'_>) -> Option<String> {
         {
             return None;
         }
+        // On MariaDB, the load makes an invisible column of MySQL visible, whereas DDL keeps it as it is.
+        Difference::ColumnChanged { new, attribute: ColumnAttribute::Invisible, .. } if new.invisible => {
+            return None;
+        }
         // The text of an expression depends on the session that has defined it.
         Difference::ColumnChanged { old, new, attribute: ColumnAttribute::Default }
             if [old, new]
@@ -110,10 +128,12 @@ fn describe(difference: Difference<'_>) -> Option<String> {
         {
             return None;
         }
+        Difference::ColumnChanged { new, attribute, .. } => {
+            return Some(format!("Column {} differs ({attribute:?})", quote_identifier(&new.name)));
+        }
         Difference::ColumnRemoved(column)
         | Difference::ColumnAdded(column)
-        | Difference::ColumnMoved(column)
-        | Difference::ColumnChanged { new: column, .. } => ("Column", &column.name),
+        | Difference::ColumnMoved(column) => ("Column", &column.name),
         Difference::KeyRemoved(key) | Difference::KeyAdded(key) | Difference::KeyRenamed { new: key, .. } => {
             ("Index", &key.name)
         }

@@ -74,7 +74,7 @@ pub async fn rebuild_tables(
         Err(obstacle) if obstacle.retry_policy != RetryPolicy::Manual => return Err(obstacle),
         Err(obstacle) => {
             let reason = obstacle.message_with_cause();
-            warn!(%failure, reason, "cannot rebuild a table");
+            warn!(reason, cause = %failure.message_with_cause(), "cannot rebuild a table");
             if fault != TableFault::Difference {
                 return Err(
                     failure.edit_workaround(|advice| format!("Healing is not possible: {reason}. {advice}"))

@@ -45,6 +45,9 @@ const FIXED_SEEDS: [u64; 6] = [0, 1, 3, 10, 12, 61];
 const SEEDS_PER_PAIR: u64 = 10;
 /// A product that refuses everything never differs from the source, and must not pass.
 const MIN_EQUAL_PERCENT: usize = 40;
+/// The limit for tasks that heal, without the stops at something that the target cannot store.
+const MAX_STOP_PERCENT: usize = 2;
+const MIN_CASES_FOR_STOP_RATE: usize = 1000;
 /// How often a rule is expanded until the source accepts the result.
 const MAX_ATTEMPTS: usize = 5;
 const STREAM_ROUNDS: usize = 8;
@@ -59,6 +62,10 @@ enum Input {
 
 fn changes_during_load() -> bool {
     std::env::var_os("RAFT_DM_DIFFERENTIAL_LOAD").is_some()
+}
+
+fn all_seeds_heal() -> bool {
+    std::env::var_os("RAFT_DM_DIFFERENTIAL_HEALING").is_some()
 }
 
 fn setup_for_seed(seed: u64) -> Setup {
@@ -82,13 +89,14 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
             .map(parse)
             .collect();
     }
-    let seeds = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
+    let mut seeds: Vec<u64> = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
         Ok(range) => {
             let (first, end) = range.split_once("..").context("expected seeds as FIRST..END")?;
             (first.parse::<u64>()?..end.parse()?).collect()
         }
         Err(_) => FIXED_SEEDS.to_vec(),
     };
+    seeds.sort_by_cached_key(|seed| format!("{:?}", setup_for_seed(*seed)));
     Ok(seeds.into_iter().map(|seed| (setup_for_seed(seed), Input::Seed(seed))).collect())
 }
 
@@ -106,9 +114,9 @@ async fn apply_rule(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &s
     Ok(())
 }
 
-async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
+async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
     let mut generator = Generator::new(grammar, seed);
-    if std::env::var_os("RAFT_DM_DIFFERENTIAL_HEALING").is_some() {
+    if heals {
         case.run_step("heal").await?;
     }
     for line in generator.lines("setup", case.source())? {
@@ -141,11 +149,16 @@ async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> 
 }
 
 /// Runs one case. Returns the executed steps and the outcome, even if the case could not be completed.
-async fn run_case(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (Vec<String>, Result<Outcome>) {
+async fn run_case(
+    servers: &mut Servers,
+    grammar: &Grammar,
+    input: &Input,
+    heals: bool,
+) -> (Vec<String>, Result<Outcome>) {
     let mut case = Case::new(servers);
     let outcome = async {
         match input {
-            Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed).await?,
+            Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed, heals).await?,
             Input::Script(script) => case.run_steps(script).await?,
         }
         case.finish().await
@@ -156,6 +169,15 @@ async fn run_case(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (V
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
+    run_inputs(all_seeds_heal()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_same_migrations_with_healing() -> Result<()> {
+    run_inputs(true).await
+}
+
+async fn run_inputs(heals: bool) -> Result<()> {
     let grammar = match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
         Some(path) => std::fs::read_to_string(path)?,
         None => include_str!("differential/grammar.txt").to_owned(),
@@ -171,13 +193,16 @@ async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
             None => Servers::start((source, target), gtid).await?,
         };
         let (script, outcome) =
-            Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input)).await;
+            Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input, heals)).await;
         let name = match input {
             Input::Seed(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
         println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));
         let (label, details) = match &outcome {
+            Ok(outcome @ Outcome::Stopped(error)) if heals && healing::is_unstorable(error, &script) => {
+                (format!("unstorable {}", error.code), format!("unstorable, {outcome}"))
+            }
             Ok(outcome) => (outcome.label(), outcome.to_string()),
             Err(error) => ("INCOMPLETE".to_owned(), format!("INCOMPLETE: {error:#}")),
         };
@@ -191,6 +216,10 @@ async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
     }
     println!("-- {} cases in {:.0?}: {counts:?}", inputs.len(), started.elapsed());
     ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {}", failed.join(", "));
+    let stops: usize =
+        counts.iter().filter(|(label, _)| label.starts_with("stopped")).map(|(_, count)| count).sum();
+    let is_significant = heals && inputs.len() >= MIN_CASES_FOR_STOP_RATE;
+    ensure!(!is_significant || stops * 100 < inputs.len() * MAX_STOP_PERCENT, "too many stops: {counts:?}");
     let equal = counts.get(&Outcome::Equal.label()).copied().unwrap_or(0);
     ensure!(
         equal > 0 && equal * 100 >= inputs.len() * MIN_EQUAL_PERCENT,

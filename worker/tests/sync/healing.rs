@@ -36,6 +36,9 @@ impl HealingTask {
     /// Loads [`SCHEMA`], after running further statements on the source and on the target.
     async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
         let mut fixture = WorkerFixture::start(pair.0, pair.1, true).await?;
+        fixture.worker().kill9()?;
+        fixture.enable_failpoints = true;
+        fixture.start_worker()?;
         fixture.load_first();
         fixture.add_rules("", &format!("{AUTO_REPAIR}\n"));
         fixture.source.run(&[&SCHEMA, on_source].concat()).await?;
@@ -191,18 +194,19 @@ async fn a_rejected_statement_rebuilds_its_table_across_later_ddl_and_crashes() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebuild_is_throttled_while_other_tables_replicate() -> Result<()> {
-    let rows = ["INSERT INTO shop.t SELECT seq, seq FROM shop.seq_4_to_20000"];
+    let rows = ["INSERT INTO shop.t SELECT seq, seq FROM shop.seq_4_to_200000"];
     let task = HealingTask::start(pairs::MARIADB_TO_80, &rows, &[]).await?;
     let limit = dm_proto::worker::LoadLimit { rows_per_second: 50, bytes_per_second: 0 };
     task.leader.update_subtask(|subtask| subtask.load_limit = Some(limit)).await?;
+    task.leader.wait_until_healed().await?;
     task.source(&[REJECTED]).await?;
     let is_copying = |report: &SubtaskReport| {
         report.unit == "Load"
-            && report.load.as_ref().is_some_and(|load| (1..20_000).contains(&load.rows_done))
+            && report.load.as_ref().is_some_and(|load| (1..199_999).contains(&load.rows_done))
     };
     task.leader.wait_for_subtask("the copy", CATCH_UP_TIMEOUT, is_copying).await?;
     task.assert_other_tables_replicate(1).await?;
-    assert!(task.target_count("shop.t").await? < 19_999);
+    assert!(task.target_count("shop.t").await? < 199_999);
     task.leader.update_subtask(|subtask| subtask.load_limit = None).await?;
     task.assert_healed().await?;
     assert_eq!(task.remedies().await?, [0, 1]);
@@ -281,13 +285,12 @@ async fn a_table_that_the_target_cannot_create_is_not_dropped() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_task_stops_with_the_cause_after_two_attempts() -> Result<()> {
-    let float =
-        ["CREATE TABLE shop.f (id INT PRIMARY KEY, price FLOAT)", "INSERT INTO shop.f VALUES (1, 1.0000001)"];
-    let task = HealingTask::start(pairs::MYSQL_80_TO_57, &float, &[]).await?;
-    // MySQL 8 keeps a value that no client can write.
-    task.source(&["ALTER TABLE shop.f MODIFY price FLOAT(7,3)"]).await?;
+    let padded = ["CREATE TABLE shop.p (name VARCHAR(5))", "INSERT INTO shop.p VALUES ('a ')"];
+    let task = HealingTask::start(pairs::MYSQL_80_TO_57, &padded, &[]).await?;
+    // MySQL 5.7 has no collation in which the space counts.
+    task.source(&["ALTER TABLE shop.p ADD is_a INT AS (name = 'a') STORED"]).await?;
     let error = task.leader.wait_for_stage(Stage::Paused).await?.errors.remove(0);
-    assert!(error.code == 51161 && error.raw_cause.contains("column `price`"), "{error:?}");
+    assert!(error.code == 51161 && error.raw_cause.starts_with("1 rows are missing, 1 extra"), "{error:?}");
     assert_eq!(task.remedies().await?, [1, 1]);
 
     task.fixture.resume(&task.leader).await?;

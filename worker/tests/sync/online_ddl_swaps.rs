@@ -6,6 +6,7 @@ use dm_tests::{Database, Flavor, Server, pairs};
 use self::Action::{DropSwap, Ghost, Sql, SqlWithChecks, Tool};
 use crate::{
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    healing::AUTO_REPAIR,
     leader::Leader,
     load_resume::{assign_task, interrupt_load, load_fixture, wait_for_sync_unit},
     online_ddl_tool::run_tool,
@@ -192,8 +193,15 @@ async fn run_cases(servers: (Server, Server), task_lines: &str, cases: &[Case]) 
         for (index, action) in actions.iter().enumerate() {
             let context = format!("action {index} of {schema}");
             run_action(&fixture.source, schema, action).await.context(context.clone())?;
+            let comparing = async {
+                if task_lines.contains(AUTO_REPAIR) {
+                    fixture.wait_caught_up().await?;
+                    leader.wait_until_healed().await?;
+                }
+                ensure_equal(&fixture, schema).await
+            };
             tokio::select! {
-                result = ensure_equal(&fixture, schema) => {
+                result = comparing => {
                     failures.extend(result.err().map(|error| format!("{context}: {error:#}")));
                 }
                 error = wait_for_stop(&leader) => bail!("{context}: {error:?}\n{}", failures.join("\n")),
@@ -261,6 +269,35 @@ async fn replayed_from_mysql_to_mariadb() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn shadow_tables_from_mysql_to_mariadb() -> Result<()> {
     run_with_shadow_tables(pairs::MYSQL_80_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replayed_and_healed_from_mysql_57_to_80() -> Result<()> {
+    run_cases(pairs::MYSQL_57_TO_80, &format!("{AUTO_REPAIR}\n"), &[CASES_WITH_NEW_VALUES, CASES].concat())
+        .await
+}
+
+/// These are the settings of `dmctl migrate`.
+#[tokio::test(flavor = "multi_thread")]
+async fn shadow_tables_with_healing_from_mysql_57_to_80() -> Result<()> {
+    let lines = format!("online-ddl: false\n{AUTO_REPAIR}\n");
+    run_cases(pairs::MYSQL_57_TO_80, &lines, &[CASES_WITH_NEW_VALUES, CASES].concat()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replayed_swap_outdates_its_table() -> Result<()> {
+    let (fixture, leader) = start_task(pairs::MARIADB_TO_MARIADB, "").await?;
+    let (schema, actions) = &CASES_WITH_NEW_VALUES[0];
+    for action in *actions {
+        run_action(&fixture.source, schema, action).await?;
+    }
+    let is_outdated = |report: &dm_proto::worker::SubtaskReport| {
+        report
+            .findings
+            .iter()
+            .any(|finding| finding.code == 51113 && finding.message.contains("online schema change"))
+    };
+    leader.wait_for_subtask("the finding", crate::fixture::CATCH_UP_TIMEOUT, is_outdated).await.map(drop)
 }
 
 /// Expects a stop with this message, runs `fix` on the target as the advice asks, and resumes the task.

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{CheckRequest, MetaStage, RelayReport, Stage, SubtaskReport};
 use dm_tests::{Database, DatabaseOptions, Disk, Flavor, wait_until, wait_until_value};
 use mysql_async::prelude::Queryable;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{
     crash::kill_repeatedly_during_writes,
@@ -375,14 +374,6 @@ async fn a_source_of_another_flavor_starts_a_new_relay_directory() -> Result<()>
     assert_relay_files_identical(&fixture, &leader).await
 }
 
-async fn fetch_metrics(address: &str) -> Result<String> {
-    let mut stream = tokio::net::TcpStream::connect(address).await?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await?;
-    Ok(text)
-}
-
 /// The metrics that DM's dashboards and alerts read.
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_have_dms_names() -> Result<()> {
@@ -390,7 +381,7 @@ async fn metrics_have_dms_names() -> Result<()> {
     let leader = fixture.replicate_keyless_table().await?;
     wait_for_relay_caught_up(&fixture, &leader).await?;
     let text = wait_until_value(Duration::from_secs(60), "metrics of the relay log", || async {
-        let text = fetch_metrics(&fixture.address).await?;
+        let text = fixture.metrics().await?;
         Ok(Some(text).filter(|t| {
             t.contains("dm_relay_space{type=\"available\"}")
                 && t.contains("dm_relay_binlog_pos{node=\"relay\"")

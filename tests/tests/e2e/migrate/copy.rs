@@ -114,7 +114,7 @@ async fn a_repair_is_not_advised_for_a_definition_or_an_object() -> Result<()> {
     user.target.run(&["DROP VIEW shop.totals", cascade]).await?;
     let words = ["Only the target has", "Fix the listed table definitions"];
     let output = user.migrate(&["--once"])?.expect(1, &words).await?;
-    ensure!(!output.contains("--repair` makes"), "{output}");
+    ensure!(!output.contains("--repair"), "{output}");
 
     let mut run = user.migrate(&[])?;
     run.wait_for(&["Not ready", "table definitions differ"]).await?;

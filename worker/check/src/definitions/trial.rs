@@ -90,6 +90,8 @@ pub fn print_on_target<'a>(
         let printing = async {
             let mut statements = trial_session(&context.subtask, &context.profile);
             statements.extend([format!("USE {}", quote_identifier(&scratch.schema)), drop_table.clone()]);
+            // The diff reads definitions in the same way. A conversion would damage binary defaults.
+            statements.push("SET character_set_results = NULL".to_owned());
             let setup = statements.len();
             statements.extend([
                 rewrite_for_scratch_table(sql, &scratch)?,

@@ -9,6 +9,7 @@ use dm_worker_core::{
     checkpoint::stored::PendingDdl,
     tables::schema_tracker::SchemaTracker,
     transaction::assembler::{Statement, Transaction, abbreviate_sql},
+    verification::TableEvent,
 };
 use dm_worker_db::failure::Failure;
 use tracing::{info, warn};
@@ -34,11 +35,13 @@ pub struct Plan {
     pub updates_online_change: bool,
     /// Whether the steps are the recorded statements of an online schema change, replayed at its cutover.
     pub is_cutover: bool,
+    /// The target of the table that a shadow table replaces, even if no statement was recorded for it.
+    pub swapped: Option<TableName>,
     pub notes: Vec<PlanNote>,
     /// Why the steps may give other rows than the source has. Only a task that heals its tables executes them then.
     pub doubt: Option<String>,
     /// The tables that the task verifies afterwards.
-    pub suspicions: Vec<dm_worker_core::verification::TableEvent>,
+    pub suspicions: Vec<TableEvent>,
 }
 
 /// A log message about a difference between the source's statement and what the target executes.
@@ -77,6 +80,7 @@ impl Plan {
             updates_online_change: false,
             is_cutover: false,
             notes: Vec::new(),
+            swapped: None,
             doubt: None,
             suspicions: Vec::new(),
         }

@@ -77,8 +77,10 @@ pub fn suspect_tables(
     {
         for source in changed_tables(rules, std::slice::from_ref(part)) {
             let Some(target) = rules.target_of(&source)? else { continue };
-            let before =
-                part.subject().filter(|_| part.new_name.is_some() && !plan.is_cutover).unwrap_or(&source);
+            let before = part
+                .subject()
+                .filter(|_| part.new_name.is_some() && plan.swapped.is_none())
+                .unwrap_or(&source);
             let risk = risks.iter().find_map(|event| match event {
                 TableEvent::Risk(table, reason) if *table == target => Some(reason),
                 _ => None,

@@ -39,7 +39,7 @@ pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, R
         }
     }
     // The tool has copied the rows at another time and in another session, and may have omitted some.
-    if let Some(table) = steps.iter().find_map(step_table).filter(|_| plan.is_cutover) {
+    if let Some(table) = plan.swapped.clone() {
         events.push(TableEvent::Risk(
             table,
             "an online schema change has copied its rows on the source".to_owned(),

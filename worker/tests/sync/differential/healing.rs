@@ -1,4 +1,9 @@
 //! What the differential test observes of a task with `auto-repair`.
+use std::{
+    fs::File,
+    io::{Read as _, Seek as _, SeekFrom},
+};
+
 use anyhow::Result;
 use dm_proto::{
     error::Code,
@@ -14,6 +19,19 @@ pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
     report.errors.into_iter().chain(findings).next()
 }
 
+/// Returns whether a task has stopped because its target cannot store the source's definition or rows.
+pub fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
+    let codes = [Code::DefinitionRejected, Code::ValueNotRepresentable].map(Code::number);
+    // System versioning is a limit of the product.
+    let rejects_table =
+        error.workaround.contains("the target cannot create") && !error.workaround.contains("versioned");
+    let lacks_collation = script.iter().any(|line| line.starts_with("-- warning collations"));
+    codes.contains(&error.code)
+        || rejects_table
+        || error.message.contains("only a MariaDB target supports sequences")
+        || (lacks_collation && error.raw_cause.contains("Duplicate entry"))
+}
+
 /// Returns the source names of the tables that the status shows as outdated or different.
 pub fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
     let tables = report.verification.iter().flat_map(|verification| &verification.tables);
@@ -24,9 +42,12 @@ pub fn unverified_tables(report: &SubtaskReport) -> Vec<String> {
 }
 
 /// Returns the repairs and rebuilds that the worker has logged after `offset`, as comments of a script.
-pub fn read_remedies(fixture: &WorkerFixture, offset: &mut usize) -> Result<Vec<String>> {
-    let log = std::fs::read(fixture.log_path())?;
-    let new = String::from_utf8_lossy(&log[std::mem::replace(offset, log.len())..]);
+pub fn read_remedies(fixture: &WorkerFixture, offset: &mut u64) -> Result<Vec<String>> {
+    let mut log = File::open(fixture.log_path())?;
+    let mut new = Vec::new();
+    log.seek(SeekFrom::Start(*offset))?;
+    *offset += log.read_to_end(&mut new)? as u64;
+    let new = String::from_utf8_lossy(&new);
     let messages =
         ["repairing rows", "rebuilding a table", "cannot rebuild a table", "cannot verify the changed"];
     let remedy =

@@ -5,31 +5,32 @@ use dm_tests::{Pair, pairs};
 
 use super::regressions::assert_outcomes;
 
-/// Each case has a name and a script.
-async fn assert_different(pair: Pair, cases: &[(&'static str, &'static str)]) -> Result<()> {
-    let cases: Vec<_> = cases.iter().map(|&(name, script)| (name, "DIFFERENT", script)).collect();
+/// A name and a script.
+type Case = (&'static str, &'static str);
+
+/// Expects that all cases differ in a task without `auto-repair`, and that only the `healed` ones end equal with it.
+async fn assert_differences(pair: Pair, healed: &[Case], remaining: &[Case]) -> Result<()> {
+    let mut scripts = Vec::new();
+    for (cases, with_healing) in [(healed, "equal"), (remaining, "DIFFERENT")] {
+        for &(name, script) in cases {
+            scripts.push((name, "DIFFERENT", script.to_owned()));
+            scripts.push((name, with_healing, format!("heal\n{script}")));
+        }
+    }
+    let cases: Vec<_> =
+        scripts.iter().map(|(name, expected, script)| (*name, *expected, script.as_str())).collect();
     assert_outcomes(pair, &cases).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_80() -> Result<()> {
-    let cases = [
+    let healed = [
         (
             "index that MyISAM shortens",
-            "CREATE TABLE t (c VARCHAR(300), KEY (c)) CHARSET utf8mb4
+            "source-grant SELECT, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.*
+             CREATE TABLE t (c VARCHAR(300), KEY (c)) CHARSET utf8mb4
              start
              SET sql_mode = '' ;; ALTER TABLE t ENGINE = MyISAM",
-        ),
-        (
-            "virtual column",
-            "CREATE TABLE t (j JSON, g TEXT AS (CONCAT(j)))
-             start
-             INSERT INTO t (j) VALUES ('[1.0]')",
-        ),
-        (
-            "negative zero in loaded JSON",
-            "CREATE TABLE t (j JSON) ;; INSERT INTO t VALUES ('[-0.0]')
-             start",
         ),
         (
             "members that the conversion to a wide character set corrupts",
@@ -73,6 +74,19 @@ async fn mysql_57_to_80() -> Result<()> {
              start
              CREATE TABLE u AS SELECT * FROM t",
         ),
+    ];
+    let remaining = [
+        (
+            "virtual column",
+            "CREATE TABLE t (j JSON, g TEXT AS (CONCAT(j)))
+             start
+             INSERT INTO t (j) VALUES ('[1.0]')",
+        ),
+        (
+            "negative zero in loaded JSON",
+            "CREATE TABLE t (j JSON) ;; INSERT INTO t VALUES ('[-0.0]')
+             start",
+        ),
         (
             "DROP DATABASE that fails",
             "CREATE DATABASE d2 CHARSET gbk ;; CREATE TABLE d2.p (id INT PRIMARY KEY)
@@ -82,22 +96,12 @@ async fn mysql_57_to_80() -> Result<()> {
              -- rejected",
         ),
     ];
-    assert_different(pairs::MYSQL_57_TO_80, &cases).await
+    assert_differences(pairs::MYSQL_57_TO_80, &healed, &remaining).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_57() -> Result<()> {
-    let cases = [
-        (
-            "stored generated column without a key",
-            "CREATE TABLE t (c VARCHAR(5), g INT AS (c = 'A') STORED) ;; INSERT INTO t (c) VALUES ('a ')
-             start",
-        ),
-        (
-            "FLOAT with more decimals than its type",
-            "CREATE TABLE t (c FLOAT) ;; INSERT INTO t VALUES (1.0000001) ;; ALTER TABLE t MODIFY c FLOAT(7,3)
-             start",
-        ),
+    let healed = [
         (
             "variable of the session in DDL",
             "CREATE TABLE t (c DATE) ;; INSERT INTO t VALUES ('2025-07-01')
@@ -117,18 +121,39 @@ async fn mysql_80_to_57() -> Result<()> {
              SET old_alter_table = 1, auto_increment_increment = 3 ;; ALTER TABLE t ADD id SERIAL",
         ),
     ];
-    assert_different(pairs::MYSQL_80_TO_57, &cases).await
+    let remaining = [
+        (
+            "stored generated column without a key",
+            "CREATE TABLE t (c VARCHAR(5), g INT AS (c = 'A') STORED) ;; INSERT INTO t (c) VALUES ('a ')
+             start",
+        ),
+        (
+            "FLOAT with more decimals than its type",
+            "CREATE TABLE t (c FLOAT) ;; INSERT INTO t VALUES (1.0000001) ;; ALTER TABLE t MODIFY c FLOAT(7,3)
+             start",
+        ),
+    ];
+    assert_differences(pairs::MYSQL_80_TO_57, &healed, &remaining).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_mariadb() -> Result<()> {
-    let cases = [
+    let healed = [
         (
             "implicit index and a descending index",
             "start
              CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (p INT, FOREIGN KEY (p) REFERENCES p (id))
              CREATE INDEX k ON t (p DESC)",
         ),
+        (
+            "LIKE a temporary table of another database",
+            "CREATE DATABASE d2 ;; ALTER DATABASE d1 CHARSET gbk
+             start
+             pause
+             CREATE TEMPORARY TABLE s (c INT) ;; CREATE TABLE d2.t LIKE s ;; RENAME TABLE d2.t TO d2.u",
+        ),
+    ];
+    let remaining = [
         (
             "TIMESTAMP column with ON UPDATE and no default",
             "CREATE TABLE t (c TIMESTAMP NOT NULL)
@@ -145,34 +170,13 @@ async fn mysql_80_to_mariadb() -> Result<()> {
             "start
              CREATE TABLE t (c JSON DEFAULT (JSON_ARRAY(1, 'é'))) CHARSET utf16",
         ),
-        (
-            "LIKE a temporary table of another database",
-            "CREATE DATABASE d2 ;; ALTER DATABASE d1 CHARSET gbk
-             start
-             pause
-             CREATE TEMPORARY TABLE s (c INT) ;; CREATE TABLE d2.t LIKE s ;; RENAME TABLE d2.t TO d2.u",
-        ),
     ];
-    assert_different(pairs::MYSQL_80_TO_MARIADB, &cases).await
+    assert_differences(pairs::MYSQL_80_TO_MARIADB, &healed, &remaining).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_80() -> Result<()> {
-    let cases = [
-        (
-            "REPLACE with a partial row image and no annotation",
-            "CREATE TABLE t (id INT PRIMARY KEY, a INT, c TEXT) ;; INSERT INTO t VALUES (1, 1, 'old')
-             start
-             SET binlog_row_image = 'NOBLOB', binlog_annotate_row_events = 0 ;; REPLACE INTO t (id, a) VALUES (1, 2)",
-        ),
-        (
-            "wrong before image",
-            "syncer safe-mode: true
-             CREATE TABLE t (c DATETIME(3) NOT NULL UNIQUE, v INT) ;; INSERT INTO t VALUES (0, 1)
-             start
-             SET sql_mode = 'ORACLE'
-             INSERT IGNORE INTO t VALUES (NULL, 2) ON DUPLICATE KEY UPDATE c = '2025-01-01', c = '2025-01-02'",
-        ),
+    let healed = [
         (
             "old_mode of the session",
             "start
@@ -191,15 +195,32 @@ async fn mariadb_to_80() -> Result<()> {
              CREATE TABLE u AS SELECT * FROM t",
         ),
         (
+            "descending part of a hash index",
+            "source-grant SELECT, LOCK TABLES, REPLICATION SLAVE, REPLICATION CLIENT ON *.*
+             start
+             CREATE TABLE t (c INT, UNIQUE KEY (c DESC)) ENGINE = MEMORY",
+        ),
+    ];
+    let remaining = [
+        (
+            "REPLACE with a partial row image and no annotation",
+            "CREATE TABLE t (id INT PRIMARY KEY, a INT, c TEXT) ;; INSERT INTO t VALUES (1, 1, 'old')
+             start
+             SET binlog_row_image = 'NOBLOB', binlog_annotate_row_events = 0 ;; REPLACE INTO t (id, a) VALUES (1, 2)",
+        ),
+        (
+            "wrong before image",
+            "syncer safe-mode: true
+             CREATE TABLE t (c DATETIME(3) NOT NULL UNIQUE, v INT) ;; INSERT INTO t VALUES (0, 1)
+             start
+             SET sql_mode = 'ORACLE'
+             INSERT IGNORE INTO t VALUES (NULL, 2) ON DUPLICATE KEY UPDATE c = '2025-01-01', c = '2025-01-02'",
+        ),
+        (
             "default that the source corrupts",
             "start
              CREATE TABLE t (c TEXT DEFAULT (_latin1 X'E9'))",
         ),
-        (
-            "descending part of a hash index",
-            "start
-             CREATE TABLE t (c INT, UNIQUE KEY (c DESC)) ENGINE = MEMORY",
-        ),
     ];
-    assert_different(pairs::MARIADB_TO_80, &cases).await
+    assert_differences(pairs::MARIADB_TO_80, &healed, &remaining).await
 }

@@ -9,7 +9,7 @@
 //! | `source-grant PRIVILEGES ON OBJECT`, `target-grant ...` | the task uses an account with only these grants |
 //! | `source-file LINE`, `task-file LINE`, `syncer LINE` | adds a line to that configuration |
 //! | `route` | the task writes `d1` to `r1` |
-//! | `heal` | the task has `auto-repair`, and its account gets LOCK TABLES if the pre-check advises that |
+//! | `heal` | the task has `auto-repair`, and its accounts get the privileges that the pre-check says it needs |
 //! | `start` | runs the pre-check and the load, and compares |
 //! | `pause` | pauses the task, so that the following statements become a backlog |
 //! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
@@ -88,7 +88,7 @@ pub struct Servers {
     target: Observer,
     oracle: Oracle,
     /// The length of the worker's log that has been read.
-    log_offset: usize,
+    log_offset: u64,
     epoch: u64,
 }
 
@@ -171,7 +171,7 @@ pub struct Case<'a> {
     syncer_lines: String,
     routed: bool,
     heals: bool,
-    advised_grants: Vec<String>,
+    advised_grants: Vec<(Side, String)>,
     /// The source's states since the last comparison. The last one is the present state.
     states: Vec<Snapshot>,
     marker: u64,
@@ -259,8 +259,8 @@ impl<'a> Case<'a> {
         if let Some(session) = self.session.take() {
             session.disconnect().await?;
         }
-        for grant in std::mem::take(&mut self.advised_grants) {
-            self.servers.source.run(&grant.replace("GRANT ", "REVOKE ").replace(" TO ", " FROM ")).await?;
+        for (side, grant) in std::mem::take(&mut self.advised_grants) {
+            self.observer(side).run(&grant.replace("GRANT ", "REVOKE ").replace(" TO ", " FROM ")).await?;
         }
         for (side, name) in self.changed_globals.clone() {
             self.observer(side).run(&format!("SET GLOBAL {name} = @previous_{name}")).await?;
@@ -387,9 +387,11 @@ impl<'a> Case<'a> {
                 return Ok(());
             } else if item.state == "warning" {
                 self.script.push(format!("-- warning {}: {}", item.name, item.message.replace('\n', " ")));
-                for grant in item.grants.iter().filter(|_| self.heals && item.name == "dump_privilege") {
-                    self.servers.source.run(&grant.statement).await?;
-                    self.advised_grants.push(grant.statement.clone());
+                let follows_advice = self.heals && item.name.ends_with("_privilege");
+                for grant in if follows_advice { item.grants } else { Vec::new() } {
+                    let side = if grant.on_target { Side::Target } else { Side::Source };
+                    self.observer(side).run(&grant.statement).await?;
+                    self.advised_grants.push((side, grant.statement));
                 }
             }
         }

@@ -93,9 +93,9 @@ pub struct TableRecord {
     foreign_rows: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     suspicion: Option<Suspicion>,
-    /// The serial of the latest suspicion, which may have ended.
+    /// The serial at which the latest suspicion ended.
     #[serde(skip)]
-    suspected_serial: u64,
+    healed_serial: u64,
 }
 
 impl TableRecord {
@@ -275,6 +275,8 @@ impl Ledger {
         }
         for (table, reason) in &pending.risks {
             self.add_risk(table, reason);
+            // The user has intervened, so the table is theirs to verify.
+            self.edit(table).suspicion.take_if(|suspicion| !suspicion.is_abandoned);
         }
         if !self.is_in_use() {
             return pending;

@@ -93,6 +93,9 @@ pub fn plan_event(
     let included = |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), end);
     let mut plan = routing::route_event(&statement, catalog, txn, included, facts.dialect)?;
     plan.notes = notes;
+    if let Some(OnlineAction::CutOver(real)) = actions.last() {
+        plan.swapped = catalog.rules.target_of(real)?;
+    }
     plan.pending.removes = removes;
     plan.steps.retain(|step| !skipped_ordinals.contains(&step.ordinal));
     databases::restrict_database_steps(facts, &mut plan, &statement)?;

@@ -42,12 +42,11 @@ impl Ledger {
 
     pub fn suspect(&mut self, table: &TableName, event: &Suspicion) {
         let serial = self.next_serial();
-        let TableRecord { suspicion, different, suspected_serial, .. } = self.edit(table);
+        let TableRecord { suspicion, different, .. } = self.edit(table);
         let known = || Ownership::User("the last diff found a difference that may be deliberate".to_owned());
         let first =
             || Suspicion { ownership: different.then(known).unwrap_or_default(), ..Suspicion::default() };
         suspicion.get_or_insert_with(first).merge(event, serial);
-        *suspected_serial = serial;
     }
 
     /// Changes the suspicion of a table, if it still has one.
@@ -63,14 +62,16 @@ impl Ledger {
     pub fn clear_suspicion(&mut self, table: &TableName, serial: u64) -> bool {
         let is_current = self.suspicion(table).is_some_and(|suspicion| suspicion.serial <= serial);
         if is_current {
-            self.edit(table).suspicion = None;
+            let ended = self.next_serial();
+            let record = self.edit(table);
+            record.suspicion = None;
+            record.healed_serial = ended;
         }
         is_current
     }
 
     /// Returns whether healing may have changed a table since `serial`, or is going to.
     pub fn is_suspected_since(&self, table: &TableName, serial: u64) -> bool {
-        self.is_healing(table)
-            || self.records.get(table).is_some_and(|record| record.suspected_serial > serial)
+        self.is_healing(table) || self.records.get(table).is_some_and(|record| record.healed_serial > serial)
     }
 }
