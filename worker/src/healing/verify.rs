@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{error::Code, pb::DiffTable};
-use dm_schema::TableName;
+use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{
     checkpoint::stored::StoredTables,
     context::{Backoff, SubtaskContext},
@@ -12,9 +12,9 @@ use dm_worker_core::{
     target_server::TargetCatalog,
     verification::{self, Outcome, Ownership, RowEffect, Suspicion, TableResult},
 };
-use dm_worker_db::failure::{Failure, TableFault};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
 use dm_worker_diff::{SettledTable, TableVerifier};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
 use super::{
@@ -26,6 +26,7 @@ use super::{
 
 /// Statements often come in bursts, which one pass can verify together.
 const GATHER_DELAY: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 const DDL_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The definitions of a pass are in memory together.
 const MAX_TABLES_PER_PASS: usize = 200;
@@ -35,13 +36,17 @@ const PASS_FAILED: &str = "healing";
 /// Verifies and repairs tables until the unit must end, either for a rebuild or because healing has failed.
 pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
     let status = &context.status;
-    let mut healer = Healer { context, incomplete_comparisons: BTreeMap::new(), has_progressed: false };
+    let mut healer = Healer {
+        context,
+        incomplete_comparisons: BTreeMap::new(),
+        has_progressed: false,
+        next_pass: Instant::now(),
+    };
     let mut backoff = Backoff::default();
     let mut has_failed = false;
     let end = loop {
         status.verification.wait_until(|ledger| ledger.healing_tables().next().is_some()).await;
-        sleep(GATHER_DELAY).await;
-        hold("healing_pass").await;
+        sleep_until(healer.next_pass.max(Instant::now() + GATHER_DELAY)).await;
         let started = Instant::now();
         match Box::pin(healer.run_pass()).await {
             Ok(Some(end)) => break end,
@@ -76,6 +81,7 @@ struct Healer<'a> {
     /// How often the rows of each table could not all be compared.
     incomplete_comparisons: BTreeMap<TableName, u32>,
     has_progressed: bool,
+    next_pass: Instant,
 }
 
 /// A table of one pass.
@@ -90,6 +96,7 @@ struct Suspect<'a> {
 impl Healer<'_> {
     /// Handles the oldest suspicions once. Returns the failure with which the unit must end, if any.
     async fn run_pass(&mut self) -> Result<Option<Failure>, Failure> {
+        let started = Instant::now();
         self.suspect_children().await?;
         let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
             ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
@@ -102,11 +109,18 @@ impl Healer<'_> {
         let names: Vec<TableName> = suspicions.iter().map(|(name, _)| name.clone()).collect();
         let needs_rows = suspicions.iter().any(|(_, suspicion)| suspicion.rows > RowEffect::None);
         let settled = verifier.settle(&names, needs_rows).await?;
+        // Listing many tables is slow, and constant DDL must not keep the servers busy with it.
+        self.next_pass = Instant::now() + started.elapsed().min(MAX_PAUSE);
         let mut suspects = Vec::new();
         for (name, suspicion) in &suspicions {
             match settled.get(name) {
                 Some(Some(table)) => suspects.push(Suspect { name, table, suspicion }),
-                Some(None) => self.clear(name, suspicion, None),
+                Some(None) => {
+                    verification::update(&self.context.status, |ledger| {
+                        ledger.forget_suspicion(name, suspicion.serial)
+                    });
+                    self.has_progressed = true;
+                }
                 None => {}
             }
         }
@@ -114,12 +128,16 @@ impl Healer<'_> {
             (suspect.suspicion.rows > RowEffect::None, suspect.table.estimated_rows())
         });
         let verifying = async {
+            // The error of one table must not keep the others from being verified.
+            let mut result = Ok(None);
             for suspect in &suspects {
-                if let Some(end) = Box::pin(self.verify(&verifier, suspect)).await? {
-                    return Ok(Some(end));
+                match Box::pin(self.verify(&verifier, suspect)).await {
+                    Ok(None) => {}
+                    Err(failure) if failure.retry_policy != RetryPolicy::Unreachable => result = Err(failure),
+                    end => return end,
                 }
             }
-            Ok(None)
+            result
         };
         tokio::select! {
             end = verifying => end,
@@ -217,17 +235,18 @@ impl Healer<'_> {
         let is_kept = matches!(suspect.suspicion.ownership, Ownership::User(_))
             || self.context.switch_position().is_some();
         if !is_kept {
-            let deviation = match (
-                ExpectedTable::create(self.context, (source, target), source_create).await,
-                target_create,
-            ) {
-                (Ok(expected), Some(actual)) => Some(expected.deviation(self.context, actual)?),
-                (Ok(_), None) => Some(Some("The target lacks the table".to_owned())),
-                (Err(failure), _) if failure.error.is(Code::DefinitionRejected) => None,
+            match (ExpectedTable::create(self.context, (source, target), source_create).await, target_create)
+            {
+                (Ok(expected), Some(actual)) => {
+                    let deviation = expected.deviation(self.context, actual)?;
+                    return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
+                }
+                (Ok(_), None) => {
+                    return Ok(DefinitionState::Differs("The target lacks the table".to_owned()));
+                }
+                // The user has created a substitute.
+                (Err(failure), _) if failure.error.is(Code::DefinitionRejected) => {}
                 (Err(failure), _) => return Err(failure),
-            };
-            if let Some(deviation) = deviation {
-                return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
             }
         }
         let is_reported = self.context.status.verification.read(|ledger| ledger.has_equal_rows(suspect.name));
@@ -285,7 +304,10 @@ impl Healer<'_> {
                 return Ok(None);
             }
         };
-        self.abandon(suspect, format!("{difference}, and the task does not repair them, because {obstacle}"));
+        self.abandon(
+            suspect,
+            format!("{difference}, and the task does not repair the table, because {obstacle}"),
+        );
         Ok(None)
     }
 
@@ -400,8 +422,12 @@ fn rebuild_request(table: &SettledTable, difference: &str) -> Failure {
 fn describe_rows(report: &DiffTable) -> String {
     let DiffTable { missing, extra, different, reason, samples, .. } = report;
     let differing = samples.iter().flat_map(|row| &row.columns).find(|column| column.differs);
-    let column =
-        differing.map(|column| format!(", for example in column `{}`", column.name)).unwrap_or_default();
+    if let (0, Some(sentence)) = (missing + extra + different, report.definition_differences.first()) {
+        return sentence.trim_end_matches('.').to_owned();
+    }
+    let column = differing
+        .map(|column| format!(", for example in column {}", quote_identifier(&column.name)))
+        .unwrap_or_default();
     let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
-    format!("{missing} rows are missing, {extra} extra and {different} different{column}{reason}")
+    format!("the rows differ ({missing} missing, {extra} extra, {different} different){column}{reason}")
 }

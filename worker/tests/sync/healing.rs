@@ -1,10 +1,14 @@
 //! A task with `auto-repair` verifies its tables after DDL, and repairs or rebuilds those that differ.
 use anyhow::{Context, Result};
-use dm_proto::worker::{MetaStage, OperatorKind, Stage, SubtaskReport};
+use dm_proto::{
+    pb::CutoverPosition,
+    worker::{DrainRequest, LoadLimit, MetaStage, OperatorKind, Stage, SubtaskReport},
+};
 use dm_tests::{
     pairs::{self, Pair},
     wait_until,
 };
+use mysql_async::prelude::Queryable as _;
 
 use crate::{
     fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
@@ -130,10 +134,14 @@ async fn equal_results_are_only_verified() -> Result<()> {
         "ALTER TABLE shop.t MODIFY v VARCHAR(9), ADD KEY (v), ADD made TIMESTAMP DEFAULT CURRENT_TIMESTAMP",
         "CREATE TABLE shop.child (t INT, FOREIGN KEY (t) REFERENCES shop.t (id) ON DELETE CASCADE) CHARSET utf8mb4",
         "RENAME TABLE shop.t TO shop.renamed",
+"ALTER TABLE shop.renamed ADD name VARCHAR(9) CHARACTER SET latin1",
+"CREATE TABLE IF NOT EXISTS shop.other (id INT)",
     ])
     .await?;
     task.assert_healed().await?;
     assert_eq!(task.remedies().await?, [0, 0]);
+    let unread = task.settle().await?.verification.context("no verification")?.tables;
+    assert_eq!(Vec::from_iter(unread.iter().map(|table| table.table.as_str())), ["shop.other"]);
     Ok(())
 }
 
@@ -196,7 +204,7 @@ async fn a_rejected_statement_rebuilds_its_table_across_later_ddl_and_crashes() 
 async fn a_rebuild_is_throttled_while_other_tables_replicate() -> Result<()> {
     let rows = ["INSERT INTO shop.t SELECT seq, seq FROM shop.seq_4_to_200000"];
     let task = HealingTask::start(pairs::MARIADB_TO_80, &rows, &[]).await?;
-    let limit = dm_proto::worker::LoadLimit { rows_per_second: 50, bytes_per_second: 0 };
+    let limit = LoadLimit { rows_per_second: 50, bytes_per_second: 0 };
     task.leader.update_subtask(|subtask| subtask.load_limit = Some(limit)).await?;
     task.leader.wait_until_healed().await?;
     task.source(&[REJECTED]).await?;
@@ -290,11 +298,69 @@ async fn the_task_stops_with_the_cause_after_two_attempts() -> Result<()> {
     // MySQL 5.7 has no collation in which the space counts.
     task.source(&["ALTER TABLE shop.p ADD is_a INT AS (name = 'a') STORED"]).await?;
     let error = task.leader.wait_for_stage(Stage::Paused).await?.errors.remove(0);
-    assert!(error.code == 51161 && error.raw_cause.starts_with("1 rows are missing, 1 extra"), "{error:?}");
+    assert!(error.code == 51161 && error.raw_cause.contains("1 missing, 1 extra"), "{error:?}");
     assert_eq!(task.remedies().await?, [1, 1]);
 
     task.fixture.resume(&task.leader).await?;
     let report = task.settle().await?;
     assert_eq!((is_synced(&report), report.verification.map(|tables| tables.different)), (false, Some(1)));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_during_a_switch_is_healed_before_the_task_drains() -> Result<()> {
+    let task = HealingTask::start(pairs::MARIADB_TO_MARIADB, &[], &[]).await?;
+    task.fixture.hold("healing_repair")?;
+    task.source(&[RANDOM_COLUMN]).await?;
+    let position = CutoverPosition { gtid: task.fixture.gtids().await?, ..CutoverPosition::default() };
+    let drain = DrainRequest { id: 1, position: Some(position), stop: true };
+    task.leader.update_subtask(|subtask| subtask.drain = Some(drain)).await?;
+    task.assert_other_tables_replicate(1).await?;
+    task.unhold("healing_repair").await?;
+    task.leader.wait_for_subtask("the drain", CATCH_UP_TIMEOUT, |report| report.drained == 1).await?;
+    let diff = task.fixture.compare(&["shop"]).await?;
+    assert!(diff.is_equal(), "{diff}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_healed_while_the_application_writes_to_them() -> Result<()> {
+    let rows = [
+        "INSERT INTO shop.t SELECT seq, seq FROM shop.seq_4_to_2000",
+        "ALTER TABLE shop.keyless ENGINE = MyISAM, ORDER BY v DESC",
+        "GRANT LOCK TABLES ON shop.* TO dm_source",
+    ];
+    let task = HealingTask::start(pairs::MARIADB_TO_80, &rows, &[]).await?;
+    let done = tokio_util::sync::CancellationToken::new();
+    let writing = async {
+        let mut conn = task.fixture.source.conn().await?;
+        let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
+        for n in 4.. {
+            pace.tick().await;
+            conn.query_drop(format!(
+                "UPDATE shop.t SET v = -v WHERE id = {n} + 500; DELETE FROM shop.t WHERE id = {n}; \
+                 INSERT INTO shop.t (id, v) VALUES ({n} + 2000, {n} + 2000); \
+                 DELETE FROM shop.keyless WHERE v = {n} - 3; INSERT INTO shop.keyless (v) VALUES ({n})"
+            ))
+            .await?;
+            if done.is_cancelled() {
+                break;
+            }
+        }
+        anyhow::Ok(conn.disconnect().await?)
+    };
+    let altering = async {
+        let _done = done.drop_guard_ref();
+        for statement in [
+            "ALTER TABLE shop.t ADD made DOUBLE DEFAULT (RAND())",
+            REJECTED,
+            "ALTER TABLE shop.keyless ADD id INT AUTO_INCREMENT PRIMARY KEY",
+        ] {
+            task.source(&[statement]).await?;
+            task.settle().await?;
+        }
+        Ok(())
+    };
+    tokio::try_join!(writing, altering)?;
+    task.assert_healed().await
 }

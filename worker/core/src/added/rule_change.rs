@@ -1,7 +1,8 @@
 //! Determines which tables a change of rules adds, and whether a DDL statement affects them.
 use dm_schema::{
-    TableName,
+    SqlMode, TableName,
     ddl::{DdlKind, DdlStatement},
+    lex::tokenize,
 };
 use dm_worker_db::failure::Failure;
 
@@ -77,10 +78,20 @@ impl RuleChange {
 
 /// Returns the tables, or the database, whose rows or definitions a statement changes.
 pub fn objects_changed_by(part: &DdlStatement) -> Vec<&TableName> {
-    if part.canonical().to_ascii_uppercase().contains("EXCHANGE PARTITION") {
+    if moves_partition(part) {
         return part.tables.iter().collect();
     }
     part.subject().into_iter().chain(part.new_name.as_ref().map(|new| &new.name)).collect()
+}
+
+/// Returns whether a statement moves rows between a partition and another table.
+pub fn moves_partition(part: &DdlStatement) -> bool {
+    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
+    part.kind == DdlKind::AlterTable
+        && tokens.windows(2).any(|pair| {
+            pair[1].is_word("PARTITION")
+                && ["EXCHANGE", "CONVERT", "TO"].iter().any(|word| pair[0].is_word(word))
+        })
 }
 
 #[cfg(test)]

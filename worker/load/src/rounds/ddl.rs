@@ -6,6 +6,7 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
+    added::moves_partition,
     checkpoint::stored::StoredOnlineDdl,
     rules::{OnlineDdlRole, Rules},
     tables::{named_objects::NamedObjects, schema_tracker::SchemaTracker},
@@ -157,12 +158,8 @@ impl Rounds<'_> {
 /// Returns whether a statement's result for one row depends on rows that may not be copied yet.
 fn needs_all_rows(part: &DdlStatement) -> bool {
     let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
-    let has = |first: &str, second: &str| {
-        tokens.windows(2).any(|pair| pair[0].is_word(first) && pair[1].is_word(second))
-    };
-    let moves_partition =
-        has("EXCHANGE", "PARTITION") || has("CONVERT", "PARTITION") || has("TO", "PARTITION");
-    part.kind == DdlKind::AlterTable && (has("IGNORE", "TABLE") || moves_partition)
+    let ignores = tokens.windows(2).any(|pair| pair[0].is_word("IGNORE") && pair[1].is_word("TABLE"));
+    (part.kind == DdlKind::AlterTable && ignores) || moves_partition(part)
 }
 
 /// Returns whether an event completes an online schema change that may add a unique key. Which duplicates the tool has

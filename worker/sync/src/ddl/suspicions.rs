@@ -4,7 +4,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, SequenceUse},
 };
 use dm_worker_core::{
-    added::objects_changed_by,
+    added::{moves_partition, objects_changed_by},
     rules::Rules,
     status::SubtaskStatus,
     tables::{provenance::definition_ownership, schema_tracker::SchemaTracker},
@@ -77,6 +77,12 @@ pub fn suspect_tables(
     {
         for source in changed_tables(rules, std::slice::from_ref(part)) {
             let Some(target) = rules.target_of(&source)? else { continue };
+            // MySQL logs this statement even for an existing table, and applications run it whenever they start.
+            let may_be_void =
+                part.if_not_exists && matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike);
+            if may_be_void && facts.target_create_table(&target, None)?.is_some() {
+                continue;
+            }
             let before = part
                 .subject()
                 .filter(|_| part.new_name.is_some() && plan.swapped.is_none())
@@ -111,8 +117,11 @@ fn suspicion_without_risk(
         DdlKind::CreateTable | DdlKind::CreateTableLike => {
             Suspicion::of_rows("the table was created", RowEffect::Keys)
         }
+        DdlKind::AlterTable if moves_partition(part) && facts.table_before(before)?.is_none() => {
+            Suspicion::of_rows("the table was created from a partition", RowEffect::Keys)
+        }
         DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex
-            if has_stored_columns(facts, before)? =>
+            if !removes_rows(part) && has_stored_columns(facts, before)? =>
         {
             Suspicion::of_rows("DDL may have computed its generated columns again", RowEffect::Keys)
         }
@@ -129,9 +138,8 @@ fn has_stored_columns(facts: &Facts<'_>, table: &TableName) -> Result<bool, Rule
 pub fn removes_rows(part: &DdlStatement) -> bool {
     part.kind == DdlKind::AlterTable
         && (has_words(part.canonical(), &["IGNORE", "TABLE"])
-            || ["DROP", "TRUNCATE", "EXCHANGE", "CONVERT"]
-                .iter()
-                .any(|verb| has_words(part.canonical(), &[verb, "PARTITION"])))
+            || moves_partition(part)
+            || ["DROP", "TRUNCATE"].iter().any(|verb| has_words(part.canonical(), &[verb, "PARTITION"])))
 }
 
 fn ownership(facts: &Facts<'_>, source: &TableName) -> Result<Ownership, RuleError> {

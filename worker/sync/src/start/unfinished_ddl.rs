@@ -6,8 +6,12 @@ use dm_proto::{error::Code, worker::OperatorKind};
 use dm_schema::TableName;
 use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError};
 use dm_worker_core::{
-    checkpoint::stored::StoredTables, context::SubtaskContext, tables::registry::TableRegistry,
-    target_server::errors::target_failure, transaction::operators::find_operator,
+    checkpoint::stored::StoredTables,
+    context::SubtaskContext,
+    tables::registry::TableRegistry,
+    target_server::errors::target_failure,
+    transaction::operators::find_operator,
+    verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;
 use tracing::{info, warn};
@@ -42,6 +46,14 @@ pub async fn recover_unfinished_ddl(
     if kind == Some(OperatorKind::OperatorSkip) {
         warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
          executed");
+        // The stream does not reach the event again, so nothing else records the skip.
+        let reason = format!("transaction {} was skipped", record.txn_text);
+        let tables = record
+            .before
+            .iter()
+            .filter_map(|(object, _)| Some(TableName::new(&object.schema, object.table.as_ref()?)));
+        let risks = Vec::from_iter(tables.map(|table| TableEvent::Risk(table, reason.clone())));
+        verification::begin_events(context, &risks).await?;
         attachment.resolve_ddl(record, DdlDecision::Skip).await.map_err(target)?;
         if record.last
             && let Some(operator) = &operator

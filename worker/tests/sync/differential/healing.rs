@@ -9,7 +9,9 @@ use dm_proto::{
     error::Code,
     worker::{ProcessError, SubtaskReport},
 };
+use dm_tests::pairs;
 
+use super::regressions::assert_outcomes;
 use crate::fixture::WorkerFixture;
 
 /// Returns the task's error, or else its finding about a table that it has left to the user.
@@ -28,6 +30,7 @@ pub fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
     let lacks_collation = script.iter().any(|line| line.starts_with("-- warning collations"));
     codes.contains(&error.code)
         || rejects_table
+        || error.raw_cause.contains("Check constraint")
         || error.message.contains("only a MariaDB target supports sequences")
         || (lacks_collation && error.raw_cause.contains("Duplicate entry"))
 }
@@ -53,4 +56,25 @@ pub fn read_remedies(fixture: &WorkerFixture, offset: &mut u64) -> Result<Vec<St
     let remedy =
         |line: &str| Some(format!("-- {}", &line[messages.iter().find_map(|text| line.find(text))?..]));
     Ok(new.lines().filter_map(remedy).collect())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_that_mysql_lacks_are_healed() -> Result<()> {
+    let partitioned = "heal
+        CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION a VALUES LESS THAN (3), PARTITION b VALUES LESS THAN (9))
+        INSERT INTO t VALUES (1), (5)
+        start
+        ALTER TABLE t CONVERT PARTITION b TO TABLE u
+        compare
+        ALTER TABLE t CONVERT TABLE u TO PARTITION c VALUES LESS THAN (7)";
+    let transient = "heal
+        start
+        pause
+        CREATE TABLE t (a INET6) ;; INSERT INTO t VALUES ('::1') ;; CREATE TABLE u LIKE t ;; DROP TABLE t
+        ALTER TABLE u MODIFY a TEXT ;; INSERT INTO u VALUES ('x')";
+    let cases = [
+        ("a partition becomes a table", "equal", partitioned),
+        ("a type that is gone again", "equal", transient),
+    ];
+    assert_outcomes(pairs::MARIADB_TO_80, &cases).await
 }

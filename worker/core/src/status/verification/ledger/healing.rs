@@ -70,6 +70,16 @@ impl Ledger {
         is_current
     }
 
+    /// Ends the suspicion of a name that the source does not have, and deletes a record that has nothing else.
+    pub fn forget_suspicion(&mut self, table: &TableName, serial: u64) {
+        if self.clear_suspicion(table, serial)
+            && self.records.get(table)
+                == Some(&TableRecord { healed_serial: self.serial(), ..TableRecord::default() })
+        {
+            self.records.remove(table);
+        }
+    }
+
     /// Returns whether healing may have changed a table since `serial`, or is going to.
     pub fn is_suspected_since(&self, table: &TableName, serial: u64) -> bool {
         self.is_healing(table) || self.records.get(table).is_some_and(|record| record.healed_serial > serial)
