@@ -20,6 +20,8 @@ const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 /// One attempt to run a diff. After a failure, a new attempt resumes from the stored progress.
 pub struct DiffContext {
     pub desired: DesiredDiff,
+    /// Whether the task has started the comparison itself, so that no user has agreed to its repairs.
+    pub is_healing: bool,
     pub servers: Servers,
     pub pairs: PairHistory,
     pub progress: Progress,
@@ -45,6 +47,7 @@ impl DiffContext {
             inspections: Arc::new(Semaphore::new(MAX_CONCURRENT_INSPECTIONS)),
             readers: Arc::new(Semaphore::new(settings.connections as usize)),
             desired,
+            is_healing: false,
             servers,
             progress,
         }

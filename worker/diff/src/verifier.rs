@@ -66,7 +66,8 @@ impl TableVerifier {
                 sources: vec![context.source_id.clone()],
                 ..DesiredDiff::default()
             };
-            Ok(Self { diff: Arc::new(DiffContext::new(desired, servers, Progress::unreported(), writer)) })
+            let diff = DiffContext::new(desired, servers, Progress::unreported(), writer);
+            Ok(Self { diff: Arc::new(DiffContext { is_healing: true, ..diff }) })
         })
     }
 

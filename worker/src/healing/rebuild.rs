@@ -31,8 +31,6 @@ use super::{
     surplus::{count_surplus_rows, count_target_rows},
 };
 
-pub const AFTER_SWITCH: &str =
-    "a cutover has started the task, and the application may have written to its target";
 /// No table replicates while the rows are counted.
 const SURPLUS_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -134,7 +132,9 @@ async fn plan(
 ) -> Result<Reload, Failure> {
     let Some(checkpoint) = &resume.checkpoint else { return Err(obstacle("replication has not started")) };
     if context.switch_position().is_some() {
-        return Err(obstacle(AFTER_SWITCH));
+        return Err(obstacle(
+            "a cutover has started the task, and the application may have to return to its target",
+        ));
     } else if is_ignored(&context.subtask, Hazard::Triggers.item()) {
         return Err(obstacle("the task allows triggers on the target, which a rebuild would drop"));
     }

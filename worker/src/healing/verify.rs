@@ -6,6 +6,7 @@ use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{
     checkpoint::stored::StoredTables,
     context::{Backoff, SubtaskContext},
+    guards::idle_side::has_no_foreign_write,
     metrics::HealingAction,
     scan::TableGraph,
     tables::{names::lowercase_name, provenance::SEVERAL_WRITERS, registry::TableRegistry},
@@ -21,7 +22,6 @@ use super::{
     decision::{MAX_ATTEMPTS, Remedy, remedy_for_rows},
     definition::ExpectedTable,
     hold, read_exclusions,
-    rebuild::AFTER_SWITCH,
 };
 
 /// Statements often come in bursts, which one pass can verify together.
@@ -314,8 +314,8 @@ impl Healer<'_> {
     /// Returns why the task must not change the rows of a table.
     async fn write_obstacle(&self, suspect: &Suspect<'_>) -> Result<Option<String>, Failure> {
         let Self { context, .. } = *self;
-        if context.switch_position().is_some() {
-            return Ok(Some(AFTER_SWITCH.to_owned()));
+        if !has_no_foreign_write(context).await? {
+            return Ok(Some("the idle side of the cutover may have foreign writes".to_owned()));
         } else if suspect.table.is_shared() {
             return Ok(Some(SEVERAL_WRITERS.to_owned()));
         }

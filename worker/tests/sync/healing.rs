@@ -309,9 +309,14 @@ async fn the_task_stops_with_the_cause_after_two_attempts() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_during_a_switch_is_healed_before_the_task_drains() -> Result<()> {
-    let task = HealingTask::start(pairs::MARIADB_TO_MARIADB, &[], &[]).await?;
+    let task = HealingTask::start(pairs::MYSQL_80_TO_84, &[], &[]).await?;
     task.fixture.hold("healing_repair")?;
-    task.source(&[RANDOM_COLUMN]).await?;
+    // The binlog lacks this variable, so the target numbers the rows differently.
+    task.source(&[
+        "SET old_alter_table = 1, auto_increment_increment = 3",
+        "ALTER TABLE shop.t ADD n SERIAL",
+    ])
+    .await?;
     let position = CutoverPosition { gtid: task.fixture.gtids().await?, ..CutoverPosition::default() };
     let drain = DrainRequest { id: 1, position: Some(position), stop: true };
     task.leader.update_subtask(|subtask| subtask.drain = Some(drain)).await?;
@@ -328,7 +333,7 @@ async fn tables_are_healed_while_the_application_writes_to_them() -> Result<()> 
     let rows = [
         "INSERT INTO shop.t SELECT seq, seq FROM shop.seq_4_to_2000",
         "ALTER TABLE shop.keyless ENGINE = MyISAM, ORDER BY v DESC",
-        "GRANT LOCK TABLES ON shop.* TO dm_source",
+        "GRANT LOCK TABLES ON *.* TO dm_source",
     ];
     let task = HealingTask::start(pairs::MARIADB_TO_80, &rows, &[]).await?;
     let done = tokio_util::sync::CancellationToken::new();

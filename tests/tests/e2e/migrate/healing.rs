@@ -40,12 +40,21 @@ async fn a_switch_waits_for_the_healing_and_the_way_back_survives_ddl() -> Resul
     switch.expect(0, &[]).await?;
     user.assert_equal(&["shop"]).await?;
 
-    // The reverse task verifies too, but it leaves every write to the idle side to the user.
+    // The reverse task heals too, until the idle side has a write of its own.
     user.target.run(&["ALTER TABLE shop.log ADD id INT AUTO_INCREMENT PRIMARY KEY"]).await?;
     user.target.run(&[&RANDOM_COLUMN.replace("token", "third")]).await?;
-    run.wait_for(&["a cutover has started the task"]).await?;
-    let third = "SELECT MAX(third) FROM shop.orders";
-    assert_ne!(value::<String>(&user.source, third).await?, value::<String>(&user.target, third).await?);
+    user.wait_until_equal(&["shop"]).await?;
+    let is_synced = async || {
+        Ok(user.beside(&run, "query-status shop_reverse")?.expect(0, &[]).await?.contains("\"synced\": true"))
+    };
+    wait_until(TIMEOUT, "the end of the healing", is_synced).await?;
+    std::fs::write(&hold, "")?;
+    user.target.run(&[&RANDOM_COLUMN.replace("token", "fourth")]).await?;
+    wait_until(TIMEOUT, "the repair", async || Ok(hold.with_extension("held").exists())).await?;
+    user.source.run(&["UPDATE shop.orders SET note = 'foreign' WHERE id = 1"]).await?;
+    release()?;
+    run.wait_for(&["may have foreign writes"]).await?;
+    assert_eq!(value::<String>(&user.source, "SELECT note FROM shop.orders WHERE id = 1").await?, "foreign");
     user.beside(&run, "cutover shop --back --yes")?.expect(1, &["--repair"]).await?;
     user.beside(&run, "diff shop_reverse --repair --yes")?.expect(0, &[]).await?;
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;

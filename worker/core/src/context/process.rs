@@ -1,9 +1,11 @@
 //! State that the whole worker process shares.
 use std::{
+    collections::BTreeMap,
     sync::{Arc, atomic::AtomicU64},
     time::Instant,
 };
 
+use dm_binlog::BinlogPosition;
 use dm_net::Security;
 use dm_proto::{
     config::WorkerConfig,
@@ -41,6 +43,8 @@ pub struct Process {
     pub statuses: StatusRegistry,
     pub contact: LeaderContact,
     pub profile_cache: ProfileCache,
+    /// By task and server identity, the position up to which a cutover's idle side has had no foreign write.
+    pub clean_idle_sides: watch::Sender<BTreeMap<(String, String), BinlogPosition>>,
     pub metrics: Metrics,
     /// Cancelled when a graceful shutdown begins.
     pub shutdown: CancellationToken,
@@ -73,6 +77,7 @@ impl Process {
             statuses: StatusRegistry::default(),
             contact: LeaderContact::default(),
             profile_cache: ProfileCache::default(),
+            clean_idle_sides: watch::Sender::default(),
             metrics,
             shutdown: CancellationToken::new(),
             closed: CancellationToken::new(),

@@ -5,6 +5,7 @@ pub mod automation;
 pub mod cascades;
 pub mod damage;
 mod hazard;
+pub mod idle_side;
 pub mod loops;
 mod migrated;
 pub mod replica;

@@ -171,6 +171,7 @@ async fn check_server(
                 all.dedup();
                 all.truncate(MAX_REPORTED_TABLES);
             }
+            Ok(None) if found.is_none() => publish_clean_position(steps, &detector.checked),
             Ok(None) => {}
             Err(failure) => outcome = Err(failure),
         }
@@ -188,6 +189,17 @@ async fn check_server(
     let position = if advances { watch.resume_at.clone() } else { stored };
     steps.watches.lock().insert(server.key.clone(), watch);
     outcome.map(|()| (position, None))
+}
+
+/// Allows healing on the idle side, unless a foreign write has been reported since the switch.
+fn publish_clean_position(steps: &Steps, checked: &Position) {
+    let assigned = steps.assigned.borrow();
+    let cutover = assigned.record.as_ref().and_then(|record| record.cutover.as_ref());
+    if cutover.is_some_and(|cutover| cutover.foreign_writes.is_empty()) {
+        let positions =
+            steps.topology.tasks().map(|task| ((task.clone(), checked.server.clone()), checked.in_binlog()));
+        steps.process.clean_idle_sides.send_modify(|sides| sides.extend(positions));
+    }
 }
 
 /// Looks for tables without a barrier, and keeps the stream for the next period unless the address has moved.

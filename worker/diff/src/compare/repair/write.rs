@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 use dm_worker_core::{
+    guards::idle_side::has_no_foreign_write,
     guards::loops::{Origin, OriginMarker},
     target_server::errors::classify_target_error,
 };
@@ -56,6 +57,13 @@ pub async fn apply(
     reinserts: bool,
     repaired: &mut u64,
 ) -> Result<Vec<RepairOutcome>, Failure> {
+    // The differences have been read, so a write that has caused one is in the binlog by now.
+    if comparison.diff.is_healing && !has_no_foreign_write(&comparison.diff.servers.context).await? {
+        return Err(Failure::new(
+            dm_proto::error::Code::DiffFailed,
+            "the idle side may have had a foreign write during the repair",
+        ));
+    }
     let mut writer = comparison.diff.writer.lock().await;
     let mut outcomes = vec![RepairOutcome::Overtaken; confirmed.len()];
     let mut fixes = Vec::new();
