@@ -60,7 +60,7 @@ impl DiffContext {
         let mut pair = Box::pin(Pair::open(&self.servers, &self.pairs, &mut sessions)).await?;
         pair.release();
         sessions.close().await?;
-        Ok(Box::pin(pair.unsettled(None, false)).await?)
+        Box::pin(pair.unsettled(None, false)).await
     }
 
     /// Returns the number of connections that may read rows on each server.

@@ -46,6 +46,7 @@ pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
     let mut has_failed = false;
     let end = loop {
         status.verification.wait_until(|ledger| ledger.healing_tables().next().is_some()).await;
+        status.notify_change();
         sleep_until(healer.next_pass.max(Instant::now() + GATHER_DELAY)).await;
         let started = Instant::now();
         match Box::pin(healer.run_pass()).await {

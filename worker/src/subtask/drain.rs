@@ -28,8 +28,8 @@ pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainReq
     let gtids = [Flavor::MySql, Flavor::MariaDb]
         .into_iter()
         .find_map(|flavor| GtidSet::parse(flavor, &end.gtid).ok());
-    // DDL can arrive after the checklist, and the switch must not open a table that is not verified.
-    let is_unverified = || request.stop && status.verification.read(|ledger| ledger.withholds_synced());
+    // DDL can arrive after the checklist. The switch must neither stop the writes nor open a side during healing.
+    let is_unverified = || status.verification.read(|ledger| ledger.withholds_synced());
     while status.stage() != Stage::Running
         || !status.sync.has_reached(&end.server, &position, gtids.as_ref())
         || is_unverified()

@@ -318,7 +318,7 @@ async fn ddl_during_a_switch_is_healed_before_the_task_drains() -> Result<()> {
     ])
     .await?;
     let position = CutoverPosition { gtid: task.fixture.gtids().await?, ..CutoverPosition::default() };
-    let drain = DrainRequest { id: 1, position: Some(position), stop: true };
+    let drain = DrainRequest { id: 1, position: Some(position), stop: false };
     task.leader.update_subtask(|subtask| subtask.drain = Some(drain)).await?;
     task.assert_other_tables_replicate(1).await?;
     task.unhold("healing_repair").await?;

@@ -34,6 +34,8 @@ async fn a_switch_waits_for_the_healing_and_the_way_back_survives_ddl() -> Resul
     user.assert_equal(&["shop"]).await?;
 
     hold_repair(&[&RANDOM_COLUMN.replace("token", "second")]).await?;
+    let is_reported = async || Ok(run.output()?.matches("verifying changed tables").count() > 1);
+    wait_until(TIMEOUT, "the report of the healing", is_reported).await?;
     let mut switch = user.beside(&run, SWITCH)?;
     switch.wait_for(&["Waiting until the task has verified"]).await?;
     release()?;

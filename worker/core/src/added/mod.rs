@@ -12,5 +12,5 @@ mod rule_change;
 pub use self::{
     decision::{ADDED_TABLES, RuleChangeCheck, RuleChangeDecision},
     resume::{check_added_tables, store_rules},
-    rule_change::{AffectedTables, RuleChange, moves_partition, objects_changed_by},
+    rule_change::{AffectedTables, RuleChange, changed_tables, moves_partition, objects_changed_by},
 };

@@ -1,7 +1,7 @@
 //! Determines which tables a change of rules adds, and whether a DDL statement affects them.
 use dm_schema::{
     SqlMode, TableName,
-    ddl::{DdlKind, DdlStatement},
+    ddl::{DdlKind, DdlStatement, SequenceUse},
     lex::tokenize,
 };
 use dm_worker_db::failure::Failure;
@@ -82,6 +82,20 @@ pub fn objects_changed_by(part: &DdlStatement) -> Vec<&TableName> {
         return part.tables.iter().collect();
     }
     part.subject().into_iter().chain(part.new_name.as_ref().map(|new| &new.name)).collect()
+}
+
+/// Returns the migrated source tables that a statement creates, changes or removes.
+pub fn changed_tables(rules: &Rules, parts: &[DdlStatement]) -> Vec<TableName> {
+    let is_about_tables = |part: &&DdlStatement| {
+        !matches!(part.kind, DdlKind::Skip(_)) && part.sequences != SequenceUse::Subject
+    };
+    let named = parts.iter().filter(is_about_tables).flat_map(objects_changed_by);
+    let is_migrated =
+        |name: &&TableName| !name.is_schema() && rules.target_of(name).is_ok_and(|to| to.is_some());
+    let mut tables: Vec<TableName> = named.filter(is_migrated).cloned().collect();
+    tables.sort();
+    tables.dedup();
+    tables
 }
 
 /// Returns whether a statement moves rows between a partition and another table.

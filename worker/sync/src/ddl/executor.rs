@@ -6,6 +6,7 @@ use dm_schema::{
 };
 use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
 use dm_worker_core::{
+    added::changed_tables,
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
@@ -37,7 +38,7 @@ use super::{
     rule_runner::RuleRunner,
     session::target::adapt_steps_to_target,
     shards::coordinator::{Coordination, ShardCoordinator},
-    suspicions::{can_heal, changed_tables, inherited_exclusions, suspect_tables},
+    suspicions::{can_heal, inherited_exclusions, suspect_tables},
     table_events::table_events,
 };
 use crate::{

@@ -42,4 +42,4 @@ pub use plan::{DdlEvent, Plan, set_event_position};
 pub use planning::catalog_changes::no_catalog_changes;
 pub use planning::routing::catalog_changes_of_skipped_event;
 pub use shards::{coordinator::Coordination, registration::register_shards};
-pub use suspicions::{changed_tables, removes_rows};
+pub use suspicions::removes_rows;

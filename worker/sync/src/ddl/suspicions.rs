@@ -1,11 +1,10 @@
 //! Finds what a task with `auto-repair` must verify after a DDL statement.
 use dm_schema::{
     Generated, TableName,
-    ddl::{DdlKind, DdlStatement, SequenceUse},
+    ddl::{DdlKind, DdlStatement},
 };
 use dm_worker_core::{
-    added::{moves_partition, objects_changed_by},
-    rules::Rules,
+    added::{changed_tables, moves_partition},
     status::SubtaskStatus,
     tables::{provenance::definition_ownership, schema_tracker::SchemaTracker},
     verification::{Ownership, RowEffect, Suspicion, TableEvent},
@@ -17,20 +16,6 @@ use super::{
     plan::Plan,
     table_events::{has_words, table_events},
 };
-
-/// Returns the migrated source tables that a statement creates, changes or removes.
-pub fn changed_tables(rules: &Rules, parts: &[DdlStatement]) -> Vec<TableName> {
-    let is_about_tables = |part: &&DdlStatement| {
-        !matches!(part.kind, DdlKind::Skip(_)) && part.sequences != SequenceUse::Subject
-    };
-    let named = parts.iter().filter(is_about_tables).flat_map(objects_changed_by);
-    let is_migrated =
-        |name: &&TableName| !name.is_schema() && rules.target_of(name).is_ok_and(|to| to.is_some());
-    let mut tables: Vec<TableName> = named.filter(is_migrated).cloned().collect();
-    tables.sort();
-    tables.dedup();
-    tables
-}
 
 /// Returns whether the task may heal every table of a statement.
 pub fn can_heal(

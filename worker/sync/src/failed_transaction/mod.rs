@@ -12,12 +12,13 @@ use dm_proto::{error::Code, pb::FailedTransaction, worker::StopPoint};
 use dm_schema::TableName;
 use dm_target::{Attachment, TargetError};
 use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, tables::registry::TableRegistry, transaction::Transaction,
+    added::changed_tables, context::SubtaskContext, rules::Rules, tables::registry::TableRegistry,
+    transaction::Transaction,
 };
 use dm_worker_db::failure::{Failure, TableFault};
 use tracing::warn;
 
-use crate::{ddl::changed_tables, stop_point::with_failed_transaction, validate::explain_duplicate_key};
+use crate::{stop_point::with_failed_transaction, validate::explain_duplicate_key};
 
 /// MySQL's error number `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
@@ -84,7 +85,7 @@ fn faulty_tables(
     let tables = transaction
         .events
         .table_maps()
-        .into_iter()
+        .iter()
         .map(|map| TableName::new(map.schema_lossy(), map.table_lossy()));
     (TableFault::Rows, Vec::from_iter(BTreeSet::from_iter(tables.filter(is_written))))
 }

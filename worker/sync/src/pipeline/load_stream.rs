@@ -2,6 +2,7 @@
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_target::{ResumePoint, TxnId};
 use dm_worker_core::{
+    added::changed_tables,
     online_load::{LoadHalt, LoadStream, OnlineLoad, Until},
     stream::BinlogReader,
     tables::registry::TableRegistry,
@@ -24,7 +25,7 @@ impl LoadStream for ControlledPipeline<'_, '_> {
             pipeline.handle_transaction(blocked.0, blocked.1).await?;
         }
         if !pipeline.must_stop() {
-            pipeline.event_loop(self.reader, Some(until)).await?;
+            Box::pin(pipeline.event_loop(self.reader, Some(until))).await?;
         }
         if pipeline.must_stop() { Err(LoadHalt::Stopped) } else { Ok(()) }
     }
@@ -102,7 +103,7 @@ impl Pipeline<'_> {
         let is_included =
             self.rows.safe_mode().load_includes_ddl(statement, transaction, &self.state.catalog().rules);
         // The executor skips or rejects a statement on a detached table, so no target table changes its name.
-        let tables = crate::ddl::changed_tables(&self.state.catalog().rules, &statement.statements);
+        let tables = changed_tables(&self.state.catalog().rules, &statement.statements);
         if is_included != Ok(false)
             || tables.iter().any(|table| load.is_detached(table))
             || !load.is_affected_by(statement)

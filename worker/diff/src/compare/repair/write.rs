@@ -1,6 +1,7 @@
 //! Runs the statements of a repair on the target, behind the fence.
 use std::sync::Arc;
 
+use dm_proto::error::Code;
 use dm_target::{AppliedState, Batch, Recovery, ScriptSection, TargetError};
 use dm_worker_core::{
     guards::idle_side::has_no_foreign_write,
@@ -60,7 +61,7 @@ pub async fn apply(
     // The differences have been read, so a write that has caused one is in the binlog by now.
     if comparison.diff.is_healing && !has_no_foreign_write(&comparison.diff.servers.context).await? {
         return Err(Failure::new(
-            dm_proto::error::Code::DiffFailed,
+            Code::DiffFailed,
             "the idle side may have had a foreign write during the repair",
         ));
     }
