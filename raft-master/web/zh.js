@@ -595,8 +595,7 @@ export const zh = {
   "Every target row that has the same primary or unique key as a row of this transaction is replaced. Its values are lost, and rows that refer to it are not changed.":
     "下游中与该事务的行主键或唯一键相同的所有行都将被替换。原有的值将丢失，引用它们的行不会随之修改。",
   "Separate statements with semicolons.": "多条语句用分号分隔。",
-  "The statement is unchanged, and the target has rejected it. Edit it first.":
-    "语句未修改，且已被下游拒绝。请先修改。",
+  "The statement is unchanged, and the target has rejected it. Edit it first.": "语句未修改，且已被下游拒绝。请先修改。",
   "The statement is unchanged. Replacing it with itself runs it on the target, even if the task stopped to protect data.":
     "语句未修改。用原语句替换会在下游直接执行它，即使任务正是为保护数据而停止的。",
   "A skip drops the whole transaction, with all its changes in all tables.": "跳过会丢弃整个事务，包括它在所有表中的全部变更。",
