@@ -27,7 +27,7 @@ use dm_worker_db::{
     source::{self, check_start_time_allowed},
 };
 use dm_worker_diff::LoadedSubtask;
-use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load};
+use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load, read_target_history};
 use dm_worker_sync::{SyncUnit, edit_definition, run_stream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -212,6 +212,7 @@ impl Attempt {
             other_subtasks: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
             status: Arc::clone(&self.status),
             retry_hints: Arc::clone(&self.retry_hints),
+            read_target_history,
             apply_gate: Arc::clone(&self.apply_gate),
             desired: self.changes.clone(),
             // A child token, so that a guard can drain the unit.

@@ -379,6 +379,18 @@ async fn additions_to_a_loaded_table_are_kept() -> Result<()> {
     ensure_equal(&fixture, "shop").await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_duplicate_from_before_the_load_is_not_deleted() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
+    fixture.load_first();
+    run_sql(&fixture.source, "shop", PLAIN).await?;
+    run_sql(&fixture.target, "shop", &PLAIN.replace("(1, 5), (2, 5)", "(9, 5)")).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    run_tool(&fixture.source, "shop", "ADD UNIQUE (v)", &[ALLOW_UNIQUE]).await?;
+    fix_and_resume(&fixture, &leader, "when it was loaded", "DELETE FROM shop.t WHERE id > 1").await?;
+    ensure_equal(&fixture, "shop").await
+}
+
 /// Kills the worker around each of the `statements` that the target executes for a change.
 async fn kill_at_every_statement(
     (source, target): (Server, Server),

@@ -19,7 +19,7 @@ fn master_address(run: &Run) -> Result<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_private_cluster_serves_its_owner_and_survives_crashes() -> Result<()> {
     let user = User::new().await?;
-    let mut run = user.migrate_with(&["nohup"], ["shop", ""], &[])?;
+    let mut run = user.migrate_with(&["nohup"], ["shop", ""], &["--no-auto-repair"])?;
     run.wait_for(&["ready to switch"]).await?;
     let (address, directory) = (master_address(&run)?, run.after("export DM_DATA_DIR=")?);
     assert!(directory.starts_with(&user.path(".local/state/raft-dm/shop-")), "{directory}");

@@ -6,12 +6,16 @@ use dm_proto::{
     pb::CutoverPosition,
 };
 use dm_target::Profile;
-use dm_worker_db::{connection::SharedConnection, server::ServerInfo};
+use dm_worker_db::{connection::SharedConnection, failure::Failure, server::ServerInfo};
+use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Process, RetryHints};
-use crate::{desired::DesiredSubtask, status::SubtaskStatus};
+use crate::{
+    desired::DesiredSubtask,
+    status::{SubtaskStatus, TargetHistory},
+};
 
 /// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]
@@ -36,6 +40,8 @@ pub struct SubtaskContext {
     pub other_subtasks: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,
     pub retry_hints: Arc<RetryHints>,
+    /// Reads who else has written to the target tables. Only the load knows the format of its records.
+    pub read_target_history: fn(&Self) -> BoxFuture<'_, Result<TargetHistory, Failure>>,
     pub apply_gate: Arc<super::ApplyGate>,
     /// The leader's desired state as it changes while the attempt runs.
     pub desired: watch::Receiver<Option<DesiredSubtask>>,

@@ -10,7 +10,7 @@ use dm_worker_core::{
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
-    tables::{names::table_number, schema_tracker::SchemaTracker},
+    tables::{names::table_number, provenance::foreign_rows_reason, schema_tracker::SchemaTracker},
     transaction::{
         assembler::{Statement, Transaction, abbreviate_sql},
         recent::{OpenDdl, RecentTransactions},
@@ -184,7 +184,13 @@ impl<'a> DdlExecutor<'a> {
     ) -> Result<(), Failure> {
         swap.deletion_obstacle = match self.context.switch_position() {
             Some(_) => Some("the application may have to return to the target after the cutover".to_owned()),
-            None => verification::kept_rows_reason(self.context, &swap.target).await?,
+            None => {
+                let history = (self.context.read_target_history)(self.context).await?;
+                let SchemaTracker { rules, merges_shards, .. } = state.catalog();
+                let foreign =
+                    foreign_rows_reason(&history, rules, *merges_shards, (&swap.real, &swap.target));
+                foreign.or(verification::kept_rows_reason(self.context, &swap.target).await?)
+            }
         };
         set_event_position(&mut plan.pending, event.transaction);
         let executed = self.executed_steps.iter().filter(|done| done.txn.as_ref() == Some(event.txn));

@@ -122,16 +122,13 @@ fn deletion_obstacle<'s>(
     key: &Key,
 ) -> Result<Option<&'s str>, RuleError> {
     const UNKNOWN_ORDER: &str = "the table has no primary key that sorts alike on both servers";
-    let rules = &facts.catalog.rules;
     if let Some(obstacle) = &swap.deletion_obstacle {
         return Ok(Some(obstacle));
     }
     if swap.is_shared(facts)? {
         return Ok(Some("the table also holds the rows of other source tables"));
     }
-    if !rules.keeps_all_rows(&swap.real) || rules.filters_row_removal(&swap.real) {
-        return Ok(Some("the task's filters let the table have other rows than on the source"));
-    }
+
     if facts.target_is_tidb() {
         return Ok(Some("TiDB's DDL jobs cannot track a DELETE"));
     }

@@ -55,7 +55,7 @@ impl Preparation {
 /// What the task knows about the tables of a swap.
 pub struct Swap {
     /// The changed table's name on the source.
-    pub(super) real: TableName,
+    pub real: TableName,
     pub target: TableName,
     /// The source's table right before the swap, if its definition is tracked.
     pub(super) original: Option<StoredTable>,
