@@ -167,6 +167,10 @@ impl Failure {
             .with_repair(Repair::Privileges)
     }
 
+    pub fn lacks_privilege(&self) -> bool {
+        matches!(self.repair.as_deref(), Some((Repair::Privileges, _)))
+    }
+
     /// Marks the failure as caused by the definition of the target table with the quoted name `target`.
     #[must_use]
     pub fn table_defect(mut self, target: String, defect: TableDefect) -> Self {

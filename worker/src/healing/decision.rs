@@ -1,7 +1,7 @@
 //! Chooses the response to a table that differs, or that has made the stream fail.
 use dm_proto::{error::Code, pb::DiffTable};
 use dm_worker_core::verification::{Ownership, Suspicion};
-use dm_worker_db::failure::{Failure, Repair, RetryPolicy, TableFault};
+use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
 
 /// The task stops if a table still differs after this many repairs and rebuilds.
 pub const MAX_ATTEMPTS: u32 = 2;
@@ -53,11 +53,11 @@ pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable) -> Remedy {
 /// Returns whether rebuilding a table with this `suspicion` can get the task past a failure.
 pub fn rebuild_resolves(failure: &Failure, fault: TableFault, suspicion: Option<&Suspicion>) -> bool {
     let is_any = |codes: &[Code]| codes.iter().any(|code| failure.error.is(*code));
-    let lacks_privilege = matches!(failure.repair.as_deref(), Some((Repair::Privileges, _)));
+
     let follows_ddl =
         suspicion.is_some_and(|suspicion| suspicion.concerns_definition && suspicion.attempts == 0);
     failure.retry_policy == RetryPolicy::Manual
-        && !lacks_privilege
+        && !failure.lacks_privilege()
         && match fault {
             TableFault::Difference => true,
             TableFault::Statement => is_any(&STATEMENT_ERRORS),

@@ -4,8 +4,9 @@
 //! name, and prints both.
 use dm_proto::error::Code;
 use dm_schema::{
-    ColumnAttribute, Difference, TableModel, TableName, TableOption,
+    ColumnAttribute, Difference, SqlMode, TableModel, TableName, TableOption,
     diff::{DefinitionPair, compare_definitions},
+    lex::tokenize,
     normalise_charset, quote_identifier,
 };
 use dm_worker_check::print_on_target;
@@ -43,7 +44,14 @@ impl ExpectedTable {
         {
             return Err(rejected(reason));
         }
-        let printed = print_on_target(context, &sql).await?.map_err(|error| rejected(error.to_string()))?;
+        let trial = match print_on_target(context, &sql).await {
+            // The account needs no REFERENCES privilege in the meta schema.
+            Err(failure) if failure.lacks_privilege() => {
+                print_on_target(context, &without_foreign_keys(&sql)).await
+            }
+            trial => trial,
+        };
+        let printed = trial?.map_err(|error| rejected(error.to_string()))?;
         // The scratch table refers to no real parent.
         let model = TableModel {
             name: target.clone(),
@@ -84,6 +92,26 @@ impl ExpectedTable {
         let constraints = (has_more || has_other_names).then(|| "Its constraints differ".to_owned());
         Ok(expected.diff(actual).into_iter().find_map(describe).or(constraints))
     }
+}
+
+/// Removes the foreign keys from a printed definition, which has their indexes separately.
+fn without_foreign_keys(sql: &str) -> String {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let mut kept = sql.to_owned();
+    for (at, head) in tokens.windows(4).enumerate().rev() {
+        if !(head[0].is_punct(',') && head[1].is_word("CONSTRAINT") && head[3].is_word("FOREIGN")) {
+            continue;
+        }
+        let mut depth = 0;
+        let next = tokens[at + 1..].iter().find(|token| {
+            depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
+            depth < 0 || (depth == 0 && token.is_punct(','))
+        });
+        if let Some(next) = next {
+            kept.replace_range(head[0].start..next.start, "");
+        }
+    }
+    kept
 }
 
 /// Parses a definition from the target. Whether that prints a default collation depends on the table's history.

@@ -245,8 +245,9 @@ impl Healer<'_> {
                 (Ok(_), None) => {
                     return Ok(DefinitionState::Differs("The target lacks the table".to_owned()));
                 }
-                // The user has created a substitute.
-                (Err(failure), _) if failure.error.is(Code::DefinitionRejected) => {}
+                // The user has created a substitute, or has not allowed scratch tables. The diff's comparison remains.
+                (Err(failure), _)
+                    if failure.error.is(Code::DefinitionRejected) || failure.lacks_privilege() => {}
                 (Err(failure), _) => return Err(failure),
             }
         }

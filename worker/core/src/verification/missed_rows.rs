@@ -37,7 +37,13 @@ pub fn miss_observer(
     MissObserver::new(move |sql| {
         update(&status, |ledger| {
             if may_heal && ledger.heals && ledger.healing_obstacle(&table).is_none() {
-                let rows = Suspicion::of_rows(REASON, RowEffect::Values);
+                // A DELETE that compares the whole row misses it if DDL has given it other values, so the row stays.
+                let follows_ddl = ledger.suspicion(&table).is_some_and(|found| found.rows >= RowEffect::Keys);
+                let keeps_row = follows_ddl && sql.trim_ascii_start().starts_with(b"DELETE");
+                let rows = Suspicion::of_rows(
+                    REASON,
+                    if keeps_row { RowEffect::Removal } else { RowEffect::Values },
+                );
                 ledger.suspect(&table, &Suspicion { concerns_cascades: true, ..rows });
             } else {
                 ledger.add_risk(&table, REASON);

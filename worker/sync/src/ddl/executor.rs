@@ -6,7 +6,7 @@ use dm_schema::{
 };
 use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
 use dm_worker_core::{
-    added::changed_tables,
+    added::{changed_tables, objects_changed_by},
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
@@ -495,5 +495,9 @@ fn tables_existing_after(statement: &Statement) -> impl Iterator<Item = TableNam
     const KINDS: [DdlKind; 7] =
         [AlterTable, CreateIndex, CreateTable, CreateTableLike, CreateTableSelect, DropIndex, RenameTable];
     let parts = statement.statements.iter().filter(|part| KINDS.contains(&part.kind));
-    parts.filter_map(|part| part.new_name.as_ref().map(|new| &new.name).or_else(|| part.subject())).cloned()
+    parts
+        .flat_map(|part| {
+            part.new_name.as_ref().map_or_else(|| objects_changed_by(part), |new| vec![&new.name])
+        })
+        .cloned()
 }

@@ -24,13 +24,14 @@ pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
 /// Returns whether a task has stopped because its target cannot store the source's definition or rows.
 pub fn is_unstorable(error: &ProcessError, script: &[String]) -> bool {
     let codes = [Code::DefinitionRejected, Code::ValueNotRepresentable].map(Code::number);
-    // System versioning is a limit of the product.
-    let rejects_table =
-        error.workaround.contains("the target cannot create") && !error.workaround.contains("versioned");
+    // MariaDB can store a system-versioned table, which only the product rejects.
+    let rejects_table = error.workaround.contains("the target cannot create")
+        || error.raw_cause.contains("SYSTEM VERSIONING");
     let lacks_collation = script.iter().any(|line| line.starts_with("-- warning collations"));
     codes.contains(&error.code)
         || rejects_table
         || error.raw_cause.contains("Check constraint")
+        || error.message.starts_with("cannot create ")
         || error.message.contains("only a MariaDB target supports sequences")
         || (lacks_collation && error.raw_cause.contains("Duplicate entry"))
 }
@@ -77,4 +78,37 @@ async fn statements_that_mysql_lacks_are_healed() -> Result<()> {
         ("a type that is gone again", "equal", transient),
     ];
     assert_outcomes(pairs::MARIADB_TO_80, &cases).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_changes_of_an_unverified_table_need_no_operator() -> Result<()> {
+    let deleted = "heal
+        route
+        CREATE TABLE t (id INT PRIMARY KEY) ;; INSERT INTO t VALUES (1), (2), (3)
+        start
+        pause
+        ALTER TABLE t ADD token CHAR(36) DEFAULT (UUID()) ;; DELETE FROM t WHERE id > 1";
+    let dropped = "heal
+        CREATE TABLE t (id INT) PARTITION BY LIST (id) (PARTITION a VALUES IN (1), PARTITION b VALUES IN (2))
+        start
+        ALTER TABLE t CONVERT PARTITION b TO TABLE u
+        DROP DATABASE d1";
+    let cases =
+        [("a DELETE that misses", "equal", deleted), ("a dropped former partition", "equal", dropped)];
+    assert_outcomes(pairs::MARIADB_TO_MARIADB, &cases).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn healing_needs_no_privilege_beyond_those_of_the_pre_check() -> Result<()> {
+    let script = "heal
+        target-grant SELECT, INSERT, UPDATE, DELETE, CREATE ON *.*
+        CREATE TABLE p (id INT PRIMARY KEY)
+        CREATE TABLE t (a INT, b INT, c VARCHAR(3), FOREIGN KEY (a) REFERENCES p (id), FOREIGN KEY (b) REFERENCES p (id))
+        start
+        ALTER TABLE t ADD d INT";
+    let rebuilt = script
+        .replace("CREATE ON", "CREATE, DROP ON")
+        .replace("ADD d INT", "MODIFY c MEDIUMTEXT, CONVERT TO CHARSET utf8mb4");
+    assert_outcomes(pairs::MYSQL_57_TO_80, &[("verified", "equal", script), ("rebuilt", "equal", &rebuilt)])
+        .await
 }
