@@ -76,7 +76,7 @@ impl TableVerifier {
         Box::pin(self.diff.servers.throttle.pause_while_overloaded(|_| {}))
     }
 
-    /// Waits for the stream, and returns those `targets` that have no DDL in transit. `None` stands for a table that
+    /// Waits for the stream, and returns those `targets` that have no DDL in transit. `None` marks a table that
     /// the source does not have. Comparing rows needs `with_sizes`.
     pub fn settle<'a>(
         &'a self,

@@ -19,7 +19,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::Failure;
 
-/// What the target makes of a source table's definition.
+/// The table that the target creates from a source table's definition.
 pub struct ExpectedTable {
     model: TableModel,
     printed: String,

@@ -43,7 +43,7 @@ pub struct Process {
     pub statuses: StatusRegistry,
     pub contact: LeaderContact,
     pub profile_cache: ProfileCache,
-    /// By task and server identity, the position up to which a cutover's idle side has had no foreign write.
+    /// The position up to which each idle side has had no foreign write, keyed by task and server identity.
     pub clean_idle_sides: watch::Sender<BTreeMap<(String, String), BinlogPosition>>,
     pub metrics: Metrics,
     /// Cancelled when a graceful shutdown begins.

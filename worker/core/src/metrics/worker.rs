@@ -33,7 +33,7 @@ pub struct Metrics {
     reported: Mutex<ReportedMetrics>,
 }
 
-/// What a task with `auto-repair` has done to a table.
+/// An action that a task with `auto-repair` has taken on a table.
 #[derive(Debug, Clone, Copy)]
 pub enum HealingAction {
     Verify,

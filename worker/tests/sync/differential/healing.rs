@@ -1,4 +1,4 @@
-//! What the differential test observes of a task with `auto-repair`.
+//! Lets the differential test observe a task with `auto-repair`.
 use std::{
     fs::File,
     io::{Read as _, Seek as _, SeekFrom},
@@ -94,7 +94,7 @@ async fn later_changes_of_an_unverified_table_need_no_operator() -> Result<()> {
         ALTER TABLE t CONVERT PARTITION b TO TABLE u
         DROP DATABASE d1";
     let cases =
-        [("a DELETE that misses", "equal", deleted), ("a dropped former partition", "equal", dropped)];
+        [("a DELETE that misses", "equal", deleted), ("a dropped converted partition", "equal", dropped)];
     assert_outcomes(pairs::MARIADB_TO_MARIADB, &cases).await
 }
 

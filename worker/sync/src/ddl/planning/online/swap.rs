@@ -52,7 +52,7 @@ impl Preparation {
     }
 }
 
-/// What the task knows about the tables of a swap.
+/// The tables that an online schema change swaps.
 pub struct Swap {
     /// The changed table's name on the source.
     pub real: TableName,
