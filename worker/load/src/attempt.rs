@@ -1,12 +1,14 @@
 //! The state that all phases of one attempt share.
 use dm_binlog::BinlogLocation;
 use dm_proto::config::OnDuplicate;
+use dm_schema::TableName;
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
     rules::Rules,
     scan::{KeyComparer, ReadLock, Snapshot, Throttle},
+    tables::suspect_unchecked_tables,
 };
 use dm_worker_db::{connection::SharedConnection, failure::Failure};
 use dm_worker_objects::{copy_objects, refresh_statistics};
@@ -116,12 +118,24 @@ impl<'a> Load<'a> {
         report_keeping_tables(self.context, targets).await
     }
 
+    /// Returns the names and definitions of the task's own tables that may have stored generated columns.
+    fn tables_with_stored_columns(&self) -> Vec<(TableName, TableName, String)> {
+        let state = self.ledger.lock();
+        let entries = state.tables.values().map(|table| &table.entry);
+        entries
+            .filter(|entry| entry.may_empty && !entry.dropped && entry.create.contains(" STORED"))
+            .map(|entry| (entry.source(), entry.target(), entry.create.clone()))
+            .collect()
+    }
+
     /// Runs the steps that follow the last row. No later attempt would repeat them for a finished load.
     pub async fn complete_target(&self) -> Result<(), Failure> {
         let tables = self.ledger.lock().tables.keys().cloned().collect();
         refresh_statistics(self.context, &Rules::for_attempt(self.context)?.loading_only(tables)).await;
         if !self.context.subtask.task_mode.syncs() {
             copy_objects(self.context).await?;
+        } else if self.context.subtask.diff.auto_repair {
+            Box::pin(suspect_unchecked_tables(self.context, &self.tables_with_stored_columns())).await?;
         }
         Ok(())
     }

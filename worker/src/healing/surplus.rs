@@ -15,18 +15,17 @@ use dm_worker_core::{
     added::objects_changed_by,
     context::SubtaskContext,
     scan::{connect_to_same_server, read_binlog_end, wait_for_commits},
+    target_server::TargetCatalog,
     transaction::{binlog_range::BinlogRange, spool::SpooledEvent},
 };
 use dm_worker_db::{
-    connection::{BatchQuery, QueryTimeout},
-    failure::Failure,
-    source::corrupt_event_failure,
+    catalog::count_rows, connection::QueryTimeout, failure::Failure, source::corrupt_event_failure,
 };
 use dm_worker_sync::removes_rows;
 
 /// Replication waits for the count, and the source's table cannot be altered meanwhile.
 const MAX_COUNTED_ROWS: u64 = 1_000_000;
-const COUNT_TIMEOUT: Duration = Duration::from_secs(60);
+const COUNT_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 
 /// Returns how many rows `target` certainly has beyond those of `source`. The result is 0 if the table is large, or if
 /// the source may have removed rows without logging them. Deletes in an ancestor cascade into the table.
@@ -47,7 +46,8 @@ pub async fn count_surplus_rows(
     let visible =
         wait_for_commits(&mut conn, &context.identity, |at, end| BinlogRange::of_subtask(context, at, end))
             .await?;
-    let on_source = count_rows(&mut conn, source, QueryTimeout::source(COUNT_TIMEOUT)).await?;
+    let counting = count_rows(&mut conn, source, MAX_COUNTED_ROWS);
+    let on_source = COUNT_TIMEOUT.query(&format!("cannot count the rows of {source}"), counting).await?;
     if on_source == MAX_COUNTED_ROWS {
         return Ok(0);
     }
@@ -83,22 +83,7 @@ pub async fn count_surplus_rows(
 
 /// Counts the rows of a target table, up to [`MAX_COUNTED_ROWS`].
 pub async fn count_target_rows(context: &SubtaskContext, table: &TableName) -> Result<u64, Failure> {
-    count_rows(&mut context.target_connection.clone(), table, QueryTimeout::target(COUNT_TIMEOUT)).await
-}
-
-async fn count_rows(
-    conn: &mut impl BatchQuery,
-    table: &TableName,
-    timeout: QueryTimeout,
-) -> Result<u64, Failure> {
-    let sql = format!(
-        "SELECT COUNT(*) FROM (SELECT 1 FROM {} LIMIT {MAX_COUNTED_ROWS}) AS counted",
-        table.quoted()
-    );
-    let message = format!("cannot count the rows of {table}");
-    // The result has no rows if the table is missing.
-    let rows = timeout.query(&message, conn.query_batch(&[sql])).await?.pop().flatten().unwrap_or_default();
-    Ok(rows.first().and_then(|row| row.get(0)).unwrap_or(0))
+    TargetCatalog::new(context).count_rows(table, MAX_COUNTED_ROWS).await
 }
 
 /// Returns whether a statement can leave fewer rows under the name `table`.

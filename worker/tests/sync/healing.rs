@@ -369,3 +369,23 @@ async fn tables_are_healed_while_the_application_writes_to_them() -> Result<()> 
     tokio::try_join!(writing, altering)?;
     task.assert_healed().await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unchecked_generated_columns_are_a_finding_only_in_a_large_or_busy_table() -> Result<()> {
+    let tables = [
+        "CREATE TABLE shop.quiet (a INT, g INT AS (a) STORED)",
+        "CREATE TABLE shop.busy LIKE shop.quiet",
+        "CREATE TABLE shop.large LIKE shop.quiet",
+        "INSERT INTO shop.large (a) SELECT seq FROM shop.seq_1_to_10000",
+    ];
+    let task = HealingTask::start(pairs::MARIADB_TO_MARIADB, &tables, &[]).await?;
+    task.source(&["INSERT INTO shop.quiet (a) VALUES (1)", "INSERT INTO shop.large (a) VALUES (1)"]).await?;
+    task.source(&["INSERT INTO shop.busy (a) VALUES (1)"; 101]).await?;
+    task.assert_healed().await?;
+    let findings = task.settle().await?.findings;
+    assert!(
+        findings.iter().any(|finding| finding.message.ends_with("source's: `shop`.`busy`, `shop`.`large`")),
+        "{findings:?}"
+    );
+    Ok(())
+}

@@ -27,3 +27,4 @@ pub use compatibility::{
     check_replicable, tracked_definition_advice, unwritable_table_error, unwritable_value_error,
 };
 pub use persisted::PersistedDefinitions;
+pub use unverified::suspect_unchecked_tables;

@@ -3,7 +3,9 @@ use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, TableMap};
 use dm_proto::error::Code;
-use dm_schema::{RowWriter, RowWriterOptions, TableModel, TableName, TableTokenReason};
+use dm_schema::{
+    RowWriter, RowWriterOptions, TableModel, TableName, TableTokenReason, has_unchecked_generated_columns,
+};
 use dm_worker_db::{
     failure::{Failure, TableDefect},
     privileges::Grants,
@@ -201,7 +203,7 @@ impl TableRegistry {
         let mut writer = self
             .build_row_writer(map, &name, &model, &target_model)
             .map_err(|f| f.with_source_definition(&model))?;
-        self.unverified.report_if_unverifiable(&target, &target_model);
+
         if writer.has_auto_datetimes() {
             let (wanted, found) = &mut self.time_zone;
             let zone = match found.take() {
@@ -242,6 +244,7 @@ impl TableRegistry {
             safe_mode_warned: Arc::default(),
             charset_advice,
             sequence: model.sequence,
+            has_unchecked_columns: has_unchecked_generated_columns(&target_model),
             filter,
         });
         self.writers.insert(&table);
@@ -273,6 +276,16 @@ impl TableRegistry {
         #[cfg(feature = "test-switches")]
         crate::test_switches::inject_writer_faults(&mut writer);
         Ok(writer)
+    }
+
+    /// Records that `rows` rows are written to a table with [`ReplicatedTable::has_unchecked_columns`].
+    pub async fn record_unchecked_write(
+        &mut self,
+        table: &ReplicatedTable,
+        rows: u64,
+    ) -> Result<(), Failure> {
+        let names = (&table.source, table.writer.target());
+        self.unverified.record_write(&self.tracker, &self.servers.target, names, rows).await
     }
 
     /// Serialises all further changes of a table with one conflict token, because its row images lack unique

@@ -30,6 +30,8 @@ pub struct ReplicatedTable {
     pub charset_advice: Option<String>,
     /// Whether the table is a sequence, for which the same value may arrive repeatedly.
     pub sequence: bool,
+    /// Whether the target computes stored generated columns that no statement compares with the source's values.
+    pub has_unchecked_columns: bool,
     pub filter: RowFilter,
     /// Records a missed row as a risk. It is `None` if the task's filters make missed rows normal.
     pub miss_observer: Option<MissObserver>,

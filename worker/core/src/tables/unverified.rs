@@ -1,38 +1,122 @@
-//! Reports the tables whose stored generated columns the stream writes without comparing them.
-use std::{collections::BTreeSet, sync::Arc};
+//! Handles the tables whose stored generated columns are written without a comparison, because no key finds the rows.
+//!
+//! A task that heals compares such a table as a whole after the load and after row changes. That is affordable only
+//! while the table is small and rarely changed. In every other case, a finding names the table.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_proto::error::Code;
-use dm_schema::{TableModel, TableName, has_unchecked_generated_columns};
+use dm_schema::{TableName, has_unchecked_generated_columns};
 use dm_worker_db::failure::Failure;
+use tokio::time::Instant;
 
-use crate::{guards::format_name_list, status::SubtaskStatus};
+use super::{registry::TableRegistry, schema_tracker::SchemaTracker};
+use crate::{
+    checkpoint::stored::StoredTables,
+    context::SubtaskContext,
+    guards::format_name_list,
+    scan::parse_definition,
+    status::SubtaskStatus,
+    target_server::TargetCatalog,
+    verification::{self, RowEffect, Suspicion},
+};
 
 const FINDING: &str = "unverified_generated_columns";
+/// A cutover may have to wait for a comparison while writes are paused.
+const MAX_COMPARED_ROWS: u64 = 10_000;
+/// A table with more row events per [`EVENT_INTERVAL`] would keep the task from being `synced`.
+const MAX_EVENTS: u32 = 100;
+const EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// The tables of the finding. The pre-check cannot name those that are created or altered later.
+/// The target tables to which the stream has written such rows.
 pub struct UnverifiedTables {
     status: Arc<SubtaskStatus>,
-    names: BTreeSet<String>,
+    /// The start of each compared table's interval, and its row events since.
+    events: BTreeMap<TableName, (Instant, u32)>,
+    /// The tables of the finding. The pre-check cannot name those that are created or altered later.
+    reported: BTreeSet<TableName>,
 }
 
 impl UnverifiedTables {
     pub fn new(status: Arc<SubtaskStatus>) -> Self {
-        Self { status, names: BTreeSet::new() }
+        Self { status, events: BTreeMap::new(), reported: BTreeSet::new() }
     }
 
-    /// Adds a target table to a warning in the subtask's status if its stored generated columns cannot be
-    /// compared with the source's. Call it before the table's first row.
-    pub fn report_if_unverifiable(&mut self, name: &TableName, table: &TableModel) {
-        if !has_unchecked_generated_columns(table) || !self.names.insert(name.to_string()) {
-            return;
+    /// Has a table compared after an event that writes `rows` rows, or adds the table to the finding.
+    pub async fn record_write(
+        &mut self,
+        tracker: &SchemaTracker,
+        catalog: &TargetCatalog,
+        (source, target): (&TableName, &TableName),
+        rows: u64,
+    ) -> Result<(), Failure> {
+        if self.reported.contains(target) {
+            return Ok(());
         }
+        if may_heal(&self.status, tracker, source, target)?
+            && self.count_event(target) <= MAX_EVENTS
+            && catalog.count_rows(target, MAX_COMPARED_ROWS).await? + rows <= MAX_COMPARED_ROWS
+        {
+            verification::update(&self.status, |ledger| ledger.suspect(target, &suspicion()));
+        } else {
+            self.report(target);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of the table's events in the current interval, including this event.
+    fn count_event(&mut self, table: &TableName) -> u32 {
+        let now = Instant::now();
+        self.events.retain(|_, (start, _)| now - *start < EVENT_INTERVAL);
+        let (_, count) = self.events.entry(table.clone()).or_insert((now, 0));
+        *count += 1;
+        *count
+    }
+
+    fn report(&mut self, table: &TableName) {
+        self.reported.insert(table.clone());
         let message = format!(
             "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
              worker cannot compare the values with the source's: {}",
-            format_name_list(&Vec::from_iter(self.names.iter().cloned()))
+            format_name_list(&Vec::from_iter(self.reported.iter().map(ToString::to_string)))
         );
         let finding = Failure::new(Code::ValueNotRepresentable, message)
             .workaround("Compare these columns with `dmctl diff` before you switch the application.");
         self.status.set_findings(FINDING, &[finding]);
     }
+}
+
+/// Has a task that heals compare the `loaded` tables whose generated columns the load could not check. Each item is a
+/// source table, its target table and its definition.
+pub async fn suspect_unchecked_tables(
+    context: &SubtaskContext,
+    loaded: &[(TableName, TableName, String)],
+) -> Result<(), Failure> {
+    let tracker = TableRegistry::new(context, StoredTables::default())?.tracker;
+    for (source, target, create) in loaded {
+        if may_heal(&context.status, &tracker, source, target)?
+            && has_unchecked_generated_columns(&parse_definition(create, source)?)
+        {
+            verification::update_and_save(context, |ledger| ledger.suspect(target, &suspicion())).await?;
+        }
+    }
+    Ok(())
+}
+
+fn may_heal(
+    status: &SubtaskStatus,
+    tracker: &SchemaTracker,
+    source: &TableName,
+    target: &TableName,
+) -> Result<bool, Failure> {
+    Ok(status.verification.read(|ledger| ledger.heals && ledger.healing_obstacle(target).is_none())
+        && tracker.healing_exclusion(status, source, target)?.is_none())
+}
+
+fn suspicion() -> Suspicion {
+    // Without a key, a row with another value is both missing and extra.
+    Suspicion::of_rows("the target has computed its stored generated columns", RowEffect::Keys)
 }

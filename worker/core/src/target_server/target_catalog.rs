@@ -127,6 +127,12 @@ impl TargetCatalog {
         QUERY_TIMEOUT.query(message, work).await
     }
 
+    /// Counts the rows of a table, up to `limit`. A missing table has none.
+    pub async fn count_rows(&self, table: &TableName, limit: u64) -> Result<u64, Failure> {
+        let message = format!("cannot count the rows of {table} on the target");
+        LIST_TIMEOUT.query(&message, catalog::count_rows(&mut self.connection.clone(), table, limit)).await
+    }
+
     /// Reads and parses the definition of a table on the target, or returns `None` if the table does not
     /// exist. The model keeps the spelling of `name`.
     pub async fn read_model(&mut self, name: &TableName) -> Result<Option<TableModel>, Failure> {

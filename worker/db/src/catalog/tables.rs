@@ -36,6 +36,13 @@ fn single_table_sql(columns: &str, table: &TableName) -> String {
     tables_sql(columns, &format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"))
 }
 
+/// Counts the rows of a table, up to `limit`. A missing table has none.
+pub async fn count_rows(conn: &mut impl BatchQuery, table: &TableName, limit: u64) -> Result<u64> {
+    let sql = format!("SELECT COUNT(*) FROM (SELECT 1 FROM {} LIMIT {limit}) AS counted", table.quoted());
+    let rows = conn.query_batch(&[sql]).await?.pop().flatten().unwrap_or_default();
+    Ok(convert_rows(rows)?.pop().unwrap_or(0))
+}
+
 fn to_table_names(rows: Vec<(String, String)>) -> Vec<TableName> {
     rows.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect()
 }

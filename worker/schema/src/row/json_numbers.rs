@@ -13,6 +13,8 @@ use super::byte_literal::push_utf8_literal;
 /// The JSON parser is exact if both the digits and the power of ten are exact as a DOUBLE.
 const EXACT_DIGITS: usize = 15;
 const EXACT_POWER: u64 = 22;
+/// MySQL 5.7 prints the DOUBLE `-0.0` like this, and the JSON parser reads that as the integer 0.
+const NEGATIVE_ZERO: &str = "-0";
 /// The limits of DECIMAL.
 const MAX_DECIMAL_DIGITS: usize = 65;
 const MAX_DECIMAL_SCALE: usize = 30;
@@ -194,7 +196,7 @@ fn has_exponent(number: &str) -> bool {
 }
 
 fn is_integer(number: &str) -> bool {
-    number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok()
+    number != NEGATIVE_ZERO && (number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok())
 }
 
 /// Returns the digits before the point, the digits after it, and the power of ten of the last digit.
@@ -210,7 +212,7 @@ fn is_parsed_exactly(number: &str) -> bool {
     is_integer(number)
         || split_number(number).is_some_and(|(whole, fraction, power)| {
             let digits = whole.bytes().chain(fraction.bytes()).skip_while(|digit| *digit == b'0').count();
-            digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
+            number != NEGATIVE_ZERO && digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
         })
 }
 

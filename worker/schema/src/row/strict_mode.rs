@@ -63,8 +63,10 @@ impl StrictModePolicy {
         let warned = |p: &ColumnPlan| matches!(&p.encoding, StringEncoding::Introduced(i) if WARNING_INTRODUCERS.contains(&i.as_str()));
         // MariaDB raises a note when a full-row condition casts the 64th bit of a SET.
         let noted = |c: &Column| c.ty.kind == TypeKind::Set && c.ty.labels.len() == 64;
-        let verifiable = |p: &ColumnPlan| {
-            !p.source_kind.is_text() || charset_validator(p.target_charset.as_deref()).is_some()
+        // MariaDB stores JSON as LONGTEXT.
+        let is_json_text = |p: &ColumnPlan| {
+            (p.source_kind, p.target_kind) == (TypeKind::Json, TypeKind::LongText)
+                && p.target_charset.as_deref() == Some("utf8mb4")
         };
         // Text that is converted to UTF-8 may exceed the byte limit of the same type.
         let grows = |p: &ColumnPlan| matches!(p.encoding, StringEncoding::Transcoded(from, _) if from != crate::Transcoder::Utf8);
@@ -76,7 +78,8 @@ impl StrictModePolicy {
         Self {
             checks_warnings: needs_warning_check(columns),
             warnings_are_reliable: !columns.iter().any(warned) && !target.columns.iter().any(noted),
-            holds_verified_values: written.all(|p| p.fit == ColumnFit::Same && verifiable(p) && !grows(p))
+            holds_verified_values: written
+                .all(|p| (p.fit == ColumnFit::Same || is_json_text(p)) && !grows(p))
                 && target.columns.iter().all(|c| c.is_generated() || source.column(&c.name).is_some()),
             has_matching_generated_columns: computed.peek().is_some() && computed.all(matches_source),
         }
@@ -125,7 +128,9 @@ impl StrictModePolicy {
         enum_zeros: u64,
     ) -> StrictModeNeeds {
         let verified = |plan: &ColumnPlan| match plan.source_kind {
-            kind if kind.is_text() => is_valid_text(plan, text),
+            kind if kind.is_text() => {
+                charset_validator(plan.target_charset.as_deref()).is_some_and(|is_valid| is_valid(text))
+            }
             TypeKind::Timestamp => !text.windows(5).any(|part| part[0] == b'\'' && part[1..] >= b"2038"[..]),
             _ => true,
         };
@@ -152,8 +157,8 @@ fn same_type(a: &ColumnType, b: &ColumnType) -> bool {
     a.kind == b.kind && a.unsigned == b.unsigned && size(a) == size(b) && a.labels == b.labels
 }
 
-/// Returns a function that checks whether bytes are valid in the character set, or `None` if there is no such
-/// check.
+/// Returns a function that checks whether bytes are valid in the character set, or `None` if that needs a
+/// decoder. The function also suits a whole statement that contains the bytes.
 fn charset_validator(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
     Some(match charset.unwrap_or("utf8mb4") {
         "utf8mb4" => |bytes| std::str::from_utf8(bytes).is_ok(),
@@ -167,7 +172,11 @@ fn charset_validator(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
 
 /// Returns whether the bytes are known to be valid in the character set of the target column.
 fn is_valid_text(plan: &ColumnPlan, bytes: &[u8]) -> bool {
-    charset_validator(plan.target_charset.as_deref()).is_some_and(|is_valid| is_valid(bytes))
+    let charset = plan.target_charset.as_deref();
+    match charset_validator(charset) {
+        Some(is_valid) => is_valid(bytes),
+        None => charset.is_some_and(|name| crate::Transcoder::for_charset(name).to_utf8(bytes).is_some()),
+    }
 }
 
 #[cfg(test)]

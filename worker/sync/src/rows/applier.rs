@@ -188,6 +188,9 @@ impl<'a> RowApplier<'a> {
                 {
                     load.record_window_rows(&table.source, std::mem::take(&mut changes.window_rows));
                 }
+                if table.has_unchecked_columns && rows.columns_after.is_some() && count > 0 {
+                    Box::pin(state.tables_mut().record_unchecked_write(&table, count)).await?;
+                }
                 if skipped > 0 {
                     self.context.status.sync.count_filtered(skipped);
                 }

@@ -21,6 +21,7 @@ fn tables() -> Vec<Arc<ReplicatedTable>> {
             TableModel::parse_create(&sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
         Arc::new(ReplicatedTable {
             miss_observer: None,
+            has_unchecked_columns: false,
             source: model.name.clone(),
             hints: Vec::new(),
             writer: RowWriter::new(&model, &model, RowWriterOptions { merged }).unwrap(),

@@ -34,6 +34,7 @@ fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<ReplicatedTable>> {
         change(&mut writer);
         Arc::new(ReplicatedTable {
             miss_observer: None,
+            has_unchecked_columns: false,
             source: model.name.clone(),
             number: 0,
             hints: Vec::new(),

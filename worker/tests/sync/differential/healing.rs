@@ -112,3 +112,28 @@ async fn healing_needs_no_privilege_beyond_those_of_the_pre_check() -> Result<()
     assert_outcomes(pairs::MYSQL_57_TO_80, &[("verified", "equal", script), ("rebuilt", "equal", &rebuilt)])
         .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn negative_zeros_and_truncated_generated_values_need_no_operator() -> Result<()> {
+    let truncated = |column: &str| {
+        let insert = "INSERT IGNORE INTO t (c) VALUES ('\"中文\"')";
+        format!(
+            "CREATE TABLE t (id SERIAL, c {column}, g TINYINT AS (LENGTH(c) * 100) STORED) ;; {insert}\nstart\n{insert}"
+        )
+    };
+    let cases = [
+        (
+            "loaded JSON",
+            "equal",
+            "CREATE TABLE t (j JSON) ;; INSERT INTO t VALUES ('[-0.0]'), ('-0.0')\nstart",
+        ),
+        ("gbk", "equal", &truncated("TEXT CHARSET gbk")),
+        ("utf16", "equal", &truncated("TEXT CHARSET utf16")),
+    ];
+    assert_outcomes(pairs::MYSQL_57_TO_80, &cases).await?;
+    let cases = [
+        ("default", "equal", "heal\nstart\nCREATE TABLE t (f DOUBLE DEFAULT -0e0)"),
+        ("JSON", "equal", &truncated("JSON")),
+    ];
+    assert_outcomes(pairs::MYSQL_80_TO_MARIADB, &cases).await
+}

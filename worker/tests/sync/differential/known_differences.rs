@@ -83,11 +83,6 @@ async fn mysql_57_to_80() -> Result<()> {
              INSERT INTO t (j) VALUES ('[1.0]')",
         ),
         (
-            "negative zero in loaded JSON",
-            "CREATE TABLE t (j JSON) ;; INSERT INTO t VALUES ('[-0.0]')
-             start",
-        ),
-        (
             "DROP DATABASE that fails",
             "CREATE DATABASE d2 CHARSET gbk ;; CREATE TABLE d2.p (id INT PRIMARY KEY)
              CREATE TABLE t (p INT, FOREIGN KEY (p) REFERENCES d2.p (id))
@@ -121,19 +116,28 @@ async fn mysql_80_to_57() -> Result<()> {
              SET old_alter_table = 1, auto_increment_increment = 3 ;; ALTER TABLE t ADD id SERIAL",
         ),
     ];
-    let remaining = [
-        (
-            "stored generated column without a key",
-            "CREATE TABLE t (c VARCHAR(5), g INT AS (c = 'A') STORED) ;; INSERT INTO t (c) VALUES ('a ')
+    let remaining = [(
+        "FLOAT with more decimals than its type",
+        "CREATE TABLE t (c FLOAT) ;; INSERT INTO t VALUES (1.0000001) ;; ALTER TABLE t MODIFY c FLOAT(7,3)
              start",
-        ),
-        (
-            "FLOAT with more decimals than its type",
-            "CREATE TABLE t (c FLOAT) ;; INSERT INTO t VALUES (1.0000001) ;; ALTER TABLE t MODIFY c FLOAT(7,3)
-             start",
-        ),
-    ];
+    )];
     assert_differences(pairs::MYSQL_80_TO_57, &healed, &remaining).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_healing_compares_stored_generated_columns_without_a_key() -> Result<()> {
+    let table = "CREATE TABLE t (c VARCHAR(5), g INT AS (c = 'A') STORED) ;; INSERT INTO t (c) VALUES ('a')";
+    // Only MySQL 5.7 ignores the trailing space.
+    let loaded = format!("{table}, ('a ')\nstart");
+    let replicated = |change: &str| format!("heal\n{table}\nstart\n{change}");
+    let cases = [
+        ("without healing", "DIFFERENT", loaded.as_str()),
+        ("loaded", "stopped 51161", &format!("heal\n{loaded}")),
+        ("inserted", "stopped 51161", &replicated("INSERT INTO t (c) VALUES ('a ')")),
+        ("updated", "stopped 51161", &replicated("UPDATE t SET c = 'a '")),
+        ("equal values", "equal", &replicated("INSERT INTO t (c) VALUES ('b')")),
+    ];
+    assert_outcomes(pairs::MYSQL_80_TO_57, &cases).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

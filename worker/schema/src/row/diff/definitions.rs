@@ -205,6 +205,10 @@ fn default_value(column: &Column) -> InitialValue {
         InitialValue::Value(value) if (is_string && is_encoded) || value.contains(is_lossy) => {
             InitialValue::Unknown
         }
+        // MariaDB does not print the sign of zero.
+        InitialValue::Value(value) if kind.is_float() && value.parse() == Ok(0.0) => {
+            InitialValue::Value("0".to_owned())
+        }
         value => value,
     }
 }
