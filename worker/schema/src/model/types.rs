@@ -108,7 +108,7 @@ impl TypeKind {
     }
 
     /// Returns whether this is a TEXT or BLOB type, whose name determines its size.
-    pub(crate) fn is_text_or_blob(self) -> bool {
+    pub fn is_text_or_blob(self) -> bool {
         use TypeKind::*;
         self.is_sized_text() || matches!(self, TinyBlob | Blob | MediumBlob | LongBlob)
     }

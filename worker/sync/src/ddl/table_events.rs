@@ -3,6 +3,7 @@ use std::collections::HashMap;
 
 use dm_schema::{
     Column, ColumnType, Generated, SqlMode, TableDefaults, TableModel, TableName, TypeKind,
+    charset::is_wide_charset,
     ddl::{DdlKind, DdlStatement, DefinedColumn, defined_columns, parse},
     lex::tokenize,
     quote_identifier,
@@ -117,10 +118,21 @@ fn is_computed(column: &Column) -> bool {
     // MySQL requires parentheses around the constant default of a TEXT column.
     let is_expression =
         |default: &str| default.contains('(') && !default.trim_start_matches('(').starts_with(['\'', '_']);
+    // Servers can convert such a literal differently, and their definitions do not show the result exactly.
+    let kind = column.ty.kind;
+    let is_converted = |default: &str| {
+        let is_plain =
+            default.is_ascii() && !default.contains('\\') && !default.to_lowercase().contains("x'");
+        let is_unprintable = kind.is_text_or_blob()
+            || kind.is_binary()
+            || column.charset.as_deref().is_some_and(is_wide_charset);
+        (is_unprintable && !is_plain) || default.chars().any(|c| c.len_utf16() > 1)
+    };
     let is_clock = matches!(column.ty.kind, TypeKind::Timestamp | TypeKind::DateTime)
         && column.default.as_deref().is_some_and(|default| !default.starts_with('('));
     column.generated == Generated::Stored
         || column.auto_increment
+        || column.default.as_deref().is_some_and(is_converted)
         || (column.default.as_deref().is_some_and(is_expression) && !is_clock)
 }
 

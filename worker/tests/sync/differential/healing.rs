@@ -73,7 +73,12 @@ async fn statements_that_mysql_lacks_are_healed() -> Result<()> {
         pause
         CREATE TABLE t (a INET6) ;; INSERT INTO t VALUES ('::1') ;; CREATE TABLE u LIKE t ;; DROP TABLE t
         ALTER TABLE u MODIFY a TEXT ;; INSERT INTO u VALUES ('x')";
+    let converted = "heal
+        CREATE TABLE t (id INT PRIMARY KEY) ;; INSERT INTO t VALUES (1)
+        start
+        ALTER TABLE t ADD c TEXT DEFAULT (_latin1 X'E9') ;; ALTER TABLE t ALTER c SET DEFAULT NULL";
     let cases = [
+        ("a default that the source corrupts", "equal", converted),
         ("a partition becomes a table", "equal", partitioned),
         ("a type that is gone again", "equal", transient),
     ];
