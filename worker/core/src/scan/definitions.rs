@@ -1,7 +1,7 @@
 //! Reads the definitions of source tables and databases in a snapshot.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_identifier};
+use dm_schema::{TableModel, TableName, quote_identifier};
 use dm_target::strip_auto_increment;
 use dm_worker_db::{
     catalog::{self, TableSize},
@@ -13,7 +13,7 @@ use mysql_async::Conn;
 use serde::{Deserialize, Serialize};
 
 use super::{QUERY_TIMEOUT, SCAN_TIMEOUT, snapshot::table_fingerprints::TableFingerprints};
-use crate::translation::unsupported_table_reason;
+use crate::{tables::parse_definition, translation::unsupported_table_reason};
 
 /// The workaround for DDL that ran on the source during a load or a dump.
 pub const CONCURRENT_DDL_WORKAROUND: &str = "Avoid DDL on the migrated tables until they are copied. If the \
@@ -216,22 +216,6 @@ async fn open_table(conn: &mut Conn, source: &TableName, limit: &str) -> Result<
         }
     };
     QUERY_TIMEOUT.run(&message, opening).await
-}
-
-/// Parses the output of `SHOW CREATE TABLE` into a table model.
-pub fn parse_definition(create: &str, source: &TableName) -> Result<TableModel, Failure> {
-    TableModel::parse_create(create, SqlMode::default(), &source.schema, &TableDefaults::default()).map_err(
-        |e| {
-            Failure::new(
-                Code::LoadFailed,
-                format!("cannot parse the definition of table {}: {e}", source.quoted()),
-            )
-            .workaround(
-                "Exclude the table with block-allow-list, or report a bug with the output of `SHOW \
-                     CREATE TABLE`.",
-            )
-        },
-    )
 }
 
 /// Returns the output of `SHOW CREATE` for an object on the source. `kind` is a keyword such as `TABLE`.

@@ -24,7 +24,7 @@ pub use self::{
     copy_order::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
     definitions::{
         CONCURRENT_DDL_WORKAROUND, DatabaseList, TableDefinition, list_tables, lock_and_probe_size,
-        parse_definition, show_create, table_changed_error,
+        show_create, table_changed_error,
     },
     key_order::KeyComparer,
     key_range::{KeyBound, KeyRange, SplitKey},
@@ -43,6 +43,7 @@ pub use self::{
     },
     throttle::Throttle,
 };
+pub use crate::tables::parse_definition;
 
 /// The timeout for a short statement on the source.
 pub const QUERY_TIMEOUT: QueryTimeout =

@@ -10,6 +10,7 @@ pub mod live_catalogs;
 pub mod named_objects;
 pub mod names;
 pub mod other_sources;
+mod parse;
 pub mod persisted;
 #[cfg(test)]
 mod persisted_tests;
@@ -26,5 +27,6 @@ mod writers;
 pub use compatibility::{
     check_replicable, tracked_definition_advice, unwritable_table_error, unwritable_value_error,
 };
+pub use parse::parse_definition;
 pub use persisted::PersistedDefinitions;
 pub use unverified::suspect_unchecked_tables;

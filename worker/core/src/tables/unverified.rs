@@ -13,12 +13,11 @@ use dm_schema::{TableName, has_unchecked_generated_columns};
 use dm_worker_db::failure::Failure;
 use tokio::time::Instant;
 
-use super::{registry::TableRegistry, schema_tracker::SchemaTracker};
+use super::{parse_definition, registry::TableRegistry, schema_tracker::SchemaTracker};
 use crate::{
     checkpoint::stored::StoredTables,
     context::SubtaskContext,
     guards::format_name_list,
-    scan::parse_definition,
     status::SubtaskStatus,
     target_server::TargetCatalog,
     verification::{self, RowEffect, Suspicion},
