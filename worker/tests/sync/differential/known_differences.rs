@@ -157,7 +157,10 @@ async fn mysql_80_to_mariadb() -> Result<()> {
              CREATE TEMPORARY TABLE s (c INT) ;; CREATE TABLE d2.t LIKE s ;; RENAME TABLE d2.t TO d2.u",
         ),
     ];
-    let remaining = [
+    let remaining = [("half a character in a member",
+            "CREATE TABLE t (id INT PRIMARY KEY, c SET('c', 'b', 'a')) ;; INSERT INTO t VALUES (1, 'a')
+             start
+             SET sql_mode = '' ;; ALTER TABLE t CONVERT TO CHARACTER SET ucs2"),
         (
             "TIMESTAMP column with ON UPDATE and no default",
             "CREATE TABLE t (c TIMESTAMP NOT NULL)
