@@ -31,6 +31,13 @@ set_status() {
         LOAD MYSQL SERVERS TO RUNTIME; SAVE MYSQL SERVERS TO DISK"
 }
 
+# Only OFFLINE_HARD closes the connections. That status must not last, because a ProxySQL Cluster would delete the server's
+# row on all peers.
+disconnect() {
+    require_server "$1" && query "UPDATE mysql_servers SET status = 'OFFLINE_HARD' WHERE $1; LOAD MYSQL SERVERS TO RUNTIME" \
+        && set_status "$1" OFFLINE_SOFT
+}
+
 # Gives open transactions about a second to complete. A session without multiplexing never releases its connection.
 wait_for_transactions() {
     for _ in $(seq 20); do
@@ -45,11 +52,10 @@ handle_event() {
     case $event in
         stop-writes)
             # A missing new server must fail the switch while it can still be undone.
-            require_server "$new" && set_status "$old" OFFLINE_SOFT && wait_for_transactions \
-                && set_status "$old" OFFLINE_HARD
+            require_server "$new" && set_status "$old" OFFLINE_SOFT && wait_for_transactions && disconnect "$old"
             ;;
         resume-writes) set_status "$old" ONLINE ;;
-        switched) set_status "$old" OFFLINE_HARD && set_status "$new" ONLINE ;;
+        switched) disconnect "$old" && set_status "$new" ONLINE ;;
         *) fail "unknown event $event" ;;
     esac
 }
