@@ -26,6 +26,12 @@ pub fn read_file(path: &str) -> Result<String, Failure> {
     decode_text(bytes).map_err(|reason| Failure::message(format!("cannot read {path}: {reason}")))
 }
 
+/// Decodes a file whose comments may have another encoding. Invalid bytes become U+FFFD.
+pub fn decode_lossily(bytes: &[u8]) -> String {
+    decode_text(bytes.to_vec())
+        .unwrap_or_else(|_| String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned())
+}
+
 /// Decodes UTF-8, or the UTF-16 that Windows editors and shells write, and removes a byte order mark.
 fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
     let pairs = |from_pair: fn([u8; 2]) -> u16| {

@@ -20,6 +20,7 @@ mod output;
 mod parse_error;
 mod passwords;
 mod private_cluster;
+mod query_log;
 mod shell_words;
 mod table;
 mod terminal;
@@ -74,11 +75,12 @@ async fn run(words: Vec<String>) -> u8 {
         Err(error) => {
             let root = Root::command();
             let name = words.iter().find(|word| root.find_subcommand(word).is_some());
-            let code = if name.is_some_and(|name| name == "diff" || name == "migrate") {
-                DIFF_ERROR_CODE
-            } else {
-                ERROR_CODE
-            };
+            let code =
+                if name.is_some_and(|name| name == "diff" || name == "migrate" || name == "check-queries") {
+                    DIFF_ERROR_CODE
+                } else {
+                    ERROR_CODE
+                };
             let output = OutputFormat::from_invalid_arguments(&words);
             return print_result(Err(Failure::from_clap(&error, root, &words)), code, output, &words);
         }
@@ -92,16 +94,17 @@ async fn run(words: Vec<String>) -> u8 {
         return print_result(result, migrate::ERROR_CODE, output.or(Some(OutputFormat::Auto)), &words);
     }
     let interactive = root.command.is_none();
-    let is_diff = matches!(root.command, Some(Command::Diff(_)));
+    let is_comparison = matches!(root.command, Some(Command::Diff(_) | Command::CheckQueries(_)));
     // These commands exit with 0 only for a result, so SIGTERM must not do so.
     let signal_code = match root.command {
-        Some(Command::Diff(_)) => Some(DIFF_ERROR_CODE),
+        Some(Command::Diff(_) | Command::CheckQueries(_)) => Some(DIFF_ERROR_CODE),
         Some(Command::Cutover(_)) => Some(ERROR_CODE),
         _ => (root.exit_code == Some(true)).then_some(ERROR_CODE),
     };
     // These commands print tables on a terminal by default, so their errors are formatted too.
     let output = output
-        .or((is_diff || matches!(root.command, Some(Command::Cutover(_)))).then_some(OutputFormat::Auto));
+        .or((is_comparison || matches!(root.command, Some(Command::Cutover(_))))
+            .then_some(OutputFormat::Auto));
     let interrupts = Interrupts::default();
     let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
         && root.output.is_none()
@@ -109,7 +112,7 @@ async fn run(words: Vec<String>) -> u8 {
         && is_interactive_job();
     tokio::select! {
         result = run_command(root, interrupts.clone()) => {
-            let code = print_result(result, if is_diff { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words);
+            let code = print_result(result, if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words);
             if hint && code == 0 {
                 // A closed standard error must not fail the command.
                 let _ = writeln!(std::io::stderr(), "{}", Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour));

@@ -35,11 +35,15 @@ pub enum Risk {
     LiveTarget,
     /// `--finish` discards the report of writes on the idle side.
     ForeignWrites,
+    /// Accounts cannot log in to the new side, or lack privileges there.
+    Accounts,
+    /// Triggers may fail on the new side.
+    Application,
 }
 
 impl Risk {
     /// The values of `--allow`, in the order of the variants.
-    pub const NAMES: [&str; 8] = [
+    pub const NAMES: [&str; 10] = [
         "old-side-role",
         "new-side-role",
         "shared-accounts",
@@ -48,6 +52,8 @@ impl Risk {
         "objects",
         "live-target",
         "foreign-writes",
+        "accounts",
+        "application",
     ];
 
     /// Returns the value of `--allow` for this risk.
@@ -55,6 +61,11 @@ impl Risk {
         Self::NAMES[self as usize]
     }
 }
+
+/// The name of the checklist's lines about the application's SQL.
+pub const APPLICATION_CHECK: &str = "application";
+/// The limit of `check-queries --timeout`. A master waits two minutes for any request.
+pub const MAX_QUERY_CHECK_TIME: Duration = Duration::from_secs(90);
 
 impl StopWrites {
     /// Returns whether the switch itself keeps clients from writing.

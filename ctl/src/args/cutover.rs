@@ -1,7 +1,7 @@
-//! Arguments of `cutover`.
+//! Arguments of `cutover` and `check-queries`.
 
 use clap::{Args, ValueEnum};
-use dm_proto::cutover::MAX_TIMEOUT;
+use dm_proto::cutover::{MAX_QUERY_CHECK_TIME, MAX_TIMEOUT};
 use dm_proto::pb::{CutoverOptions, StopWrites};
 use dm_proto::{config::parse_duration, cutover::Risk};
 use std::time::Duration;
@@ -33,6 +33,9 @@ pub struct CutoverArgs {
     /// Accept the blocker with this name, which the checklist shows; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES, conflicts_with_all = ["status", "undo"])]
     pub allow: Vec<String>,
+    /// Also print each check that has passed
+    #[arg(long)]
+    pub verbose: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
@@ -53,6 +56,25 @@ pub struct CutoverArgs {
     /// connecting to any database
     #[arg(long, requires = "forcible", conflicts_with_all = ["status", "undo", "reverse"])]
     pub force: bool,
+}
+
+/// `check-queries`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Exit code: 0 if no problem was found, 1 if one was, otherwise 2. The command changes no data."
+)]
+pub struct CheckQueriesArgs {
+    /// Name of the task, or its file
+    pub task: String,
+    /// Slow or general query log, or a file of statements, to try instead of the digests in `performance_schema`
+    #[arg(long, value_name = "FILE")]
+    pub queries: Option<std::path::PathBuf>,
+    /// Also run each SELECT whose literals are known on both servers, and compare the rows
+    #[arg(long)]
+    pub compare_results: bool,
+    /// Try no further statement after this time, which is at most 90s
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = |text: &str| parse_limited(text, MAX_QUERY_CHECK_TIME))]
+    pub timeout: Duration,
 }
 
 /// The values of `--stop-writes`.
@@ -91,7 +113,11 @@ impl CutoverArgs {
 }
 
 pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
+    parse_limited(text, MAX_TIMEOUT)
+}
+
+fn parse_limited(text: &str, limit: Duration) -> Result<Duration, String> {
     parse_duration(text)
-        .filter(|timeout| (Duration::from_millis(1)..=MAX_TIMEOUT).contains(timeout))
-        .ok_or_else(|| format!("expected a duration from 1ms to {}s, such as 30s", MAX_TIMEOUT.as_secs()))
+        .filter(|timeout| (Duration::from_millis(1)..=limit).contains(timeout))
+        .ok_or_else(|| format!("expected a duration from 1ms to {}s, such as 30s", limit.as_secs()))
 }

@@ -54,6 +54,9 @@ pub struct MigrateArgs {
     /// MySQL option file with the groups `[client]`, `[client_source]` and `[client_target]`. Default: `~/.my.cnf`.
     #[arg(long, value_name = "FILE", alias = "defaults-extra-file")]
     pub defaults_file: Option<PathBuf>,
+    /// Login path of `mysql_config_editor` for both servers, or one for each. With it, a URL can be `mysql:///DB`
+    #[arg(long, value_name = "SOURCE[,TARGET]", value_delimiter = ',')]
+    pub login_path: Vec<String>,
     /// Comma-separated pre-checks that do not stop the migration (`ignore-checking-items`)
     #[arg(long, value_name = "CHECKS", value_delimiter = ',')]
     pub ignore_checks: Vec<String>,
@@ -80,6 +83,9 @@ pub struct SelectionArgs {
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     #[arg(value_parser = ["views", "routines", "triggers", "events", "accounts", "all", "none"])]
     pub objects: Vec<String>,
+    /// Give the views and stored programs of one definer another on the target, as in `root@localhost=admin@%`; can be repeated
+    #[arg(long, value_name = "OLD=NEW", value_parser = parse_definer)]
+    pub definer: Vec<(String, String)>,
 }
 
 /// The flags of `migrate` that throttle the copy and the verification.
@@ -116,21 +122,25 @@ pub struct SwitchArgs {
     /// After the verification, move the application's writes to the target
     #[arg(long)]
     pub cutover: bool,
-    /// After the switch, replicate from the target to the source; without a cluster, the command then keeps running
-    #[arg(long, requires = "cutover")]
+    /// After the switch, replicate from the target to the source; without a cluster, the command then keeps running. Without
+    /// --cutover, this and the next flags describe the switch that the checks are for
+    #[arg(long, conflicts_with = "copy_only")]
     pub reverse: bool,
     /// Account that is never locked, as `USER` or `USER@HOST`; can be repeated
-    #[arg(long, value_name = "USER", requires = "cutover")]
+    #[arg(long, value_name = "USER")]
     pub admin: Vec<String>,
     /// How the application's writes are stopped
-    #[arg(long, value_enum, value_name = "METHOD", default_value = "accounts", requires = "cutover")]
+    #[arg(long, value_enum, value_name = "METHOD", default_value = "accounts")]
     pub stop_writes: StopWritesMethod,
     /// Undo the switch if the wait for a low lag, or the pause of writes, takes longer. Default: 30s.
-    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, requires = "cutover")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
     pub timeout: Option<Duration>,
     /// Accept the blocker with this name, which the checklist shows; can be repeated
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES, requires = "cutover")]
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES)]
     pub allow: Vec<String>,
+    /// Also print each check of the switch that has passed
+    #[arg(long)]
+    pub verbose: bool,
     /// Do not ask before the switch
     #[arg(long)]
     pub yes: bool,
@@ -140,13 +150,6 @@ pub struct SwitchArgs {
 }
 
 impl SwitchArgs {
-    /// Returns whether a switch follows that a read-only source would block.
-    pub fn needs_writable_source(&self) -> bool {
-        self.cutover
-            && !matches!(self.stop_writes, StopWritesMethod::Manual)
-            && !self.allow.iter().any(|name| name == Risk::OldSideRole.name())
-    }
-
     /// Returns the arguments of the equivalent `dmctl cutover`.
     pub fn for_task(&self, task: &str) -> CutoverArgs {
         CutoverArgs {
@@ -156,10 +159,17 @@ impl SwitchArgs {
             stop_writes: self.stop_writes,
             timeout: self.timeout,
             yes: self.yes,
+            verbose: self.verbose,
             allow: self.allow.clone(),
             ..CutoverArgs::default()
         }
     }
+}
+
+fn parse_definer(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=')
+        .map(|(old, new)| (old.to_owned(), new.to_owned()))
+        .ok_or("expected USER@HOST=USER@HOST")
 }
 
 /// Accepts any text, because clap would quote a rejected URL with its password.

@@ -165,6 +165,8 @@ pub enum Command {
     BinlogSchema(BinlogSchema),
     /// Compare every row between source and target while a task runs, and repair what differs
     Diff(DiffArgs),
+    /// Try the application's SQL on the target, and list what fails or loses its index only there
+    CheckQueries(CheckQueriesArgs),
     /// Move the application's writes from the sources of a task to its target, or back
     Cutover(CutoverArgs),
     /// Compare changed rows between source and target while a task replicates

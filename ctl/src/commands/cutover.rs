@@ -27,6 +27,7 @@ const NOT_CONFIRMED: &str = "The command was not confirmed, so nothing was chang
 struct Printer {
     /// Standard output is reserved for the JSON document, so text goes to standard error.
     is_json: bool,
+    verbose: bool,
     screen: Screen,
 }
 
@@ -71,7 +72,11 @@ pub(crate) async fn run_cutover(
         context.masters.add_addresses(overview.masters.into_iter().map(|master| master.address));
     }
     let is_json = !context.output_or_auto().is_table();
-    let printer = Printer { is_json, screen: if is_json { Screen::PIPE } else { Screen::detect() } };
+    let printer = Printer {
+        is_json,
+        verbose: args.verbose,
+        screen: if is_json { Screen::PIPE } else { Screen::detect() },
+    };
     let client = CutoverClient::new(context, task.clone());
     let mut command = CutoverCommand { context, client, printer, task };
     let outcome = Box::pin(command.run_action(&args, &sources)).await;
@@ -111,7 +116,11 @@ impl CutoverCommand<'_> {
     async fn dry_run(&mut self, options: &CutoverOptions) -> Result<String, Failure> {
         let plan = self.check(options).await?;
         let (message, command) = ("Nothing blocks the switch.", switch_command(&self.task, options));
-        self.printer.print_result(&view::render_switch_plan(&plan, &self.printer.screen));
+        self.printer.print_result(&view::render_switch_plan(
+            &plan,
+            self.printer.verbose,
+            &self.printer.screen,
+        ));
         self.printer.print_result(&[
             Line::default(),
             Line::styled(Tone::Good, message),
@@ -128,7 +137,11 @@ impl CutoverCommand<'_> {
         let progress = Progress::new("checking the task and the databases");
         let plan = progress.show_during(self.shows_progress(), Box::pin(self.client.check(options))).await?;
         let Some(error) = self.client.report.blocker_error(options) else { return Ok(plan) };
-        self.printer.print_result(&view::render_switch_plan(&plan, &self.printer.screen));
+        self.printer.print_result(&view::render_switch_plan(
+            &plan,
+            self.printer.verbose,
+            &self.printer.screen,
+        ));
         Err(error.into())
     }
 
@@ -183,7 +196,11 @@ impl CutoverCommand<'_> {
             let message = format!("the switch of task {} was not started, because {reason}", self.task);
             Err(Code::CutoverRejected.error(message).with_workaround(advice).into())
         };
-        if !self.printer.print_block(&view::render_switch_plan(plan, &self.printer.screen)) {
+        if !self.printer.print_block(&view::render_switch_plan(
+            plan,
+            self.printer.verbose,
+            &self.printer.screen,
+        )) {
             let advice = "Send the output to a terminal or a writable file.".to_owned();
             return rejected("the SQL that reopens the old side cannot be printed", advice);
         }
@@ -204,7 +221,11 @@ impl CutoverCommand<'_> {
         let started = with_interrupt_notice(&notice, progress.show_during(visible, start)).await;
         // The masters repeat the checks, and can find a new blocker.
         let blockers: Vec<_> = self.client.report.checks.iter().filter(|c| c.is_blocker()).cloned().collect();
-        self.printer.print_result(&view::render_checklist(&blockers, &self.printer.screen));
+        self.printer.print_result(&view::render_checklist(
+            &blockers,
+            self.printer.verbose,
+            &self.printer.screen,
+        ));
         started
     }
 

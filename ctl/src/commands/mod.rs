@@ -4,6 +4,7 @@ mod audit;
 mod balance;
 mod binlog;
 mod binlog_schema;
+mod check_queries;
 mod config;
 mod cutover;
 mod diff;
@@ -58,6 +59,7 @@ fn progress_message(command: &Command) -> Option<&'static str> {
     Some(match command {
         Command::Top(_) | Command::Diff(_) | Command::Cutover(_) => return None,
         Command::QueryStatus(args) if args.watch.is_some() => return None,
+        Command::CheckQueries(_) => "trying the application's statements",
         Command::StartTask(_) => "checking the databases, then starting the task",
         Command::CheckTask(_) => "checking the databases",
         Command::StopTask(_) | Command::PauseTask(_) => "waiting until the workers have stopped writing",
@@ -87,6 +89,7 @@ async fn dispatch_command(
         // These commands format their own output.
         Command::Top(args) => return top::run_top(context, args, sources).await,
         Command::Diff(args) => return diff::run_diff(context, args, sources).await,
+        Command::CheckQueries(args) => return check_queries::run_check_queries(context, args).await,
         Command::Cutover(args) => return cutover::run_cutover(context, args, sources).await,
         Command::Binlog(args) if matches!(args.verb, BinlogCommand::Show { .. }) => {
             return binlog::run_binlog(context, args, sources).await;

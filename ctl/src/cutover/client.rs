@@ -7,7 +7,8 @@ use crate::failure::Failure;
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
 use dm_proto::pb::{
-    Cutover, CutoverOp, CutoverOptions, GetCutoverRequest, OperateCutoverRequest, OperateCutoverResponse,
+    Cutover, CutoverCheck, CutoverOp, CutoverOptions, GetCutoverRequest, OperateCutoverRequest,
+    OperateCutoverResponse, QueryCheck,
 };
 use std::time::{Duration, Instant};
 use tonic::{Response, Status};
@@ -80,6 +81,13 @@ impl CutoverClient {
         plan.options.get_or_insert_with(|| options.clone());
         self.report.planned_servers = Some(plan.servers.clone());
         Ok(plan)
+    }
+
+    /// Has the application's SQL tried, and returns the resulting lines.
+    pub async fn check_queries(&mut self, queries: QueryCheck) -> Result<Vec<CutoverCheck>, Failure> {
+        let request =
+            OperateCutoverRequest { queries: Some(queries), ..self.request(CutoverOp::CheckQueries) };
+        Ok(self.operate(request, self.rpc_timeout).await?.checks)
     }
 
     /// Starts the switch that `plan` describes, and returns its ID. `previous` is the task's last switch.

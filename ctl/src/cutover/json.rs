@@ -34,6 +34,13 @@ pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Res
     Ok(escape_controls_in_json(&format_struct(&document)?))
 }
 
+/// Formats the result of `check-queries`.
+pub fn format_checks(checks: &[CutoverCheck], result: bool) -> Result<String, Failure> {
+    let document =
+        json!({"result": result, "msg": "", "checks": checks.iter().map(check_json).collect::<Value>()});
+    Ok(escape_controls_in_json(&format_struct(&document)?))
+}
+
 fn check_json(check: &CutoverCheck) -> Value {
     json!({
         "name": check.name,

@@ -7,7 +7,7 @@ mod report;
 
 pub use client::CutoverClient;
 pub use follow::CutoverUpdate;
-pub use json::format_report;
+pub use json::{format_checks, format_report};
 pub use report::{
     CutoverReport, check_state_name, describe_stage, is_running_switch, side_name, switch_error,
 };

@@ -2,7 +2,7 @@
 
 /// The commands by topic. A command that is missing here is listed under "Other".
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
-    ("Migrate a database", &["migrate", "diff", "cutover"]),
+    ("Migrate a database", &["migrate", "diff", "check-queries", "cutover"]),
     ("Monitor", &["query-status", "top", "doctor", "validation", "audit"]),
     (
         "Manage sources and tasks",
@@ -43,6 +43,7 @@ pub(super) const FIRST_STEPS: &str = r"  # Copy, follow and verify two databases
 pub(super) const EXAMPLES: &[&str] = &[
     "diff shop",
     "diff shop --tables shop.orders --repair",
+    "check-queries shop --queries slow.log --compare-results",
     "cutover shop --dry-run",
     "cutover shop --reverse --admin dba",
     "query-status --output table",

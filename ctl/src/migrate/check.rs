@@ -2,6 +2,7 @@
 
 use super::migration::{Migration, require_success};
 use super::plan::{Plan, to_request};
+use super::script::{build_script, missing_grants};
 use super::server::Side;
 use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
@@ -16,7 +17,11 @@ const MAX_PRINTED_TABLES: usize = 100;
 impl Migration {
     /// Runs the pre-check.
     pub async fn inspect(&mut self, is_new: bool) -> Result<InspectTaskResponse, Failure> {
+        let switch = &self.plan.args.switch;
+        // A resumed task must keep replicating, whatever blocks its switch.
+        let checks_switch = (switch.cutover || switch.reverse) && (is_new || self.plan.args.dry_run);
         let request = InspectTaskRequest {
+            cutover: checks_switch.then(|| self.plan.switch_options()),
             task: to_request(&self.plan.task_file())?,
             source_files: vec![to_request(&self.plan.source_file())?],
             remove_meta: is_new && self.plan.args.overwrite,
@@ -35,6 +40,9 @@ impl Migration {
         let problems = find_problems(&self.plan, &response, visible, is_new);
         self.report_problems(&problems);
         let blockers = problems.iter().filter(|line| line.state() == CheckState::Failure).count();
+        if !self.plan.source_facts.row_binlog && !self.plan.args.copy_only {
+            return Err(self.no_binlog_error());
+        }
         if blockers > 0 {
             let message = format!("the check has found {}", pluralise(blockers, "blocker"));
             return Err(Code::MigrationStopped.error(message).into());
@@ -54,21 +62,22 @@ impl Migration {
         let to_json = |line: &CheckLine| json!({"name": line.name, "state": line.state, "message": line.message, "advice": line.instruction});
         self.record("checks", problems.iter().map(to_json).collect());
         let mut grants = json!({});
+        let mut scripts = json!({});
         for side in [Side::Source, Side::Target] {
-            let missing = problems.iter().flat_map(|line| &line.grants);
-            let missing = missing.filter(|grant| grant.on_target == (side == Side::Target));
-            let statements = merge_grants(missing.map(|grant| grant.statement.as_str()));
-            if !statements.is_empty() {
+            let script = build_script(problems, side);
+            if !script.is_empty() {
                 self.console.entry(
                     Tone::Strong,
-                    "Grants",
+                    "Script",
                     &format!("Run as an administrator on the {}:", side.name()),
                 );
-                statements.iter().for_each(|statement| self.console.command(statement));
+                script.iter().for_each(|line| self.console.command(line));
             }
-            grants[side.name()] = json!(statements);
+            grants[side.name()] = json!(missing_grants(problems, side));
+            scripts[side.name()] = json!(script);
         }
         self.record("grants", grants);
+        self.record("scripts", scripts);
     }
 
     fn report_tables(&mut self, response: &InspectTaskResponse) {
@@ -117,7 +126,10 @@ fn find_problems(
         response.lines.iter().any(|line| line.name == "target_privilege" && !line.grants.is_empty());
     for line in response.lines.iter().filter(|line| line.state() != CheckState::Success) {
         // Without its database, every rule is reported as unused. Without privileges, queries fail.
-        let is_consequence = (!sees_all && line.state() == CheckState::Warning && line.grants.is_empty())
+        let is_consequence = (!sees_all
+            && line.state() == CheckState::Warning
+            && line.grants.is_empty()
+            && line.script.is_empty())
             || (lacks_grants
                 && plan.args.ignore_checks.is_empty()
                 && line.code == Code::DatabaseQuery.number());
@@ -129,17 +141,7 @@ fn find_problems(
         problems
             .push(blocker("there is no table to migrate".to_owned(), "Check the source URL and --exclude."));
     }
-    if plan.args.switch.cutover && !plan.objects().contains(&ObjectGroup::Accounts) {
-        problems.push(CheckLine {
-            name: "accounts".to_owned(),
-            state: CheckState::Warning.into(),
-            message: "accounts are not migrated".to_owned(),
-            instruction:
-                "Create the application's accounts on the target before the switch, or add --objects all."
-                    .to_owned(),
-            ..Default::default()
-        });
-    }
+
     problems.sort_by_key(CheckLine::state);
     problems
 }
@@ -161,6 +163,20 @@ fn blocker(message: String, advice: &str) -> CheckLine {
     CheckLine { name, state, message, instruction: advice.to_owned(), ..Default::default() }
 }
 
+/// Replaces the keys of a task file by the flags that set them.
+pub fn name_flags(text: &str) -> String {
+    const FLAGS: [(&str, &str); 5] = [
+        ("ignore-checking-items", "--ignore-checks"),
+        ("block-allow-list", "--tables or --exclude"),
+        ("do-tables", "--tables"),
+        ("objects", "--objects"),
+        ("max-history-length", "--max-history-length"),
+    ];
+    FLAGS.iter().fold(text.to_owned(), |text, (key, flag)| {
+        text.replace(&format!("the task's `{key}`"), flag).replace(&format!("`{key}`"), flag)
+    })
+}
+
 /// Turns a warning into a blocker if the migration could not end with a verified copy of what the user has selected.
 /// Replaces advice about the task file by advice about flags.
 fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
@@ -168,6 +184,12 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
     let is_table_rule =
         line.setting.last().is_some_and(|list| list == "do-tables" || list == "ignore-tables");
     let is_object_problem = line.code == Code::ObjectNotMigrated.number();
+    let has_script = needs_grants || !line.script.is_empty();
+    let own_advice = if has_script || !line.flag_instruction.is_empty() {
+        &line.flag_instruction
+    } else {
+        &line.instruction
+    };
     let (blocks, advice) = match line.name.as_str() {
         name if plan.args.ignore_checks.iter().any(|ignored| ignored == name || ignored == "all") => {
             return line;
@@ -177,57 +199,24 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
             "Check the target URL, and empty these tables. Or add --overwrite, which replaces their rows that have the \
              key of a source row.",
         ),
-        // The source may be the closed side of a finished cutover, and this switch would be blocked only after the copy.
-        "source_role" if is_new && plan.args.overwrite && plan.args.switch.needs_writable_source() => {
-            (true, line.instruction.as_str())
-        }
+
         "rules" if is_table_rule => (is_new, "Correct the name in --tables or --exclude."),
-        "other_objects" if needs_grants && is_object_problem => {
+        "other_objects" if needs_grants && is_object_problem && own_advice.is_empty() => {
             (true, "If these privileges cannot be granted, select fewer --objects.")
         }
-        "other_objects" if line.code == 0 => {
-            (false, "--objects selects them. Triggers and events are created only by a cutover.")
+        // The copy can proceed without an object, but a switch cannot.
+        "other_objects" if is_object_problem => {
+            (needs_grants || (is_new && plan.args.switch.cutover), own_advice.as_str())
         }
-        _ if !line.flag_instruction.is_empty() => (false, line.flag_instruction.as_str()),
-        "target_privilege" => (true, ""),
-        _ if needs_grants => (false, ""),
-        _ => return line,
+        "other_objects" if line.code == Code::CheckFailed.number() => (is_new, own_advice.as_str()),
+        "target_privilege" => (true, own_advice.as_str()),
+        "binlog_format" | "binlog_row_image" => {
+            (false, "After the change, all clients of the source must reconnect.")
+        }
+        _ => (false, own_advice.as_str()),
     };
     if blocks {
         line.state = CheckState::Failure.into();
     }
-    CheckLine { instruction: advice.to_owned(), ..line }
-}
-
-/// Combines the GRANT statements that have the same object and account.
-fn merge_grants<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
-    let mut merged: Vec<(Vec<&str>, &str)> = Vec::new();
-    for statement in statements.map(|statement| statement.trim_start_matches("GRANT ")) {
-        let (list, rest) = statement.split_at(statement.find(" ON ").unwrap_or(0));
-        // The commas of a column list do not separate privileges.
-        let mut privileges: Vec<&str> =
-            if list.contains('(') { vec![list] } else { list.split(", ").collect() };
-        match merged.iter_mut().find(|(_, other)| *other == rest) {
-            Some((known, _)) => {
-                privileges.retain(|privilege| !known.contains(privilege));
-                known.extend(privileges);
-            }
-            None => merged.push((privileges, rest)),
-        }
-    }
-    merged.into_iter().map(|(privileges, rest)| format!("GRANT {}{rest};", privileges.join(", "))).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::merge_grants;
-
-    #[test]
-    fn grants_on_the_same_object_are_merged() {
-        let statements = ["GRANT SELECT ON a.* TO u", "GRANT r TO u", "GRANT EVENT, SELECT ON a.* TO u"];
-        assert_eq!(
-            merge_grants(statements.into_iter()),
-            ["GRANT SELECT, EVENT ON a.* TO u;", "GRANT r TO u;"]
-        );
-    }
+    CheckLine { instruction: name_flags(advice), message: name_flags(&line.message), ..line }
 }

@@ -2,14 +2,28 @@
 
 use super::migration::Migration;
 use super::status::TaskStatus;
-use crate::cutover::cutover_command;
+use crate::cutover::{CutoverClient, switch_command};
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
+use crate::view::cutover::render_checklist;
 use crate::view::cutover::summarise;
 use dm_proto::error::Code;
+use dm_proto::pb::{CutoverCheck, CutoverCheckState, CutoverOptions};
 use dm_proto::pb::{CutoverStage, DiffProgress, DiffStage, Severity};
 use std::convert::Infallible;
+use std::time::{Duration, Instant};
+
+/// The checklist reads many catalogs, so its interval doubles up to the maximum while its result stays the same.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The latest run of the cutover's checklist.
+struct CheckedSwitch {
+    blockers: Vec<String>,
+    interval: Duration,
+    due: Instant,
+}
 
 impl Migration {
     /// Keeps running until the cutover is finished.
@@ -32,6 +46,7 @@ impl Migration {
     /// Reports each change of the readiness, and the outcome of each switch.
     async fn report_changes(&mut self, mut readiness: Readiness) -> Result<Infallible, Failure> {
         let (mut shown_switch, mut shown_obstacle) = (self.fetch_cutover().await?.id, None);
+        let mut checked: Option<CheckedSwitch> = None;
         loop {
             let status = self.next_status().await?;
             let cutover = &status.cutover;
@@ -52,24 +67,78 @@ impl Migration {
                 && (obstacle.is_none() || obstacle == self.replica_obstacle());
             if !cutover.target_in_charge() && shown_obstacle.as_ref() != Some(&obstacle) {
                 self.print_new_findings(&status, obstacle.is_some());
-                self.report_readiness(shown_obstacle.insert(obstacle).as_deref());
+                if let Some(obstacle) = shown_obstacle.insert(obstacle) {
+                    self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
+                }
+                checked = None;
+            }
+            if !cutover.target_in_charge()
+                && shown_obstacle == Some(None)
+                && checked.as_ref().is_none_or(|checked| checked.due <= Instant::now())
+            {
+                checked = self.check_switch(checked, shown_switch).await?;
             }
             self.console
                 .update(None, &format!("task {}, {}", status.subtask.task, status.describe_replication()));
         }
     }
 
-    fn report_readiness(&self, obstacle: Option<&str>) {
-        if let Some(obstacle) = obstacle {
-            return self.console.entry(Tone::Warning, "Not ready", &format!("because {obstacle}."));
+    /// Runs the checklist, and reports its result if that differs from the `previous` result.
+    async fn check_switch(
+        &mut self,
+        previous: Option<CheckedSwitch>,
+        last_switch: u64,
+    ) -> Result<Option<CheckedSwitch>, Failure> {
+        let mut client = CutoverClient::new(&self.context, self.plan.task.clone());
+        let mut checks = match Box::pin(client.check(&self.plan.switch_options())).await {
+            Ok(plan) => plan.checks,
+            Err(failure) => vec![CutoverCheck::blocker("task", failure.text(), "")],
+        };
+        // A switch from another terminal changes the servers under the checklist.
+        if self.fetch_cutover().await?.id != last_switch {
+            return Ok(previous);
         }
+        checks.retain(|check| {
+            self.plan.args.switch.verbose || check.state() != CutoverCheckState::CutoverCheckPassed
+        });
+        // The messages contain numbers that keep changing, such as the lag.
+        let blockers = Vec::from_iter(
+            checks
+                .iter()
+                .filter(|check| check.is_blocker())
+                .map(|check| check.message.replace(char::is_numeric, "")),
+        );
+        let interval = match previous {
+            Some(previous) if previous.blockers == blockers => MAX_CHECK_INTERVAL.min(previous.interval * 2),
+            _ => {
+                self.report_readiness(&checks);
+                if blockers.is_empty() { MAX_CHECK_INTERVAL } else { MIN_CHECK_INTERVAL }
+            }
+        };
+        Ok(Some(CheckedSwitch { blockers, interval, due: Instant::now() + interval }))
+    }
+
+    fn report_readiness(&self, checks: &[CutoverCheck]) {
         let task = &self.plan.task;
+        let lines = render_checklist(checks, true, &self.console.screen());
+        if checks.iter().any(CutoverCheck::is_blocker) {
+            self.console.entry(
+                Tone::Warning,
+                "Not ready",
+                "The data is equal and keeps following the source, but the switch needs more:",
+            );
+            return self.console.print(&lines);
+        }
+        self.console.print(&lines);
         self.console.entry(
             Tone::Good,
             "Ready",
             "The target is ready to switch, and keeps following the source.",
         );
-        self.console.command(&cutover_command(task, "--reverse --dry-run"));
+        self.console.command(&format!(
+            "{} --dry-run",
+            switch_command(task, &CutoverOptions { reverse: true, ..self.plan.switch_options() })
+        ));
         self.console.command(&format!("dmctl diff {task}"));
     }
 }

@@ -1,6 +1,7 @@
 //! Reads MySQL's option files. Their quoting, escapes and comments differ from those of INI files.
 
-use crate::files::read_file;
+use super::{login_file::decode_login_file, tls_options::Options};
+use crate::files::decode_lossily;
 use dm_proto::config::Secret;
 use dm_proto::error::{Code, Error};
 use std::collections::BTreeMap;
@@ -8,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// Stops a cycle of `!include` directives.
 const MAX_FILES: usize = 64;
+/// The groups that apply to both servers. Each overrides the previous ones.
+const COMMON_GROUPS: [&str; 3] = ["client-server", "client", "client-mariadb"];
 
 /// The options of a file and of the files that it includes.
 #[derive(Default)]
@@ -32,10 +35,35 @@ impl OptionFile {
         Ok(file)
     }
 
-    /// Returns an option from `[client_SIDE]`, or else from `[client]`.
-    pub fn get(&self, side: &str, option: &str) -> Option<&str> {
-        let groups = [format!("client_{side}"), "client".to_owned()];
-        groups.into_iter().find_map(|group| self.values.get(&(group, option.to_owned()))).map(Secret::expose)
+    /// Adds the groups of `~/.mylogin.cnf`, which must have each of `login_paths`.
+    pub fn add_login_paths(&mut self, login_paths: &[String]) -> Result<(), Error> {
+        let path = std::env::home_dir().unwrap_or_default().join(".mylogin.cnf");
+        let failed = |reason: String| {
+            Code::MigrateArguments
+                .error(format!("--login-path: cannot use {}: {reason}", path.display()))
+                .with_workaround("`mysql_config_editor print --all` lists the login paths.")
+        };
+        let bytes = std::fs::read(&path).map_err(|error| failed(error.to_string()))?;
+        let text = decode_login_file(&bytes)
+            .ok_or_else(|| failed("mysql_config_editor has not written it".into()))?;
+        self.parse(&decode_lossily(&text)).map_err(failed)?;
+        let is_missing = |name: &&String| self.values.keys().all(|(group, _)| *group != name.to_lowercase());
+        login_paths
+            .iter()
+            .find(is_missing)
+            .map_or(Ok(()), |name| Err(failed(format!("it has no login path `{name}`"))))
+    }
+
+    /// Returns the options of the common groups, overridden by `[client_SIDE]` and then by the login path.
+    pub fn options(&self, side: &str, login_path: Option<&str>) -> Options<'_> {
+        let own = format!("client_{side}");
+        let mut options = Options::new();
+        for wanted in COMMON_GROUPS.into_iter().chain([own.as_str()]).chain(login_path).map(str::to_lowercase)
+        {
+            let values = self.values.iter().filter(|((group, _), _)| *group == wanted);
+            options.extend(values.map(|((_, key), value)| (key.as_str(), value.expose())));
+        }
+        options
     }
 
     fn read(&mut self, path: &Path) -> Result<(), String> {
@@ -43,7 +71,8 @@ impl OptionFile {
         if self.files_read > MAX_FILES {
             return Err(format!("it includes more than {MAX_FILES} files"));
         }
-        self.parse(&read_file(&path.to_string_lossy()).map_err(|failure| failure.text())?)
+        let bytes = std::fs::read(path).map_err(|error| format!("open {}: {error}", path.display()))?;
+        self.parse(&decode_lossily(&bytes))
     }
 
     fn parse(&mut self, text: &str) -> Result<(), String> {
@@ -58,15 +87,34 @@ impl OptionFile {
                 let (name, _) =
                     header.split_once(']').ok_or(format!("line {number} lacks a closing bracket"))?;
                 group = Some(name.trim().to_lowercase());
-            } else if let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with(';')) {
+            } else if let Some((key, value)) = parse_option(line) {
                 let group =
                     group.clone().ok_or(format!("line {number} is not in a group, such as [client]"))?;
-                let key = key.trim().to_lowercase().replace('_', "-").trim_start_matches("loose-").to_owned();
-                self.values.insert((group, key), Secret::new(decode_value(value.trim())));
+                if value.contains(char::REPLACEMENT_CHARACTER) && group.starts_with("client") {
+                    return Err(format!("line {number} is not valid UTF-8: save the file as UTF-8"));
+                }
+                self.values.insert((group, key), Secret::new(value));
             }
         }
         Ok(())
     }
+}
+
+/// Returns the name and the value of the option on a line. `ssl` means `ssl=1`, and `skip-ssl` means `ssl=0`.
+fn parse_option(line: &str) -> Option<(String, String)> {
+    // Without a value, `password` requests the prompt.
+    if line.is_empty() || line.starts_with(';') || line.eq_ignore_ascii_case("password") {
+        return None;
+    }
+    let (key, value) = line.split_once('=').unwrap_or((line, "1"));
+    let key = key.trim().to_lowercase().replace('_', "-");
+    let key = key.trim_start_matches("loose-").trim_start_matches("enable-");
+    let value = decode_value(value.trim());
+    Some(match key.strip_prefix("skip-").or(key.strip_prefix("disable-")) {
+        Some("password") => ("password".to_owned(), String::new()),
+        Some(negated) => (negated.to_owned(), u8::from(value == "0").to_string()),
+        None => (key.to_owned(), value),
+    })
 }
 
 fn list_option_files(directory: &str) -> std::io::Result<Vec<PathBuf>> {
@@ -120,10 +168,13 @@ mod tests {
                     [client_target]\npassword=b=c\nquick\n[mysqld]\nuser=mysql";
         file.parse(text).unwrap();
         assert_eq!(
-            ["source", "target"].map(|side| file.get(side, "password")),
+            ["source", "target"].map(|side| file.options(side, None).remove("password")),
             [Some("a#\" \\q"), Some("b=c")]
         );
-        assert_eq!(["user", "ssl-mode"].map(|key| file.get("target", key)), [Some("dm"), Some("REQUIRED")]);
+        assert_eq!(
+            ["user", "ssl-mode"].map(|key| file.options("target", None).remove(key)),
+            [Some("dm"), Some("REQUIRED")]
+        );
         assert_eq!(file.parse("password=x").unwrap_err(), "line 1 is not in a group, such as [client]");
     }
 

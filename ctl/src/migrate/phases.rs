@@ -43,7 +43,9 @@ impl Migration {
                 "Nothing blocks the copy. To start it, omit --dry-run.",
             );
             if self.plan.args.switch.cutover {
-                self.console.detail("The checklist of the switch can run only after the copy.");
+                self.console.detail(
+                    "Nothing blocks the switch either. The application's SQL is tried after the copy.",
+                );
             }
             return Ok(());
         }
@@ -57,7 +59,7 @@ impl Migration {
         previous_source: Option<&str>,
     ) -> Result<(), Failure> {
         let source = self.phase("Checking", Self::probe_servers).await?;
-        self.offer_copy(&source).await?;
+        self.offer_copy().await?;
         if let Some(stored) = stored {
             self.check_same_migration(stored)?;
         }

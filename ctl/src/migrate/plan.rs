@@ -6,17 +6,18 @@ use super::server::{Server, Side, hide_passwords};
 use super::url::ServerUrl;
 use crate::args::MigrateArgs;
 use crate::output::write_stderr;
-use dm_proto::config::{ObjectGroup, Secret, SourceConfig, TaskConfig, with_tls_files, with_values};
+use dm_proto::config::{
+    DefinerMap, MIGRATE_BLOCK, ObjectGroup, Secret, SourceConfig, TaskConfig, parse_definers, with_tls_files,
+    with_values,
+};
 use dm_proto::error::{Code, Error};
-use dm_proto::pb::ServerFacts;
+use dm_proto::pb::{CutoverOptions, ServerFacts};
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 
 /// Leaves room for the suffixes of the two source IDs, which have at most 32 characters.
 const MAX_NAME_CHARS: usize = 24;
 const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
-/// The name of the generated block in `block-allow-list` and in `loaders`.
-pub const BLOCK_NAME: &str = "migrate";
 
 /// A migration as the user has requested it.
 pub struct Plan {
@@ -29,6 +30,7 @@ pub struct Plan {
     /// The source of an earlier run, which keeps its ID and its checkpoint when it moves to another server.
     pub stored_source_id: Option<String>,
     selection: Value,
+    definers: DefinerMap,
 }
 
 impl Plan {
@@ -50,6 +52,7 @@ impl Plan {
             return Err(invalid("--objects: `none` cannot be combined with other values"));
         }
         let plan = Self {
+            definers: parse_definers(args.selection.definer.clone())?,
             args,
             task,
             source,
@@ -90,6 +93,11 @@ impl Plan {
         self.args.once || self.args.copy_only || self.args.switch.cutover
     }
 
+    /// Returns the options of the switch that the flags describe.
+    pub fn switch_options(&self) -> CutoverOptions {
+        self.args.switch.for_task(&self.task).options()
+    }
+
     /// Returns the objects that are migrated besides tables.
     pub fn objects(&self) -> Vec<ObjectGroup> {
         let requested = &self.args.selection.objects;
@@ -125,10 +133,10 @@ impl Plan {
             "objects": self.objects().into_iter().map(ObjectGroup::as_str).collect::<Vec<_>>(),
             "target-database": self.target.connection_block(),
             "mysql-instances": [
-                {"source-id": self.source_id(), "block-allow-list": BLOCK_NAME, "loader-config-name": BLOCK_NAME}
+                {"source-id": self.source_id(), "block-allow-list": MIGRATE_BLOCK, "loader-config-name": MIGRATE_BLOCK}
             ],
-            "block-allow-list": {BLOCK_NAME: self.selection},
-            "loaders": {BLOCK_NAME: {
+            "block-allow-list": {MIGRATE_BLOCK: self.selection},
+            "loaders": {MIGRATE_BLOCK: {
                 "max-rows-per-second": limits.max_rows_per_second.unwrap_or(0),
                 "max-bytes-per-second": limits.max_bytes_per_second.as_deref().unwrap_or("0"),
                 "max-target-latency": limits.max_target_latency.as_deref().unwrap_or("0s"),
@@ -144,6 +152,9 @@ impl Plan {
             // include only one of the two names of a swap.
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
+        }
+        if !self.definers.is_empty() {
+            file["definers"] = json!(self.definers);
         }
         let routes = self.routes();
         if !routes.is_empty() {
@@ -199,8 +210,19 @@ fn parse_servers(args: &mut MigrateArgs) -> Result<[Server; 2], Error> {
     if target.databases.is_empty() {
         target.databases.clone_from(&source.databases);
     }
-    let file = OptionFile::load(args.defaults_file.as_deref())?;
-    Ok([Server::new(Side::Source, source, &file)?, Server::new(Side::Target, target, &file)?])
+    let mut file = OptionFile::load(args.defaults_file.as_deref())?;
+    match args.login_path.len() {
+        0 => {}
+        1 | 2 => file.add_login_paths(&args.login_path)?,
+        _ => return Err(invalid("--login-path takes one name for both servers, or one for each")),
+    }
+    let server = |side: Side, url, path: Option<&String>| {
+        Server::new(side, url, &file.options(side.name(), path.map(String::as_str)))
+    };
+    Ok([
+        server(Side::Source, source, args.login_path.first())?,
+        server(Side::Target, target, args.login_path.last())?,
+    ])
 }
 
 fn check_databases(source: &Server, target: &Server) -> Result<(), Error> {

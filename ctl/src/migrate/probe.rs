@@ -2,7 +2,8 @@
 
 use super::migration::{Migration, require_success};
 use super::plan::to_request;
-use super::server::{Server, Side, Tls};
+use super::server::{Server, Side};
+use super::tls_options::Tls;
 use crate::client::{CallOptions, ClusterClient, none_if_unimplemented};
 use crate::failure::Failure;
 use crate::terminal::Tone;
@@ -12,9 +13,6 @@ use dm_proto::error::Code;
 use dm_proto::pb::{InspectSourceRequest, InspectSourceResponse};
 use serde_json::json;
 use std::io::IsTerminal;
-
-/// The pre-checks that explain why a binlog cannot be followed.
-const BINLOG_CHECKS: [&str; 2] = ["binlog_enable", "binlog_format"];
 
 impl Migration {
     /// Connects to both servers and prints what they are. Returns the result for the source.
@@ -36,30 +34,24 @@ impl Migration {
         Ok(source)
     }
 
-    /// Offers a one-time copy if the source has no row binlog. Fails unless the user accepts it.
-    pub async fn offer_copy(&mut self, source: &InspectSourceResponse) -> Result<(), Failure> {
+    /// Offers a one-time copy if the source has no row binlog. Otherwise the check reports that, with all else.
+    pub async fn offer_copy(&mut self) -> Result<(), Failure> {
         let args = &self.plan.args;
         if self.plan.source_facts.row_binlog || args.copy_only {
             return Ok(());
         }
-        for line in source.lines.iter().filter(|line| BINLOG_CHECKS.contains(&line.name.as_str())) {
-            if line.state() != CheckState::Success {
-                self.console.entry(
-                    Tone::Warning,
-                    "Binlog",
-                    &format!("{}. {}", line.message, line.instruction),
-                );
-            }
-        }
-        let question = "Copy the databases once, without the changes that follow?";
+        let question = "No row binlog. Copy the databases once, without later changes?";
         let may_ask = std::io::stdin().is_terminal() && !args.switch.cutover && !args.switch.yes;
         if may_ask && self.context.confirm(question).await? == Some(true) {
             self.plan.args.copy_only = true;
-            return Ok(());
         }
+        Ok(())
+    }
+
+    pub fn no_binlog_error(&self) -> Failure {
         let message = format!("the source {} has no row binlog to follow", self.plan.source.address());
         let advice = "Change the setting. For a one-time copy instead, stop the writes on the source and use --copy-only.";
-        Err(Code::MigrationStopped.error(message).with_workaround(advice).into())
+        Code::MigrationStopped.error(message).with_workaround(advice).into()
     }
 }
 

@@ -14,8 +14,10 @@ struct Entry<'a> {
 
 /// Builds the block-allow-list.
 pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[String]) -> Result<Value, Error> {
-    let (tables, exclude) =
-        (parse_entries("--tables", tables, databases)?, parse_entries("--exclude", exclude, databases)?);
+    let [tables, exclude] =
+        [tables, exclude].map(|texts| Vec::from_iter(texts.iter().map(|text| unquote(text.trim()))));
+    let tables = parse_entries("--tables", &tables, databases)?;
+    let exclude = parse_entries("--exclude", &exclude, databases)?;
     let rule = |entry: &Entry<'_>, table: String| json!({"db-name": name_pattern(entry.database), "tbl-name": table});
     let mut list = json!({"do-dbs": databases.iter().map(|name| name_pattern(name)).collect::<Vec<_>>()});
     if !tables.is_empty() {
@@ -26,6 +28,21 @@ pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[Stri
         list["ignore-tables"] = exclude.iter().map(|entry| rule(entry, table_pattern(entry.table))).collect();
     }
     Ok(list)
+}
+
+/// Removes the backticks around each name of an entry.
+fn unquote(entry: &str) -> String {
+    let mut text = String::new();
+    let mut is_quoted = false;
+    let mut chars = entry.chars().peekable();
+    while let Some(c) = chars.next() {
+        match c {
+            '`' if is_quoted && chars.next_if_eq(&'`').is_none() => is_quoted = false,
+            '`' if !is_quoted && (text.is_empty() || text.ends_with('.')) => is_quoted = true,
+            _ => text.push(c),
+        }
+    }
+    if is_quoted { entry.to_owned() } else { text }
 }
 
 fn parse_entries<'a>(
@@ -52,7 +69,7 @@ fn parse_entries<'a>(
             },
         )
     };
-    texts.iter().map(|text| parse(text.trim())).collect()
+    texts.iter().map(|text| parse(text)).collect()
 }
 
 /// Returns the pattern of a task file that matches exactly `name`.

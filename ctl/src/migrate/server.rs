@@ -1,7 +1,7 @@
 //! The address, account and TLS settings of a database server, from its URL, the environment and the option file.
 
-use super::option_file::OptionFile;
-use super::url::{ServerUrl, TLS_OPTIONS};
+use super::tls_options::{Options, TLS_FILES, Tls, choose_tls};
+use super::url::ServerUrl;
 use crate::output::write_stderr;
 use crate::terminal::escape_controls;
 use dm_proto::config::{Secret, SslMode};
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
+
+const DEFAULT_PORT: u16 = 3306;
 
 /// One of the two servers of a migration.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,15 +43,6 @@ impl Side {
     }
 }
 
-/// The values of MySQL's `ssl-mode`.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Tls {
-    Disabled,
-    /// The first connection decides between the other two values.
-    Preferred,
-    Enabled(SslMode),
-}
-
 /// The settings with which a worker connects to a server.
 pub struct Server {
     pub side: Side,
@@ -65,24 +58,27 @@ pub struct Server {
 
 impl Server {
     /// Completes `url` from the environment and the option file.
-    pub fn new(side: Side, url: ServerUrl, file: &OptionFile) -> Result<Self, Error> {
-        let option =
-            |key: &str| url.options.get(key).map(String::as_str).or_else(|| file.get(side.name(), key));
+    pub fn new(side: Side, url: ServerUrl, file: &Options<'_>) -> Result<Self, Error> {
+        let own: Options<'_> = url.options.iter().map(|(key, value)| (*key, value.as_str())).collect();
+        let option = |key: &str| own.get(key).or(file.get(key)).copied();
         let mut tls_files = BTreeMap::new();
-        for (key, path) in TLS_OPTIONS[1..].iter().filter_map(|key| Some((*key, option(key)?))) {
+        for (key, path) in TLS_FILES.iter().filter_map(|key| Some((*key, option(key)?))) {
             let path =
                 std::path::absolute(path).map_err(|error| side.invalid_url(format!("`{key}`: {error}")))?;
             tls_files.insert(key, path.to_string_lossy().into_owned());
         }
-        let tls = match option("ssl-mode").map(str::to_ascii_uppercase).as_deref() {
-            Some("DISABLED") => Tls::Disabled,
-            None | Some("PREFERRED") if tls_files.contains_key("ssl-ca") => Tls::Enabled(SslMode::VerifyCa),
-            None | Some("PREFERRED") => Tls::Preferred,
-            Some(mode) => Tls::Enabled(SslMode::parse(mode).ok_or_else(|| {
-                side.invalid_url(
-                    "`ssl-mode` must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY",
-                )
-            })?),
+        let (host, port) = choose_address(&url, file).map_err(|reason| side.invalid_url(reason))?;
+        let rejected =
+            |reason: String| {
+                Code::MigrateArguments.error(format!("invalid TLS options for the {}: {reason}", side.name()))
+    .with_workaround("Correct the URL or the option file, or skip the file with `--defaults-file /dev/null`.")
+            };
+        let tls = match choose_tls(&own, file).map_err(rejected)? {
+            Tls::Enabled(_) if host.starts_with('/') => {
+                return Err(rejected("a socket needs `ssl-mode=DISABLED`".into()));
+            }
+            Tls::Preferred if host.starts_with('/') => Tls::Disabled,
+            tls => tls,
         };
         let user = url.user.clone().or_else(|| option("user").map(str::to_owned));
         let user = user.ok_or_else(|| side.invalid_url("it has no user, as in mysql://USER@HOST"))?;
@@ -93,16 +89,7 @@ impl Server {
             .or_else(|| variable(side.password_variable()))
             .or_else(|| stored.map(Secret::new))
             .or_else(|| variable("MYSQL_PWD"));
-        Ok(Self {
-            side,
-            host: url.host,
-            port: url.port,
-            databases: url.databases,
-            tls,
-            user,
-            password,
-            tls_files,
-        })
+        Ok(Self { side, host, port, databases: url.databases, tls, user, password, tls_files })
     }
 
     /// Asks for the password if none is known. Without a terminal, the password stays empty.
@@ -121,10 +108,16 @@ impl Server {
         Ok(())
     }
 
-    /// Returns `host:port`.
+    /// Returns `host:port`, or the path of the socket.
     pub fn address(&self) -> String {
         let Self { host, port, .. } = self;
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+        if host.starts_with('/') {
+            host.clone()
+        } else if host.contains(':') {
+            format!("[{host}]:{port}")
+        } else {
+            format!("{host}:{port}")
+        }
     }
 
     /// Returns the block `from` of a source file, or `target-database` of a task file.
@@ -140,6 +133,26 @@ impl Server {
         block["security"] = json!(self.tls_files);
         block["security"]["ssl-mode"] = json!(mode.as_str());
         block
+    }
+}
+
+/// Returns the host or the socket, and the port. The option files count only if the URL names no server, because
+/// their `[client]` group usually describes a third server.
+fn choose_address(url: &ServerUrl, file: &Options<'_>) -> Result<(String, u16), &'static str> {
+    let mut host = url.host.as_str();
+    let mut socket = url.options.get("socket").map(String::as_str);
+    let mut port = url.port;
+    if host.is_empty() && socket.is_none() {
+        host = file.get("host").unwrap_or(&"");
+        socket = file.get("socket").copied().filter(|_| ["", "localhost"].contains(&host));
+        let stored = file.get("port").map(|port| port.parse()).transpose();
+        port = port.or(stored.map_err(|_| "the port in the option file is not a number")?);
+    }
+    match socket {
+        Some(path) if path.starts_with('/') => Ok((path.to_owned(), DEFAULT_PORT)),
+        Some(_) => Err("the path of a socket must start with `/`"),
+        None if host.is_empty() => Err("neither it nor an option file names a host"),
+        None => Ok((host.to_owned(), port.unwrap_or(DEFAULT_PORT))),
     }
 }
 

@@ -1,11 +1,11 @@
 //! Creates the source and the task, or resumes those of an earlier run.
 
 use super::migration::{Migration, require_success};
-use super::plan::{BLOCK_NAME, to_request};
+use super::plan::to_request;
 use crate::failure::Failure;
 use crate::private_cluster::DataDir;
 use crate::terminal::Tone;
-use dm_proto::config::{effective_config, parse_yaml_tree, with_tls_files, with_values};
+use dm_proto::config::{MIGRATE_BLOCK, effective_config, parse_yaml_tree, with_tls_files, with_values};
 use dm_proto::error::{Code, shell_word};
 use dm_proto::pb::{
     CfgType, OperateSourceRequest, SourceOp, StartTaskRequest, SubtaskState, TaskOp, UpdateTaskRequest,
@@ -59,7 +59,7 @@ impl Migration {
     pub async fn resume(&mut self, stored: &str, visible: &[String]) -> Result<(), Failure> {
         let file = self.updated_task_file(stored)?;
         let has_changed = parse_tree(&effective_config(&file)?)? != parse_tree(&effective_config(stored)?)?;
-        if has_changed {
+        if has_changed || !(self.plan.source_facts.row_binlog || self.plan.args.copy_only) {
             self.check(visible, false).await?;
         }
         self.store_source().await?;
@@ -81,11 +81,13 @@ impl Migration {
     /// Returns the stored file with the settings that the flags determine. Other edits of the task are kept.
     fn updated_task_file(&self, stored: &str) -> Result<String, Failure> {
         let wanted = self.plan.task_file();
-        let limits = wanted["loaders"][BLOCK_NAME].as_object().into_iter().flat_map(|limits| limits.keys());
+        let limits =
+            wanted["loaders"][MIGRATE_BLOCK].as_object().into_iter().flat_map(|limits| limits.keys());
         let mut paths = vec![vec!["objects"], vec!["block-allow-list"]];
         paths.extend(ACCOUNT_KEYS.map(|key| vec!["target-database", key]));
-        paths.extend(limits.map(|key| vec!["loaders", BLOCK_NAME, key]));
+        paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
         paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
+        paths.extend(wanted.get("definers").map(|_| vec!["definers"]));
         paths.extend(self.plan.args.no_auto_repair.then(|| vec!["diff", "auto-repair"]));
         copy_settings(stored, &wanted, &paths)
     }

@@ -158,6 +158,8 @@ impl Migration {
                 if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
                     continue;
                 }
+                let finding =
+                    &Finding { advice: super::check::name_flags(&finding.advice), ..finding.clone() };
                 self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
                 if finding.kind() == Some(FindingKind::TaskError) {
                     self.console.detail(

@@ -1,15 +1,16 @@
 //! Parses MySQL's connection URLs. No error quotes a part of the URL, because in a malformed URL any part may belong to
 //! the password.
 
-use dm_proto::config::{Secret, did_you_mean};
+use super::url_options::{REQUIRE_OPTION, canonical_name};
+use dm_proto::config::Secret;
 use percent_encoding::percent_decode_str;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-const DEFAULT_PORT: u16 = 3306;
 const MAX_NAME_CHARS: usize = 64;
-/// The options that a URL or an option file can set, besides the account.
-pub const TLS_OPTIONS: [&str; 4] = ["ssl-mode", "ssl-ca", "ssl-cert", "ssl-key"];
+/// The schemes of drivers, without a prefix such as `jdbc:` and a suffix such as `+pymysql`.
+const SCHEMES: [&str; 8] =
+    ["mysql", "mariadb", "mysql2", "mysqli", "mysqlgis", "mysql-connector", "pdo-mysql", "trilogy"];
 const ENCODING_HINT: &str = "write `/`, `?`, `%` and `@` in a password or a name as %2F, %3F, %25 and %40";
 
 /// The decoded parts of a URL.
@@ -17,11 +18,11 @@ const ENCODING_HINT: &str = "write `/`, `?`, `%` and `@` in a password or a name
 pub struct ServerUrl {
     pub user: Option<String>,
     pub password: Option<Secret>,
-    /// An IPv6 address has no brackets.
+    /// A name, an IP address without brackets, or the path of a socket. It is empty if the URL has none.
     pub host: String,
-    pub port: u16,
+    pub port: Option<u16>,
     pub databases: Vec<String>,
-    pub options: BTreeMap<String, String>,
+    pub options: BTreeMap<&'static str, String>,
     /// The URL as it was written, but without the password.
     pub without_password: String,
 }
@@ -29,7 +30,8 @@ pub struct ServerUrl {
 impl ServerUrl {
     /// Parses `text`. An error is the reason why the URL is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let is_known = |scheme: &str| ["mysql", "mariadb"].contains(&scheme.to_ascii_lowercase().as_str());
+        let is_known =
+            |scheme: &str| scheme.to_ascii_lowercase().split([':', '+']).any(|part| SCHEMES.contains(&part));
         let (scheme, rest) = (text.trim().split_once("://"))
             .filter(|(scheme, _)| is_known(scheme))
             .ok_or("it does not start with mysql://")?;
@@ -40,21 +42,35 @@ impl ServerUrl {
         }
         let (user, password) = account.split_once(':').map_or((account, None), |(u, p)| (u, Some(p)));
         let (path, query) = location.split_once('?').unwrap_or((location, ""));
-        let (address, databases) = path.split_once('/').unwrap_or((path, ""));
+        // Parentheses can enclose the path of a socket.
+        let is_enclosed = path.starts_with('(') || path.starts_with("unix(");
+        let start = if is_enclosed { path.find(')').unwrap_or(0) } else { 0 };
+        let (address, databases) = path.split_at(path[start..].find('/').map_or(path.len(), |at| start + at));
         let (host, port) = parse_address(address)?;
+        let mut options = parse_options(query)?;
+        let is_password = |option: &str| {
+            option.split('=').next().is_some_and(|key| canonical_name(key) == Ok(Some("password")))
+        };
+        let query = Vec::from_iter(split_options(query).filter(|option| !is_password(option))).join("&");
         Ok(Self {
-            user: Some(decode(user)?).filter(|user| !user.is_empty()),
-            password: password.map(decode).transpose()?.map(Secret::new),
+            user: Some(decode(user)?).filter(|user| !user.is_empty()).or(options.remove("user")),
+            password: password.map(decode).transpose()?.or(options.remove("password")).map(Secret::new),
             host,
             port,
-            databases: parse_databases(databases.trim_end_matches('/'))?,
-            options: parse_options(query)?,
-            without_password: format!("{scheme}://{user}@{location}"),
+            databases: parse_databases(databases.trim_matches('/'))?,
+            options,
+            without_password: format!("{scheme}://{user}@{path}?{query}").trim_end_matches('?').to_owned(),
         })
     }
 }
 
-fn parse_address(address: &str) -> Result<(String, u16), String> {
+fn parse_address(address: &str) -> Result<(String, Option<u16>), String> {
+    let enclosed =
+        ["(", "tcp(", "unix("].iter().find_map(|start| address.strip_prefix(start)?.strip_suffix(')'));
+    let address = enclosed.unwrap_or(address);
+    if let Some(socket) = decode(address).ok().filter(|path| path.starts_with('/')) {
+        return Ok((socket, None));
+    }
     let (host, port) = match address.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((ip, port)) => {
             (ip.parse::<Ipv6Addr>().map_err(|_| "its IPv6 address is invalid")?.to_string(), port)
@@ -64,17 +80,17 @@ fn parse_address(address: &str) -> Result<(String, u16), String> {
         }
         None => {
             let (host, port) = address.split_at(address.find(':').unwrap_or(address.len()));
-            if host.is_empty() || !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
-                return Err("it needs one host name or IP address; sockets are not supported".into());
+            if !host.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c)) {
+                return Err("it needs one host name, IP address or socket".into());
             }
             (host.to_ascii_lowercase(), port)
         }
     };
     if port.is_empty() {
-        return Ok((host, DEFAULT_PORT));
+        return Ok((host, None));
     }
     let port = port.strip_prefix(':').and_then(|port| port.parse().ok()).filter(|port| *port > 0);
-    Ok((host, port.ok_or("its port is not a number from 1 to 65535")?))
+    Ok((host, Some(port.ok_or("its port is not a number from 1 to 65535")?)))
 }
 
 fn parse_databases(list: &str) -> Result<Vec<String>, String> {
@@ -92,21 +108,30 @@ fn parse_databases(list: &str) -> Result<Vec<String>, String> {
     Ok(names)
 }
 
-fn parse_options(query: &str) -> Result<BTreeMap<String, String>, String> {
+/// Splits the query of a URL, which may have been copied from an XML file.
+fn split_options(query: &str) -> impl Iterator<Item = &str> {
+    query.split('&').map(|option| option.trim_start_matches("amp;")).filter(|option| !option.is_empty())
+}
+
+fn parse_options(query: &str) -> Result<BTreeMap<&'static str, String>, String> {
     let mut options = BTreeMap::new();
-    for option in query.split('&').filter(|option| !option.is_empty()) {
+    for (option, number) in split_options(query).zip(1..) {
         let (key, value) = option.split_once('=').unwrap_or((option, ""));
-        let key = key.to_ascii_lowercase().replace('_', "-");
-        if !TLS_OPTIONS.contains(&key.as_str()) {
-            let suggestion = did_you_mean(&key, TLS_OPTIONS);
-            return Err(format!("it has an option other than {}{suggestion}", TLS_OPTIONS.join(", ")));
-        }
+        let unknown = |suggestion| {
+            format!("its option number {number} is unknown, and may concern security{suggestion}")
+        };
+        let Some(key) = canonical_name(key).map_err(unknown)? else { continue };
         // MySQL Shell accepts a path in parentheses instead of percent-encoding.
         let literal = value.strip_prefix('(').and_then(|value| value.strip_suffix(')'));
         let value = literal.map_or_else(|| decode(value), |path| Ok(path.to_owned()))?;
-        if value.is_empty() || options.insert(key.clone(), value).is_some() {
+        if (value.is_empty() && key != "password")
+            || options.insert(key, value.clone()).is_some_and(|other| other != value)
+        {
             return Err(format!("`{key}` needs exactly one value"));
         }
+    }
+    if options.remove(REQUIRE_OPTION).is_some_and(|value| !value.eq_ignore_ascii_case("false")) {
+        options.insert("ssl", "true".to_owned());
     }
     Ok(options)
 }
@@ -126,7 +151,7 @@ mod tests {
     fn every_part_is_decoded() {
         let text = "MySQL://dm%40eu:p@s:s#%2F+@[0::1]:3307/a%2Cb,%E5%BA%97/?SSL_MODE=required&ssl-ca=(/c%a)";
         let url = ServerUrl::parse(text).unwrap();
-        assert_eq!((url.user.as_deref(), url.host.as_str(), url.port), (Some("dm@eu"), "::1", 3307));
+        assert_eq!((url.user.as_deref(), url.host.as_str(), url.port), (Some("dm@eu"), "::1", Some(3307)));
         assert_eq!(url.password, Some(Secret::new("p@s:s#/+")));
         assert_eq!(url.databases, ["a,b", "店"]);
         assert_eq!(Vec::from_iter(url.options.values()), ["/c%a", "required"]);
@@ -134,9 +159,37 @@ mod tests {
     }
 
     #[test]
+    fn the_urls_of_drivers_are_accepted() {
+        for (text, host, options) in [
+            (
+                "jdbc:mysql://h/d?user=u&amp;password=hunter&useSSL=false&serverTimezone=Europe/Paris",
+                "h",
+                "ssl",
+            ),
+            ("mysql2://u:hunter@h/d?charset=utf8mb4&pool=5", "h", ""),
+            ("mysql+pymysql://u:hunter@/d?unix_socket=/run/s", "", "socket"),
+            ("mysql://u:hunter@tcp(h:1)/d?tls=true", "h", "ssl-mode"),
+            ("mysql://u:hunter@(/run/S)/d", "/run/S", ""),
+            ("mysql://u:hunter@%2Frun%2Fs/d", "/run/s", ""),
+        ] {
+            let url = ServerUrl::parse(text).unwrap();
+            assert_eq!(
+                (url.user.as_deref(), &url.password),
+                (Some("u"), &Some(Secret::new("hunter"))),
+                "{text}"
+            );
+            assert_eq!(
+                [&url.host, &url.databases[0], &url.options.keys().copied().collect()],
+                [host, "d", options]
+            );
+            assert_eq!(ServerUrl::parse(&url.without_password).unwrap(), ServerUrl { password: None, ..url });
+        }
+    }
+
+    #[test]
     fn an_empty_password_differs_from_none() {
         let url = ServerUrl::parse("mysql://db").unwrap();
-        assert_eq!((url.user, url.password, url.port, url.databases.len()), (None, None, 3306, 0));
+        assert_eq!((url.user, url.password, url.port, url.databases.len()), (None, None, None, 0));
         assert_eq!(ServerUrl::parse("mysql://u:@db").unwrap().password, Some(Secret::default()));
     }
 
@@ -149,9 +202,9 @@ mod tests {
             ("mysql://u:100%hunter@h", "%25"),
             ("mysql://u:hunter", "port"),
             ("mysql://u:hunter@::1", "brackets"),
-            ("mysql://u:hunter@/d", "host"),
+            ("mysql://u:hunter@a,b/d", "host"),
             ("mysql://h/hunter,hunter", "twice"),
-            ("mysql://h?sslmode=hunter", "did you mean `ssl-mode`"),
+            ("mysql://h?ssl-mod=hunter", "did you mean `ssl-mode`"),
             ("mysql://h?ssl-mode=", "one value"),
         ] {
             let reason = ServerUrl::parse(text).unwrap_err();

@@ -61,6 +61,9 @@ impl Migration {
         let repair = format!("`{}` makes the rows equal", report.scope.task_command("--repair"));
         advice.push(match (rows_differ, self.plan.args.copy_only) {
             (true, true) => format!("Stop the writes on the source. {}", self.start_over_advice()),
+            (false, true) if report.incomplete_tables() > 0 => {
+                format!("If the source has changed, stop the writes there. {}", self.start_over_advice())
+            }
             (false, true) => self.start_over_advice(),
             (true, false) if self.data_dir.is_some() => {
                 format!("{repair}, while `dmctl migrate` runs without --once and --cutover.")

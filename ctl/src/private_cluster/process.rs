@@ -38,7 +38,7 @@ impl ServerProcess {
         let path = directory.join(PRIVATE).join(program);
         let mut command = Command::new(find_program(program));
         command
-            .args(["--name", "private", "--data-dir"])
+            .args(["--name", dm_proto::config::PRIVATE_NODE_NAME, "--data-dir"])
             .arg(&path)
             .arg("--log-file")
             .arg(path.with_extension("log"));

@@ -188,3 +188,19 @@ async fn ctrl_c_undoes_until_the_point_of_no_return_and_sigterm_detaches() {
         assert_eq!(master.calls().contains(&"Undo".to_owned()), signal == Signal::INT);
     }
 }
+
+#[tokio::test]
+async fn check_queries_sends_its_options_and_has_three_exit_codes() {
+    let master = master_with(SWITCH);
+    let address = master.serve().await.to_string();
+    let check = async |flags: &[&str]| {
+        dmctl_with(&[&["check-queries", "t1"], flags].concat(), Some(&address), "").await.code
+    };
+    assert_eq!(check(&["--compare-results", "--timeout", "2s"]).await, 0);
+    let request = master.cutover.lock().queries.take().unwrap();
+    assert_eq!((request.compare_results, request.timeout_ms), (true, 2000));
+    master.cutover.lock().checks = vec![CutoverCheck::warning("application", "a statement fails", "")];
+    assert_eq!(check(&[]).await, 1);
+    assert_eq!(check(&["--queries", "/dev/null"]).await, 2);
+    assert_eq!(check(&["--timeout", "2m"]).await, 2);
+}

@@ -15,6 +15,8 @@ pub struct FakeCutover {
     pub error: Option<pb::ProcessError>,
     /// If set, START takes effect but returns this error.
     pub start_error: Option<Status>,
+    /// The latest request of `check-queries`.
+    pub queries: Option<pb::QueryCheck>,
     /// Becomes true when a request waits although no steps are left.
     pub is_idle: tokio::sync::watch::Sender<bool>,
 }
@@ -49,6 +51,7 @@ impl FakeCutover {
             }
             CutoverOp::Undo => self.steps = [CutoverUndoing, CutoverUndone].map(Ok).into(),
             CutoverOp::Finish => self.steps = [CutoverFinishing, CutoverFinished].map(Ok).into(),
+            CutoverOp::CheckQueries => self.queries = request.queries,
             CutoverOp::Check | CutoverOp::Invalid => {}
         }
         Ok(pb::OperateCutoverResponse {

@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn invalid_settings_are_rejected_by_name() {
         for (mode, key, value) in [
-            ("all", "interval", "1d"),
+            ("all", "interval", "1w"),
             ("all", "interval", "-1h"),
             ("all", "interval", "999ms"),
             ("all", "connections", "0"),

@@ -10,7 +10,7 @@ use std::fmt;
 /// Address and account of one database server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Host name or IP address.
+    /// Host name, IP address, or the path of a Unix socket.
     pub host: String,
     /// TCP port.
     pub port: u16,
@@ -38,7 +38,7 @@ impl fmt::Display for Endpoint {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct DatabaseYaml {
-    /// Host name or IP address of the server. Required.
+    /// Host name or IP address of the server, or the absolute path of its Unix socket. Required.
     host: Option<String>,
     /// TCP port. Required.
     port: Option<u16>,
@@ -103,6 +103,11 @@ impl DatabaseYaml {
         }
         let mut remarks = Vec::new();
         let tls = self.security.unwrap_or_default().validate(&mut remarks).map_err(|e| e.annotate(block))?;
+        if tls.is_some() && host.starts_with('/') {
+            return Err(Code::ConfigYaml
+                .error(format!("{block}: a Unix socket cannot use TLS"))
+                .with_workaround("Remove `security`."));
+        }
         warnings.extend(remarks.into_iter().map(|remark| format!("{block}: {remark}")));
         let session = self.session.unwrap_or_default().into_iter();
         let session = session.map(|(k, v)| (k.to_ascii_lowercase(), v.unwrap_or_default())).collect();

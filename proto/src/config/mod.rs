@@ -59,8 +59,8 @@ pub use source::{CheckerConfig, Flavor, RelayConfig, SourceConfig};
 pub use source_edit::{with_flavor, with_relay};
 pub use suggestion::did_you_mean;
 pub use task::{
-    EXCLUDED_SQL_MODES, ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig,
-    TaskMode, foreign_key_checks,
+    DefinerMap, EXCLUDED_SQL_MODES, MIGRATE_BLOCK, ObjectGroup, OnlineDdlConfig, ShardMode, StartPosition,
+    SubtaskConfig, TaskConfig, TaskMode, foreign_key_checks, parse_definers,
 };
 pub use tls::{Role, Roles, TlsConfig, TlsKeys};
 pub use tls_files::with_tls_files;
@@ -128,3 +128,6 @@ pub(crate) fn non_empty(text: Option<String>) -> Option<String> {
 pub(crate) fn unsupported_setting(setting: impl std::fmt::Display) -> Error {
     Code::NotSupportedYet.error(format!("{setting} is not supported by this version"))
 }
+
+/// The name of the master and of the worker that `dmctl migrate` starts for itself.
+pub const PRIVATE_NODE_NAME: &str = "private";

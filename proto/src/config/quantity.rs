@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Parses a Go duration such as `300ms`, `1h30m`, `1.5s` or `0`. Returns `None` if it is negative or
-/// malformed.
+/// Parses a Go duration such as `300ms`, `1h30m`, `1.5s` or `0`, and also days, as in `1d`. Returns `None`
+/// if it is negative or malformed.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
@@ -25,6 +25,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
             "s" => 1.0,
             "m" => 60.0,
             "h" => 3600.0,
+            "d" => 86_400.0,
             _ => return None,
         };
         let number: f64 = number.parse().ok()?;

@@ -29,7 +29,7 @@ const TASK_COMMANDS: [&str; 7] = [
 ];
 
 /// These commands take the task name before their flags. Without `dmctl`, the words have other meanings.
-const COMMANDS_WITH_FLAGS: [&str; 3] = ["dmctl reload", "dmctl diff", "dmctl cutover"];
+const COMMANDS_WITH_FLAGS: [&str; 4] = ["dmctl reload", "dmctl check-queries", "dmctl diff", "dmctl cutover"];
 
 /// Completes the backticked commands in `workaround`. For the task `shop`, `resume-task` becomes `dmctl
 /// resume-task shop`, and `start-task --remove-meta` gets the file name `shop.yaml`.

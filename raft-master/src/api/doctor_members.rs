@@ -29,6 +29,10 @@ pub struct MemberResponse {
 /// Returns the findings about the numbers of masters and workers and the distribution of sources.
 pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     let mut findings = Vec::new();
+    // `dmctl migrate` restarts its own master and worker.
+    if matches!(overview.masters.as_slice(), [only] if only.name == dm_proto::config::PRIVATE_NODE_NAME) {
+        return findings;
+    }
     let (masters, online) = (overview.masters.len(), overview.masters.iter().filter(|m| m.online).count());
     if online <= masters / 2 + 1 {
         let summary = match masters {

@@ -36,8 +36,16 @@ pub async fn handle(
     let config = TaskConfig::parse_submitted(&file)?;
     check_start_time(&config, &request.start_time)?;
     let sources = task_sources(&ctx, &config, &request.source_files).await?;
-    let items =
+    let mut items =
         pre_check_on(&ctx, &name, &file, (request.remove_meta, &request.start_time), &sources).await?;
+    if let Some(options) = &request.cutover {
+        let preview = super::cutover::preview_switch(&ctx, (&name, &file), &sources, options).await;
+        // Only the checklist knows whether a problem with an object blocks this switch.
+        items.retain(|item| {
+            item.state() != CheckState::Warning || preview.iter().all(|line| line.message != item.message)
+        });
+        items.extend(preview);
+    }
     let mut response = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
     response.lines = items.into_iter().map(to_check_line).collect();
     response.lines.extend(config.warnings.into_iter().map(|text| warning_line("task_config", text)));
@@ -109,6 +117,7 @@ pub fn to_check_line(item: CheckItem) -> CheckLine {
         instruction: item.instruction,
         setting,
         grants: item.grants,
+        script: item.script,
         code,
         flag_instruction: item.flag_instruction,
         cause,

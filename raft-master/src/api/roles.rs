@@ -46,9 +46,18 @@ pub fn diff_result(request: &GetDiffRequest) -> Role {
     if request.samples { Role::Operator } else { Role::Viewer }
 }
 
-/// Requires an operator for the checklist of a cutover, and an admin for the operations that change accounts.
+/// Requires an operator for the checklist of a cutover, and an admin for the operations that change accounts or
+/// that send the caller's SQL to the databases.
 pub fn cutover(request: &OperateCutoverRequest) -> Role {
-    if request.op() == CutoverOp::Check { Role::Operator } else { Role::Admin }
+    let sends_sql = request
+        .queries
+        .as_ref()
+        .is_some_and(|queries| queries.compare_results || !queries.statements.is_empty());
+    if matches!(request.op(), CutoverOp::Check | CutoverOp::CheckQueries) && !sends_sql {
+        Role::Operator
+    } else {
+        Role::Admin
+    }
 }
 
 /// Requires a viewer to list documents, and an operator to change them.

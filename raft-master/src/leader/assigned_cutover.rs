@@ -53,6 +53,11 @@ impl CutoverAssignment {
             opened.collect::<Result<_, Error>>()
         };
         let record = Some(self.record.clone());
-        Ok(AssignedCutover { record, forward: open(&self.forward)?, reverse: open(&self.reverse)? })
+        Ok(AssignedCutover {
+            record,
+            forward: open(&self.forward)?,
+            reverse: open(&self.reverse)?,
+            ..Default::default()
+        })
     }
 }

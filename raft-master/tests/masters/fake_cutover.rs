@@ -31,8 +31,8 @@ impl CutoverScript {
         self.check_requests.push(request);
         CheckCutoverResponse {
             checks: self.checks.clone(),
-            servers: Vec::new(),
             plan_digest: "digest".into(),
+            ..Default::default()
         }
     }
 

@@ -55,6 +55,8 @@ export function taskView(name) {
       { key: subtask.source },
       heading("h2", t("Source {source}", subtask), stateBadge(subtask)),
       definitionList(
+        [t("Source"), store.overview.sources.find((entry) => entry.source === subtask.source)?.address || "–"],
+        [t("Target"), subtask.target || "–"],
         [t("Worker"), subtask.worker || "–"],
         [t("Lag"), formatLag(subtask)],
         [t("Rows/s"), formatRate(subtask)],

@@ -232,6 +232,13 @@ impl Database {
         self.launch().await
     }
 
+    /// Restarts the server with a row binlog.
+    pub async fn enable_binlog(&mut self) -> Result<()> {
+        self.options.binlog = true;
+        self.stop().await?;
+        self.restart().await
+    }
+
     /// Makes this server listen on the port of `other` after its next restart. `other` must have stopped
     /// permanently.
     pub fn take_port_of(&mut self, other: &Self) {

@@ -121,6 +121,14 @@ impl Rewriter {
         if sql.is(0, "ALTER TABLE") {
             table.member_columns.extend(enum_columns::defined_columns(sql));
         }
+        if sql.is(0, "ALTER") && !table.auto_random && find_bytes(sql.text, b"AUTO_RANDOM_BASE").is_some() {
+            let is_rejected = state.applies(Switch::AutoRandom);
+            return if is_rejected {
+                Err((8216, "the table has no AUTO_RANDOM column".to_owned()))
+            } else {
+                Ok(())
+            };
+        }
         let member_columns = table.member_columns.clone();
         let (created_as, inserts_auto_random) =
             (table.name.clone(), table.auto_random && sql.is_any(0, &["INSERT", "REPLACE"]));

@@ -79,9 +79,12 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
         }
     };
     let failure = match kind {
-        Consistency::None => Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(
-            "Remove the argument from `extra-args`, or run 'SET GLOBAL gtid_mode=ON;' on the source.",
-        ),
+        Consistency::None => {
+            Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(format!(
+                "{}, or remove the argument from `extra-args`.",
+                identity.setting_advice(Scope::Upstream, "gtid_mode", "ON")
+            ))
+        }
         _ => lacking(message),
     };
     items.fail_unless_role_grants(ITEM, grants, failure);

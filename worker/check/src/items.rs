@@ -2,6 +2,7 @@
 use std::time::{Duration, Instant};
 
 use dm_proto::{
+    error::Scope,
     pb::ServerFacts,
     worker::{CheckResponse, ShardDefinition},
 };
@@ -91,6 +92,13 @@ impl CheckItems {
     pub fn set_last_rule(&mut self, rule: String) {
         if let Some(item) = self.list.last_mut() {
             item.rule = rule;
+        }
+    }
+
+    /// Gives the most recent result, unless it has passed, a line for the script of a server.
+    pub fn set_last_script(&mut self, server: Scope, line: String) {
+        if let Some(problem) = self.list.pop_if(|last| last.impact != Impact::None) {
+            self.add(problem.with_script(server, [line]));
         }
     }
 

@@ -2,6 +2,7 @@
 mod added_tables;
 mod base_privileges;
 mod binlog_db;
+mod binlog_expiry;
 mod checkpoint;
 mod clusters;
 mod collations;
@@ -145,6 +146,14 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             items,
         )
         .await;
+    }
+    if let Some((conn, server)) = source_conn.as_mut().zip(identity.as_ref())
+        && subtask.task_mode.syncs()
+    {
+        match binlog_expiry::check_binlog_expiry(conn, server).await {
+            Ok(warning) => items.list_mut().extend(warning),
+            Err(failure) => items.warn_about("binlog_enable", &failure),
+        }
     }
     if subtask.task_mode == TaskMode::Dump {
         // A dump writes nothing to the target, which need not exist.

@@ -12,6 +12,7 @@ use dm_worker_db::{
     catalog::{self, StoredObjectKind},
     failure::{Failure, from_mysql},
     privileges::Grants,
+    problem::Problem,
 };
 use dm_worker_objects::preview_objects;
 use mysql_async::Conn;
@@ -93,12 +94,15 @@ pub async fn check_unmigrated_objects(
         &hidden,
     ));
     if !lists.is_empty() {
-        items.warn(
+        let problem = Problem::warning(
             ITEM,
             format!("these objects are not migrated: {}", lists.join("; ")),
             "To migrate them, add `objects: [views, routines, triggers, events]` to the task file. If you create \
              them yourself, create triggers and enable events only after the migration.",
         );
+        let flag_advice =
+            "--objects selects them. Triggers and events are created only by a cutover.".to_owned();
+        items.add(Problem { flag_advice, ..problem });
     } else if findings.is_empty() && obstacles.is_empty() {
         items.pass(ITEM);
     }

@@ -71,11 +71,12 @@ async fn try_session_settings(
 /// Warns if a variable that affects generated columns and defaults differs between the source and the target.
 pub fn compare_expression_variables(source: &ServerInfo, target: &ServerInfo, items: &mut CheckItems) {
     for variable in EXPRESSION_VARIABLES {
-        warn_of_difference(variable, source.variable(variable), target.variable(variable), items);
+        warn_of_difference(variable, source.variable(variable), target, items);
     }
 }
 
-fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut CheckItems) {
+fn warn_of_difference(variable: &str, on_source: &str, target: &ServerInfo, items: &mut CheckItems) {
+    let on_target = target.variable(variable);
     if on_source.is_empty() || on_target.is_empty() || on_source == on_target {
         return;
     }
@@ -87,7 +88,7 @@ fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &
             "{variable} is {on_source} on the source and {on_target} on the target, so generated columns and defaults that \
              depend on the variable get different values"
         ),
-        format!("Run `SET GLOBAL {variable} = {literal};` on the target."),
+        target.setting_advice(Scope::Downstream, variable, &literal) + ".",
     );
 }
 
@@ -95,13 +96,18 @@ fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &
 /// DDL, so a task whose tables do not depend on them runs correctly.
 fn warn_of_unpinned_variable(unpinned: &UnpinnedVariable, target: &ServerInfo, items: &mut CheckItems) {
     let UnpinnedVariable { variable, value, wanted, error } = unpinned;
-    let mut advice = format!("Run `SET GLOBAL {variable} = {wanted};` on the target");
-    if error.message.contains("SESSION_VARIABLES_ADMIN") {
-        advice += &format!(", or `{};`", target.grants.grant_globally(&["SESSION_VARIABLES_ADMIN"]));
+    let mut advice = target.setting_advice(Scope::Downstream, variable, wanted);
+    let mut remedy = target.setting_statement(variable, wanted);
+    if error.message.contains("SESSION_VARIABLES_ADMIN")
+        && !target.withholds_privilege("SESSION_VARIABLES_ADMIN")
+    {
+        remedy = target.grants.grant_globally(&["SESSION_VARIABLES_ADMIN"]);
+        advice += &format!(", or run `{remedy};`");
     }
     let message = format!(
         "the target has {variable}={value}, which can reject or change a table definition, and the account may not set \
          the variable for its sessions: {error}"
     );
     items.warn(ITEM, message, advice + ".");
+    items.set_last_script(Scope::Downstream, remedy);
 }

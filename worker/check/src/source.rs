@@ -113,9 +113,10 @@ fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>,
     items.require("binlog_enable", on, || {
         source_check_failure(
             format!("log_bin is {}, and should be ON", identity.variable("log_bin")),
-            "Enable binary logging (log-bin in the server's option file) and restart the source.",
+            &format!("{}.", identity.binlog_instruction()),
         )
     });
+    items.set_last_script(Scope::Upstream, format!("-- {}", identity.binlog_instruction()));
     if !on {
         return;
     }
@@ -134,7 +135,7 @@ fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>,
     let format = identity.variable("binlog_format");
     let in_rows = logs_rows(identity);
     let message = format!("binlog_format is {format}, and should be ROW");
-    let remedy = "Run 'SET GLOBAL binlog_format=ROW;' on the source, and have all its clients reconnect.";
+    let remedy = &session_default_advice(identity, "binlog_format", "ROW");
     if !in_rows && subtask.is_none() {
         // A task that only copies tables needs no row events. The pre-check of any other task repeats this
         // check.
@@ -142,15 +143,21 @@ fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>,
     } else {
         items.require("binlog_format", in_rows, || source_check_failure(message, remedy));
     }
+    items.set_last_script(Scope::Upstream, identity.setting_statement("binlog_format", "ROW"));
     check_row_image(identity, subtask, items);
+    items.set_last_script(Scope::Upstream, identity.setting_statement("binlog_row_image", "FULL"));
+}
+
+/// Advises a value for a variable that open sessions keep.
+fn session_default_advice(source: &ServerInfo, name: &str, value: &str) -> String {
+    format!("{}, and have all its clients reconnect.", source.setting_advice(Scope::Upstream, name, value))
 }
 
 /// Checks `binlog_row_image`. Partial row images are a warning, or a failure if the task has routes: routes
 /// can merge tables, and then only the full row image identifies a row.
 fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     const ITEM: &str = "binlog_row_image";
-    const REMEDY: &str =
-        "Run 'SET GLOBAL binlog_row_image=FULL;' on the source, and have all its clients reconnect.";
+    let remedy = &session_default_advice(identity, ITEM, "FULL");
     let image = identity.variable(ITEM);
     let is = |name: &str| image.eq_ignore_ascii_case(name);
     let partial = is("MINIMAL") || is("NOBLOB");
@@ -170,14 +177,14 @@ fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items
                  serially, and the task stops at a table that several sources write to or that has a \
                  non-literal default{mariadb_caveat}"
             ),
-            REMEDY,
+            remedy,
         );
     } else {
         let reason =
             if partial { ", because routed tables need full row images to identify rows" } else { "" };
         items.fail(
             ITEM,
-            &source_check_failure(format!("binlog_row_image is {image}, and should be FULL{reason}"), REMEDY),
+            &source_check_failure(format!("binlog_row_image is {image}, and should be FULL{reason}"), remedy),
         );
     }
 }

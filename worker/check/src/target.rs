@@ -60,9 +60,10 @@ fn check_target_settings(target: &ServerInfo, has_innodb: bool, items: &mut Chec
     items.require("target_binlog_format", !logs_statements, || {
         failed(
             "binlog_format of the target is STATEMENT, so its replicas could diverge from it".to_owned(),
-            "Run 'SET GLOBAL binlog_format=ROW;' on the target.",
+            &format!("{}.", target.setting_advice(Scope::Downstream, "binlog_format", "ROW")),
         )
     });
+    items.set_last_script(Scope::Downstream, target.setting_statement("binlog_format", "ROW"));
     if target.role() == Role::Secondary || (target.role().is_follower() && target.is_read_only()) {
         items.warn_about(roles::TARGET_ITEM, &roles::target_role_finding(target));
     }

@@ -16,6 +16,8 @@ use super::{
 
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
 pub const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
+/// TiDB's `ErrInvalidAutoRandom`.
+const NOT_AUTO_RANDOM: u16 = 8216;
 const READ_ACTION: &str = "read the AUTO_INCREMENT counters";
 
 /// The old side's values for one server of the new side, by the names on that server.
@@ -79,6 +81,17 @@ impl Counters {
             ]
         };
         let mut statements: Vec<[String; 2]> = behind.iter().map(alter).collect();
+        if new.info.is_tidb() {
+            // A table may have AUTO_RANDOM instead, whose caches only this statement discards.
+            let rebase = |table: &TableName| {
+                format!(
+                    "ALTER {OWN_STATEMENT_COMMENT} TABLE {table} /*T![auto_rand_base] AUTO_RANDOM_BASE = 0 */"
+                )
+            };
+            let rebases = Vec::from_iter(behind.iter().map(|(table, _)| rebase(table)));
+            let tolerated = [MISSING_TABLE.as_slice(), &[NOT_AUTO_RANDOM]].concat();
+            new.pool[0].execute_tolerating("discard the AUTO_RANDOM caches", &rebases, &tolerated).await?;
+        }
         if new.info.flavor == Flavor::MariaDb {
             for (sequence, &(last, cycle)) in &self.sequences {
                 if read_sequence(&new.pool[0], sequence).await? != Some((last, cycle)) {

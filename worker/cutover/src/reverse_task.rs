@@ -156,6 +156,9 @@ pub fn reverse_files(
         Map::from_iter((1..).map(|number| format!("keep-{number}")).zip(shared.into_iter().map(filter)));
     task["mysql-instances"][0]["filter-rules"] = filters.keys().cloned().collect();
     task["filters"] = filters.into();
+    if !subtask.definers.is_empty() {
+        task["definers"] = subtask.definers.iter().map(|(old, new)| (new.clone(), json!(old))).collect();
+    }
     if subtask.diff.auto_repair {
         task["diff"] = json!({"auto-repair": true});
     }

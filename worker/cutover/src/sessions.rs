@@ -19,6 +19,9 @@ const KILL_DENIED: u16 = 1095;
 /// How long a running event may take to complete before the pause begins.
 const EVENT_GRACE: Duration = Duration::from_secs(2);
 
+/// A session that tries the application's statements holds a user lock with this name and its connection id.
+pub const TRIAL_LOCK_PREFIX: &str = "raft-dm.trial.";
+
 /// A row of the process list.
 pub struct Session {
     pub id: u64,
@@ -29,9 +32,12 @@ pub struct Session {
 
 /// Lists the other client sessions and the running events. Without PROCESS, these are only the account's own.
 pub async fn list_sessions(link: &Link) -> Result<Vec<Session>, Failure> {
-    let sql = "SELECT ID, IFNULL(USER, ''), IFNULL(DB, ''), IFNULL(COMMAND, '') FROM information_schema.PROCESSLIST \
-               WHERE ID <> CONNECTION_ID() AND USER NOT IN ('system user', 'event_scheduler') \
-               AND COMMAND NOT LIKE 'Binlog Dump%'";
+    // The trials of a concurrent checklist must not look like an application that uses the task's account.
+    let sql = format!(
+        "SELECT ID, IFNULL(USER, ''), IF(IS_USED_LOCK(CONCAT('{TRIAL_LOCK_PREFIX}', ID)), '', IFNULL(DB, '')), \
+         IFNULL(COMMAND, '') FROM information_schema.PROCESSLIST WHERE ID <> CONNECTION_ID() \
+         AND USER NOT IN ('system user', 'event_scheduler') AND COMMAND NOT LIKE 'Binlog Dump%'"
+    );
     let rows = link.rows("list the sessions", sql).await?;
     Ok(rows
         .into_iter()

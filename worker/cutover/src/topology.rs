@@ -9,7 +9,7 @@ use dm_proto::{
     worker::{AssignedCutover, SubtaskFiles},
 };
 use dm_worker_core::{guards::format_name_list, rules::Rules, status::HostNames};
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, problem::Problem};
 use dm_worker_objects::Tolerance;
 
 /// The key of the task's target. The key of a source is its id.
@@ -65,6 +65,12 @@ pub struct Channel {
 }
 
 impl Channel {
+    /// Adapts a line about the subtask to its direction, and to the command that has created it.
+    pub fn adapt_line(&self, line: Problem) -> Problem {
+        let line = line.for_task(&self.subtask);
+        Problem { message: self.name_hosts(&line.message), advice: self.name_hosts(&line.advice), ..line }
+    }
+
     /// Replaces "the source" and "the target" in a message of a reverse task, in which they are swapped.
     pub fn name_hosts(&self, text: &str) -> String {
         if self.from == TARGET {
@@ -85,6 +91,8 @@ pub struct Topology {
     pub forward: Vec<Channel>,
     /// The reverse tasks that exist.
     pub reverse: Vec<Channel>,
+    /// The task has not started, and only its checklist is wanted.
+    pub is_before_copy: bool,
 }
 
 impl Topology {
@@ -102,7 +110,14 @@ impl Topology {
         };
         let sources = forward.iter().map(|channel| server(&channel.key, &channel.source.from, sources_side));
         let target = forward.first().map(|channel| server(TARGET, &channel.subtask.target, target_side));
-        Ok(Self { servers: sources.chain(target).collect(), cutover, options, forward, reverse })
+        Ok(Self {
+            servers: sources.chain(target).collect(),
+            cutover,
+            options,
+            forward,
+            reverse,
+            is_before_copy: assigned.before_copy,
+        })
     }
 
     /// Returns the subtasks from the old side to the new side.

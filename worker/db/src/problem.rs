@@ -3,6 +3,7 @@
 
 use dm_proto::{
     CheckState,
+    config::SubtaskConfig,
     error::{Code, Error, Scope},
     pb::{CutoverCheck, CutoverCheckState, MissingGrant},
     worker::CheckItem,
@@ -34,6 +35,10 @@ pub struct Problem {
     pub statements: Vec<String>,
     /// The statements that give the task's account what it lacks.
     pub grants: Vec<MissingGrant>,
+    /// The other statements that `dmctl migrate` adds to its script for a server.
+    pub script: Vec<MissingGrant>,
+    /// The problem can be solved only after the copy, so it must not prevent that.
+    pub waits_for_copy: bool,
     pub error: Option<Box<Error>>,
     /// The server's error number, if the server has rejected a login or a statement.
     pub server_error: Option<u16>,
@@ -75,10 +80,35 @@ impl Problem {
     /// Adds the GRANT statements for the task's account on the source or the target.
     #[must_use]
     pub fn with_grants(self, server: Scope, statements: impl IntoIterator<Item = String>) -> Self {
-        let problem = self.with_statements(statements);
-        let grant =
-            |sql: &String| MissingGrant { on_target: server == Scope::Downstream, statement: sql.clone() };
-        Self { grants: problem.statements.iter().map(grant).collect(), ..problem }
+        let mut problem = self.with_statements(statements).on_server(server);
+        problem.grants = problem.script.extract_if(.., |line| line.statement.starts_with("GRANT ")).collect();
+        problem
+    }
+
+    /// Makes the statements a part of the script for the source or the target.
+    #[must_use]
+    pub fn on_server(self, server: Scope) -> Self {
+        let statements = self.statements.clone();
+        self.with_script(server, statements)
+    }
+
+    /// Sets the lines of the script for the source or the target.
+    #[must_use]
+    pub fn with_script(self, server: Scope, lines: impl IntoIterator<Item = String>) -> Self {
+        let on_target = server == Scope::Downstream;
+        Self {
+            script: lines.into_iter().map(|statement| MissingGrant { on_target, statement }).collect(),
+            ..self
+        }
+    }
+
+    /// Chooses the advice that suits the origin of the task.
+    #[must_use]
+    pub fn for_task(mut self, subtask: &SubtaskConfig) -> Self {
+        if subtask.is_from_migrate && !self.flag_advice.is_empty() {
+            self.advice.clone_from(&self.flag_advice);
+        }
+        self
     }
 
     /// Sets the error code under which the problem is reported.
@@ -125,12 +155,17 @@ impl From<Problem> for CheckItem {
             state: state.into(),
             message: message.clone(),
             instruction: problem.followed_by_statements(&problem.advice),
-            flag_instruction: problem.followed_by_statements(&problem.flag_advice),
+            flag_instruction: if problem.grants.is_empty() && problem.script.is_empty() {
+                problem.followed_by_statements(&problem.flag_advice)
+            } else {
+                problem.flag_advice.clone()
+            },
             error: problem.error.as_deref().map(Into::into),
             server_error: problem.server_error.unwrap_or(0).into(),
             name: problem.name,
             rule: problem.rule,
             grants: problem.grants,
+            script: problem.script,
         }
     }
 }

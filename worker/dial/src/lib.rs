@@ -27,6 +27,6 @@ pub use query::Query;
 pub use server_identity::ServerIdentity;
 pub use session::{Session, UnpinnedVariable, open, pinned_value};
 pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypt_password};
-pub use sql::connect;
+pub use sql::{connect, socket_path};
 pub use tls::{Tls, prepare_ssl_request, upgrade_to_tls};
 pub use tokio_rustls::client::TlsStream;

@@ -38,6 +38,11 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
     }
 }
 
+/// Returns `host` if it is the path of a Unix socket.
+pub fn socket_path(host: &str) -> Option<&str> {
+    host.starts_with('/').then_some(host)
+}
+
 /// Connects and authenticates. Uses the in-process proxy for TLS, and for the authentication plugins that the
 /// driver mishandles.
 fn log_in(opts: Opts, tls: Option<&Tls>) -> BoxFuture<'_, Result<Conn, Error>> {
@@ -47,6 +52,9 @@ fn log_in(opts: Opts, tls: Option<&Tls>) -> BoxFuture<'_, Result<Conn, Error>> {
         let builder =
             OptsBuilder::from_opts(opts).max_allowed_packet(Some(MAX_ALLOWED_PACKET)).wait_timeout(Some(0));
         let opts = Opts::from(builder);
+        if let Some(path) = socket_path(opts.ip_or_hostname()).filter(|_| tls.is_none()) {
+            return Conn::new(OptsBuilder::from_opts(opts.clone()).socket(Some(path))).await;
+        }
         let Some(tls) = tls else {
             return match Conn::new(opts.clone()).await {
                 Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {

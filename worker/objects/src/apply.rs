@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     compare::{Comparison, Need, PendingWrite, SourceObjects, TARGET_ERROR},
     definition::{ObjectKey, ObjectKind},
-    privileges::{check_definers, unreadable},
+    privileges::unreadable,
     problem::{OBJECTS, Rejection, from_failure, untranslatable},
     read::{list_objects, show_definitions},
     records::{Record, create_table, delete_record, store_records},
@@ -81,8 +81,7 @@ impl<'a> ObjectWriter<'a> {
             }
         }
         TARGET_TIMEOUT.query(WRITE_ERROR, self.record_current(&comparison)).await?;
-        let checking = check_definers(&mut self.target, &comparison.target, comparison.definers.clone());
-        problems.extend(TARGET_TIMEOUT.query(TARGET_ERROR, checking).await?);
+        problems.extend(comparison.missing_definers());
         problems.extend(account_problems);
         problems.extend(comparison.problems(self.subtask));
         Ok((comparison, problems))

@@ -7,10 +7,13 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, rules::Rules};
-use dm_worker_db::{catalog, failure::Failure, problem::Problem, server::ServerInfo};
+use dm_worker_db::{
+    catalog, connection::none_if_denied, failure::Failure, problem::Problem, server::ServerInfo,
+};
 use mysql_async::Conn;
 
 use super::{
+    definers::{TargetAccounts, map_definer},
     definition::{Definition, ObjectKey, ObjectKind},
     privileges::{check_creation, hidden_on_source, unreadable},
     problem::{OBJECTS, occupied, untranslatable},
@@ -18,6 +21,7 @@ use super::{
     records::{Record, read_opposite_records, read_records},
     routes::Routes,
     server::{SOURCE_TIMEOUT, TARGET_TIMEOUT},
+    translate::SourceDefaults,
     translate::Translator,
     verdict::{History, Verdict},
 };
@@ -61,7 +65,8 @@ impl SourceObjects {
     /// Returns the definers of the selected objects of all groups.
     pub async fn definers(source: &mut Conn, subtask: &SubtaskConfig) -> Result<BTreeSet<Account>, Failure> {
         let objects = Box::pin(Self::list(source, subtask, &ObjectGroup::ALL.into())).await?;
-        let definers = objects.listed.into_iter().map(|object| object.definer);
+        let definers =
+            objects.listed.into_iter().map(|object| map_definer(&subtask.definers, &object.definer));
         Ok(definers.filter(|definer| !definer.user.is_empty()).collect())
     }
 
@@ -109,6 +114,12 @@ pub struct ComparedObject {
     pub need: Need,
 }
 
+/// An object that the target has or will get.
+pub struct MigratedObject {
+    pub original: Definition,
+    pub wanted: Definition,
+}
+
 /// The result of a comparison.
 pub struct Comparison {
     pub target: ServerInfo,
@@ -121,8 +132,8 @@ pub struct Comparison {
     /// The groups of which the source may have more objects than it lists.
     pub hidden: BTreeMap<ObjectGroup, Problem>,
     pub caveats: Vec<Problem>,
-    /// The accounts whose privileges the objects use.
-    pub definers: BTreeSet<Account>,
+    pub migrated: Vec<MigratedObject>,
+    accounts: TargetAccounts,
     /// The subtask's stored records.
     pub records: BTreeMap<ObjectKey, Record>,
 }
@@ -139,18 +150,37 @@ impl Comparison {
         let shown =
             SOURCE_TIMEOUT.query(SOURCE_ERROR, show_definitions(source, objects.listed.clone())).await?;
         let opposite = SOURCE_TIMEOUT.query(SOURCE_ERROR, read_opposite_records(source, subtask)).await?;
+        let defaults =
+            SOURCE_TIMEOUT.query(SOURCE_ERROR, SourceDefaults::read(source, &objects.routes, &shown)).await?;
         let comparing = async {
             let facts = ServerInfo::read(target).await?;
-            let state =
-                TargetState::read(target, subtask, groups, objects.target_schemas(&facts), opposite).await?;
+            let state = TargetState::read(
+                (target, &facts),
+                subtask,
+                groups,
+                objects.target_schemas(&facts),
+                opposite,
+            )
+            .await?;
             let servers = (&objects.facts, &facts);
-            let translator = Translator::probe(target, &objects.routes, servers, used_modes(&shown)).await?;
-            let comparer = Comparer { source: &objects, facts: &facts, state: &state, translator };
-            let (compared, caveats) = comparer.compare_all(&shown);
+            let translator = Translator::probe(target, &objects.routes, servers, defaults).await?;
+            let definers = Vec::from_iter(
+                objects.listed.iter().map(|object| map_definer(&subtask.definers, &object.definer)),
+            );
+            let accounts = TargetAccounts::read(target, &facts, &definers).await?;
+            let comparer = Comparer {
+                source: &objects,
+                facts: &facts,
+                state: &state,
+                translator,
+                accounts: &accounts,
+                subtask,
+            };
+            let (compared, migrated, caveats) = comparer.compare_all(&shown);
             let hidden = |group: &ObjectGroup| {
                 Some((*group, hidden_on_source(&objects.facts, &objects.routes, *group)?))
             };
-            let definitions = shown.iter().flat_map(|(_, shown)| shown);
+
             let mut comparison = Self {
                 target: facts,
                 objects: compared,
@@ -158,7 +188,8 @@ impl Comparison {
                 obsolete_records: Vec::new(),
                 hidden: groups.iter().filter_map(hidden).collect(),
                 caveats,
-                definers: definitions.filter(|d| d.runs_as_definer()).map(|d| d.definer.clone()).collect(),
+                migrated,
+                accounts,
                 records: state.own.clone(),
             };
             comparison.find_obsolete(&state, groups, &objects.routes.rules);
@@ -187,6 +218,13 @@ impl Comparison {
         self.obsolete_records = state.own.keys().filter(is_gone).cloned().collect();
     }
 
+    /// Returns a problem unless the accounts exist whose privileges the objects use.
+    pub fn missing_definers(&self) -> Option<Problem> {
+        let wanted =
+            self.migrated.iter().map(|object| &object.wanted).filter(|wanted| wanted.runs_as_definer());
+        self.accounts.check_existence(&self.target, &wanted.map(|wanted| wanted.definer.clone()).collect())
+    }
+
     /// Returns the objects to create or replace.
     pub fn writes(&self) -> Vec<&PendingWrite> {
         let writes = self.objects.iter().filter_map(|object| match &object.need {
@@ -200,12 +238,15 @@ impl Comparison {
     pub fn problems(&self, subtask: &SubtaskConfig) -> Vec<Problem> {
         let mut problems: Vec<Problem> = self.hidden.values().cloned().collect();
         let pending: Vec<&Definition> = self.writes().into_iter().map(|write| &write.wanted).collect();
-        problems.extend(check_creation(&self.target, subtask, &pending));
+        problems.extend(check_creation(&self.target, &self.accounts, subtask, &pending));
         for object in &self.objects {
             match &object.need {
                 Need::Nothing(_) => {}
                 Need::Write(write) => {
-                    problems.extend(write.record.rejection.iter().map(|r| r.problem(&object.key)))
+                    // The cause may be gone, which only a running task finds out.
+                    let rejected =
+                        write.record.rejection.as_ref().map(|rejection| rejection.problem(&object.key));
+                    problems.extend(rejected.map(|problem| Problem { waits_for_copy: true, ..problem }))
                 }
                 // One grant usually reveals many objects.
                 Need::Access(problem)
@@ -217,10 +258,6 @@ impl Comparison {
         }
         problems
     }
-}
-
-fn used_modes(shown: &[(ListedObject, ShownDefinition)]) -> BTreeSet<String> {
-    shown.iter().flat_map(|(_, shown)| shown).flat_map(|d| d.settings.modes()).map(str::to_owned).collect()
 }
 
 /// The target's objects, and the records about them.
@@ -236,7 +273,7 @@ struct TargetState {
 
 impl TargetState {
     async fn read(
-        target: &mut Conn,
+        (target, facts): (&mut Conn, &ServerInfo),
         subtask: &SubtaskConfig,
         groups: &BTreeSet<ObjectGroup>,
         schemas: BTreeSet<String>,
@@ -245,7 +282,12 @@ impl TargetState {
         let listed = list_objects(target, groups, &schemas).await?;
         let shown = show_definitions(target, listed).await?;
         let (mut own, mut others) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
-        for record in read_records(target, subtask).await? {
+        let mut records = read_records(target, subtask).await;
+        if !facts.grants.has_on_schema(&subtask.meta_schema, &["SELECT"]) {
+            // No task can have run with this account. The pre-check must still find the other missing privileges.
+            records = none_if_denied(records).map(Option::unwrap_or_default);
+        }
+        for record in records? {
             if record.source_id == subtask.source_id {
                 own.insert(record.key.clone(), record);
             } else {
@@ -277,11 +319,17 @@ struct Comparer<'a> {
     facts: &'a ServerInfo,
     state: &'a TargetState,
     translator: Translator<'a>,
+    accounts: &'a TargetAccounts,
+    subtask: &'a SubtaskConfig,
 }
 
 impl Comparer<'_> {
-    /// Returns what each object needs, and the warnings about objects.
-    fn compare_all(&self, shown: &[(ListedObject, ShownDefinition)]) -> (Vec<ComparedObject>, Vec<Problem>) {
+    /// Returns what each object needs, the objects that the task copies, and the warnings about objects.
+    fn compare_all(
+        &self,
+        shown: &[(ListedObject, ShownDefinition)],
+    ) -> (Vec<ComparedObject>, Vec<MigratedObject>, Vec<Problem>) {
+        let mut migrated = Vec::new();
         let (mut objects, mut caveats, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
         for (listed, shown) in shown {
             let key = self.source.target_key(&listed.key, self.facts);
@@ -292,6 +340,9 @@ impl Comparer<'_> {
                 Ok(original) => {
                     let (name, table) = &self.source.names[&listed.key];
                     let wanted = self.translator.translate(original, &key, &name.schema, table.as_deref());
+                    let definer = map_definer(&self.subtask.definers, &original.definer);
+                    let definer = self.accounts.translate(definer, &self.source.facts, self.facts);
+                    let wanted = wanted.map(|wanted| Definition { definer, ..wanted });
                     let fingerprint = wanted.as_ref().ok().map(Definition::fingerprint);
                     // Merged databases usually have the same objects.
                     match seen.insert(key.clone(), fingerprint.clone()) {
@@ -302,17 +353,21 @@ impl Comparer<'_> {
                         }
                         None => {
                             caveats.extend(self.translator.caveats(original, &key));
-                            wanted.map_or_else(
-                                |reason| self.without_translation(&key, &reason),
-                                |w| self.need(original, w),
-                            )
+                            let need = match &wanted {
+                                Ok(wanted) => self.need(original, wanted.clone()),
+                                Err(reason) => self.without_translation(&key, reason),
+                            };
+                            if let (Ok(wanted), Need::Nothing(_) | Need::Write(_)) = (wanted, &need) {
+                                migrated.push(MigratedObject { original: original.clone(), wanted });
+                            }
+                            need
                         }
                     }
                 }
             };
             objects.push(ComparedObject { exists: self.state.objects.contains_key(&key), key, need });
         }
-        (objects, caveats)
+        (objects, migrated, caveats)
     }
 
     /// Accepts the user's substitute for an object that cannot be translated, but not an outdated copy.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     definition::{StoredName, definer_sql},
-    read::{EVENTS_DISABLED, parse_definer},
+    read::EVENTS_DISABLED,
     routes::mentions_database,
     settings::Settings,
 };
@@ -73,7 +73,7 @@ pub async fn read_event_states(conn: &mut Conn, schemas: &BTreeSet<String>) -> R
         if !schemas.contains(&schema) && !schemas.iter().any(|schema| mentions_database(&body, schema)) {
             continue;
         }
-        let (name, definer) = (TableName::new(schema, name), parse_definer(&definer));
+        let (name, definer) = (TableName::new(schema, name), Account::parse(&definer));
         let enabled = status == "ENABLED";
         let is_replicated = !enabled && status != "DISABLED";
         let event = EventState { name, definer, enabled, is_replicated, charset, collation };

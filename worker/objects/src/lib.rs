@@ -4,7 +4,9 @@
 //! `verdict` decide what each object needs, and `apply` writes. The binlog only tells `watch` when to compare.
 pub mod accounts;
 mod apply;
+mod collations;
 mod compare;
+mod definers;
 mod definition;
 mod diff;
 mod events;
@@ -24,11 +26,16 @@ mod verdict;
 mod watch;
 
 pub use self::{
+    compare::MigratedObject,
+    definition::{Definition, ObjectKind},
     diff::diff_objects,
     events::{EventState, read_event_states},
     problem::ITEM,
+    routes::mentions_database,
     statistics::refresh_statistics,
-    switch::{Tolerance, prepare_switch, preview_accounts, preview_objects, review_objects},
+    switch::{
+        Tolerance, prepare_switch, preview_accounts, preview_objects, read_migrated_objects, review_objects,
+    },
     triggers::{Trigger, read_triggers},
     watch::{copy_objects, count_object_changes, keep_objects_current, release_names},
 };

@@ -1,25 +1,23 @@
 //! The privileges and accounts that reading and creating objects needs.
 use std::collections::BTreeSet;
 
-use dm_dial::Query as _;
 use dm_proto::{
     config::{ObjectGroup, SubtaskConfig},
     error::Scope,
 };
-use dm_schema::{TableName, quote_identifier, quote_string};
+use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::guards::format_name_list;
 use dm_worker_db::{
     problem::Problem,
     server::{Capability, MissingPrivileges, ServerInfo},
 };
-use mysql_async::{Conn, Error};
 
 use super::{
-    definition::{Definition, ObjectKey, ObjectKind, definer_sql},
-    problem::{OBJECTS, PRIVILEGES, lacking},
+    definers::TargetAccounts,
+    definition::{Definition, ObjectKey, ObjectKind},
+    problem::{PRIVILEGES, lacking},
     routes::Routes,
 };
-use crate::accounts::Account;
 
 /// The errors for a table or a column that the account may not read.
 pub const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
@@ -65,14 +63,15 @@ pub fn hidden_on_source(source: &ServerInfo, routes: &Routes, group: ObjectGroup
     (!hidden.is_empty()).then(|| lacking(Scope::Upstream, &what, statements))
 }
 
-fn is_own_account(server: &ServerInfo, account: &Account) -> bool {
-    server.grants.account() == format!("{}@{}", quote_string(&account.user), quote_string(&account.host))
-}
-
 /// Returns what the target's account lacks to create these objects and to read them back.
-pub fn check_creation(target: &ServerInfo, subtask: &SubtaskConfig, objects: &[&Definition]) -> Vec<Problem> {
+pub fn check_creation(
+    target: &ServerInfo,
+    accounts: &TargetAccounts,
+    subtask: &SubtaskConfig,
+    objects: &[&Definition],
+) -> Vec<Problem> {
     let mut statements = missing_database_grants(target, subtask, objects);
-    let foreign: Vec<_> = objects.iter().filter(|object| !is_own_account(target, &object.definer)).collect();
+    let foreign: Vec<_> = objects.iter().filter(|object| object.definer != accounts.own).collect();
     if foreign.iter().any(|object| object.key.kind.group() == ObjectGroup::Routines)
         && !target.reads_routine_bodies()
     {
@@ -82,15 +81,17 @@ pub fn check_creation(target: &ServerInfo, subtask: &SubtaskConfig, objects: &[&
     if !statements.is_empty() {
         problems.push(lacking(Scope::Downstream, "create and read the migrated objects", statements));
     }
-    problems.extend(check_definer_privilege(target, &foreign.iter().map(|object| &object.definer).collect()));
+    problems.extend(accounts.check_privilege(target, foreign.iter().map(|object| &object.definer).collect()));
     let is_restricted =
         |object: &&Definition| matches!(object.key.kind, ObjectKind::Function | ObjectKind::Trigger);
     if !target.can(Capability::LogPrograms) && objects.iter().any(is_restricted) {
         let message =
-            "the target has a binlog, and lets only accounts with SUPER create functions and triggers";
-        let advice = "Change the setting on the target, or in the parameter group of a managed service.";
-        let statement = "SET GLOBAL log_bin_trust_function_creators = ON".to_owned();
-        problems.push(Problem::blocker(PRIVILEGES, message, advice).with_statements([statement]));
+            "the target has a binlog, and does not trust the task's account to create functions and triggers";
+        let statement = target.setting_statement("log_bin_trust_function_creators", "ON");
+        problems.push(
+            Problem::blocker(PRIVILEGES, message, "Change this setting on the target.")
+                .with_grants(Scope::Downstream, [statement]),
+        );
     }
     problems
 }
@@ -115,48 +116,4 @@ fn missing_database_grants(
         }
     }
     missing.into_statements()
-}
-
-/// Returns a problem unless the target's account may create objects for these other accounts.
-fn check_definer_privilege(target: &ServerInfo, definers: &BTreeSet<&Account>) -> Option<Problem> {
-    let mut missing = target.missing_globally(Capability::SetDefiner);
-    // Only a system account may name another one as a definer. Other system accounts show in a rejection.
-    let names_root = definers.iter().any(|definer| definer.user == "root" && definer.host == "localhost");
-    if names_root && !target.is_tidb() {
-        missing.extend(target.missing_globally(Capability::ManageSystemUsers));
-    }
-    let names: Vec<String> = definers.iter().copied().map(definer_sql).collect();
-    let grant = target.grants.grant_globally(&missing);
-    let what = format!("create objects with the definer {}", format_name_list(&names));
-    (!names.is_empty() && !missing.is_empty()).then(|| lacking(Scope::Downstream, &what, [grant]))
-}
-
-/// Returns a problem unless the definers exist on the target. A server accepts an object without its definer,
-/// but every use then fails, and so does every write to the table of such a trigger.
-pub async fn check_definers(
-    conn: &mut Conn,
-    target: &ServerInfo,
-    mut definers: BTreeSet<Account>,
-) -> mysql_async::Result<Option<Problem>> {
-    definers.retain(|definer| !is_own_account(target, definer));
-    if definers.is_empty() {
-        return Ok(None);
-    }
-    let existing: Vec<(String, String)> = match conn.query("SELECT User, Host FROM mysql.user").await {
-        Err(Error::Server(e)) if ACCESS_DENIED.contains(&e.code) => {
-            let grant = format!("GRANT SELECT (User, Host) ON mysql.user TO {}", target.grants.account());
-            return Ok(Some(lacking(Scope::Downstream, "check that the definers exist", [grant])));
-        }
-        rows => rows?,
-    };
-    definers.retain(|d| {
-        !existing.iter().any(|(user, host)| *user == d.user && host.eq_ignore_ascii_case(&d.host))
-    });
-    let names: Vec<String> = definers.iter().map(definer_sql).collect();
-    let message =
-        format!("the target lacks these definers of migrated objects: {}", format_name_list(&names));
-    let advice =
-        |alternative| format!("Create the accounts on the target with their privileges, or {alternative}.");
-    let problem = Problem::blocker(OBJECTS, message, advice("add `accounts` to the task's `objects`"));
-    Ok((!names.is_empty()).then(|| Problem { flag_advice: advice("use --objects all"), ..problem }))
 }

@@ -52,9 +52,7 @@ impl Rejection {
             }
             1205 => "End the transaction that uses the object on the target.".to_owned(),
             1298 => "Load the time zone tables on the target with mysql_tzinfo_to_sql.".to_owned(),
-            1418 | 1419 => {
-                "Run \"SET GLOBAL log_bin_trust_function_creators = ON;\" on the target.".to_owned()
-            }
+            1418 | 1419 => "Enable `log_bin_trust_function_creators` on the target.".to_owned(),
             _ => return needs_manual_work(key, message),
         };
 

@@ -34,12 +34,6 @@ pub struct ListedObject {
 /// A definition, or the reason why the server did not return it.
 pub type ShownDefinition = std::result::Result<Definition, String>;
 
-/// Splits the `DEFINER` column of `information_schema`. Only the user name can contain `@`.
-pub fn parse_definer(text: &str) -> Account {
-    let (user, host) = text.rsplit_once('@').unwrap_or((text, ""));
-    Account { user: user.to_owned(), host: host.to_owned() }
-}
-
 /// Returns the query for the objects of a group, without the name of the database at its end.
 fn listing_sql(group: ObjectGroup) -> Option<&'static str> {
     Some(match group {
@@ -88,7 +82,7 @@ pub async fn list_objects(
             if kind == ObjectKind::Trigger || schemas.contains(&schema) {
                 objects.push(ListedObject {
                     key: ObjectKey { kind, name: TableName::new(schema, name) },
-                    definer: parse_definer(&definer.unwrap_or_default()),
+                    definer: Account::parse(&definer.unwrap_or_default()),
                     firing: (kind == ObjectKind::Trigger).then_some(Firing { table, action, order }),
                     comment,
                 });

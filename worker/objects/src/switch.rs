@@ -13,10 +13,10 @@ use tracing::warn;
 
 use super::{
     apply::ObjectWriter,
-    compare::{Comparison, SourceObjects, TARGET_ERROR},
+    compare::{Comparison, MigratedObject, SourceObjects, TARGET_ERROR},
     definition::ObjectKey,
-    privileges::{check_definers, hidden_on_source},
-    problem::{IGNORE_ADVICE, ITEM, OBJECTS, abbreviate, to_failure},
+    privileges::hidden_on_source,
+    problem::{IGNORE_ADVICE, ITEM, OBJECTS, PRIVILEGES, abbreviate, to_failure},
     read::list_objects,
     server::{TARGET_TIMEOUT, connect_target},
     triggers::{Trigger, try_triggers},
@@ -33,13 +33,15 @@ pub enum Tolerance {
 }
 
 impl Tolerance {
+    /// Returns whether the switch proceeds without any object that the new side rejects.
+    pub fn covers_all(self, subtask: &SubtaskConfig) -> bool {
+        self == Self::AllObjects || is_ignored(subtask, ITEM)
+    }
+
     /// Turns the tolerated blockers into warnings. A reverse task has no file, so the advice names the switch's flag too.
     fn apply(self, subtask: &SubtaskConfig, problems: &mut [Problem]) {
         for problem in problems {
-            if self == Self::AllObjects
-                || is_ignored(subtask, ITEM)
-                || (self == Self::Views && problem.concerns_view)
-            {
+            if self.covers_all(subtask) || (self == Self::Views && problem.concerns_view) {
                 problem.tolerate();
             }
             let flag = "add `--allow objects`";
@@ -60,7 +62,8 @@ pub fn review_objects<'a>(
     Box::pin(async move {
         let (mut conn, mut target) = (source::connect(source).await?, connect_target(subtask).await?);
         let mut lines = Box::pin(review_unselected(&mut conn, &mut target, subtask)).await?;
-        let (count, problems) = Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
+        let Review { count, problems, endangered } =
+            Box::pin(review_selected(&mut conn, &mut target, subtask)).await?;
         lines.extend(problems);
         if lines.is_empty() {
             let message = match count {
@@ -74,6 +77,17 @@ pub fn review_objects<'a>(
             lines.extend(review_accounts(source, subtask, &definers).await?);
         }
         tolerance.apply(subtask, &mut lines);
+        if !endangered.is_empty() && !lines.iter().any(Problem::is_blocker) {
+            let message = format!(
+                "the switch omits each of these triggers that the target rejects: {}",
+                endangered.join(", ")
+            );
+            lines.push(Problem::warning(
+                OBJECTS,
+                message,
+                "Writes then lack their effects. Fix the cause above instead of ignoring it.",
+            ));
+        }
         Ok(lines)
     })
 }
@@ -86,12 +100,32 @@ pub fn preview_objects<'a>(
 ) -> BoxFuture<'a, Vec<Problem>> {
     Box::pin(async move {
         match Box::pin(review_selected(source, target, subtask)).await {
-            Ok((_, problems)) => {
-                problems.into_iter().map(|problem| problem.with_code(Code::ObjectNotMigrated)).collect()
-            }
+            Ok(review) => review.problems.into_iter().map(with_code_if_blocker).collect(),
             Err(failure) => vec![Problem::from_failure(ITEM, &failure)],
         }
     })
+}
+
+/// The pre-check reports every problem as a warning. The code shows `dmctl migrate` which must be solved before the copy.
+fn with_code_if_blocker(problem: Problem) -> Problem {
+    if problem.is_blocker() && problem.error.is_none() && !problem.waits_for_copy {
+        problem.with_code(Code::ObjectNotMigrated)
+    } else {
+        problem
+    }
+}
+
+/// Returns the selected objects that the target has or will get.
+pub async fn read_migrated_objects(
+    source: &SourceConfig,
+    subtask: &SubtaskConfig,
+) -> Result<Vec<MigratedObject>, Failure> {
+    if subtask.objects.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut conn = source::connect(source).await?;
+    let mut target = connect_target(subtask).await?;
+    Ok(Box::pin(Comparison::read(&mut conn, &mut target, subtask, &subtask.objects)).await?.migrated)
 }
 
 /// Returns what would keep the selected accounts from being migrated. Changes nothing.
@@ -105,11 +139,7 @@ pub async fn preview_accounts(
     }
     let definers = SourceObjects::definers(conn, subtask).await?;
     let lines = review_accounts(source, subtask, &definers).await?;
-    Ok(lines
-        .into_iter()
-        .filter(Problem::is_blocker)
-        .map(|line| line.with_code(Code::ObjectNotMigrated))
-        .collect())
+    Ok(lines.into_iter().filter(Problem::is_blocker).map(with_code_if_blocker).collect())
 }
 
 /// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
@@ -154,24 +184,35 @@ pub fn prepare_switch<'a>(
     })
 }
 
-/// Returns the number of objects in the groups that the task selects, and their problems.
+/// The state of the objects in the groups that the task selects.
+#[derive(Default)]
+struct Review {
+    count: usize,
+    problems: Vec<Problem>,
+    /// The triggers that the task's account may be unable to create.
+    endangered: Vec<String>,
+}
+
 async fn review_selected(
     source: &mut Conn,
     target: &mut Conn,
     subtask: &SubtaskConfig,
-) -> Result<(usize, Vec<Problem>), Failure> {
+) -> Result<Review, Failure> {
     if subtask.objects.is_empty() {
-        return Ok((0, Vec::new()));
+        return Ok(Review::default());
     }
     let comparison = Box::pin(Comparison::read(source, target, subtask, &subtask.objects)).await?;
     let mut problems = Vec::new();
     if !subtask.objects.contains(&ObjectGroup::Accounts) {
-        let checking = check_definers(target, &comparison.target, comparison.definers.clone());
-        problems.extend(TARGET_TIMEOUT.query(TARGET_ERROR, checking).await?);
+        problems.extend(comparison.missing_definers());
     }
     problems.extend(comparison.problems(subtask));
+    let mut triggers = Vec::from_iter(comparison.writes().into_iter().map(|write| &write.wanted.key));
+    triggers.retain(|key| key.kind.group() == ObjectGroup::Triggers);
+    let may_reject = problems.iter().any(|problem| problem.name == PRIVILEGES);
+    let endangered = triggers.iter().filter(|_| may_reject).map(|key| key.name.quoted()).collect();
     problems.extend(comparison.caveats);
-    Ok((comparison.objects.len(), abbreviate(problems)))
+    Ok(Review { count: comparison.objects.len(), problems: abbreviate(problems), endangered })
 }
 
 /// Reports the objects of the other groups that the target lacks. Only missing triggers block a switch, because
@@ -218,5 +259,19 @@ fn missing_group(group: ObjectGroup, names: &[String], target: &ServerInfo) -> P
     if group == ObjectGroup::Triggers {
         advice = format!("{advice} To switch without them, {IGNORE_ADVICE}.");
     }
-    Problem::blocker(OBJECTS, format!("the target lacks these {name}: {}", format_name_list(names)), advice)
+    let flag_advice = if target.is_tidb() {
+        String::new()
+    } else {
+        format!(
+            "Run `dmctl migrate` with `{name}` in --objects, or switch without them with `--allow objects`."
+        )
+    };
+    Problem {
+        flag_advice,
+        ..Problem::blocker(
+            OBJECTS,
+            format!("the target lacks these {name}: {}", format_name_list(names)),
+            advice,
+        )
+    }
 }

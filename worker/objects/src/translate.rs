@@ -3,23 +3,52 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::{Query as _, query_until_error};
 use dm_schema::{
-    charset::{charset_of_collation, normalise_charset},
-    collation::KnownCollations,
-    lex::resolve_executable_comments,
-    quote_string,
+    charset::normalise_collation, collation::KnownCollations, lex::resolve_executable_comments, quote_string,
 };
 use dm_worker_db::{catalog, problem::Problem, server::ServerInfo};
 use mysql_async::Conn;
 
 use super::{
+    collations::LostDefaults,
     definition::{Definition, ObjectKey, ObjectKind},
     problem::OBJECTS,
+    read::{ListedObject, ShownDefinition},
     routes::Routes,
 };
 
 /// Without one of these modes of MariaDB, a program can be valid but have other results.
 const ESSENTIAL_MODES: [&str; 3] = ["ORACLE", "EMPTY_STRING_IS_NULL", "SIMULTANEOUS_ASSIGNMENT"];
 const WRONG_VALUE_FOR_VARIABLE: u16 = 1231;
+
+const UTF8MB4_DEFAULT_SQL: &str = "SELECT COLLATION(CONVERT('' USING utf8mb4))";
+
+/// What the source's objects depend on, apart from their text.
+pub struct SourceDefaults {
+    modes: BTreeSet<String>,
+    /// The default collation of utf8mb4, if an object names that character set.
+    utf8mb4: Option<String>,
+    binary_columns: BTreeSet<String>,
+}
+
+impl SourceDefaults {
+    pub async fn read(
+        source: &mut Conn,
+        routes: &Routes,
+        shown: &[(ListedObject, ShownDefinition)],
+    ) -> mysql_async::Result<Self> {
+        let definitions = Vec::from_iter(shown.iter().flat_map(|(_, shown)| shown));
+        let modes =
+            definitions.iter().flat_map(|object| object.settings.modes()).map(str::to_owned).collect();
+        let mut defaults = Self { modes, utf8mb4: None, binary_columns: BTreeSet::new() };
+        if definitions.iter().any(|object| object.body.to_lowercase().contains("utf8mb4")) {
+            defaults.utf8mb4 = source.query_first(UTF8MB4_DEFAULT_SQL).await?;
+            let condition = "COLLATION_NAME = 'utf8mb4_bin' OR DATA_TYPE LIKE '%binary' OR DATA_TYPE LIKE '%blob' OR DATA_TYPE = 'json'";
+            let columns = catalog::list_columns(source, &routes.source_schemas(), condition).await?;
+            defaults.binary_columns = columns.iter().map(|(_, name)| name.to_lowercase()).collect();
+        }
+        Ok(defaults)
+    }
+}
 
 /// What the target supports.
 pub struct Translator<'a> {
@@ -28,19 +57,21 @@ pub struct Translator<'a> {
     target: &'a ServerInfo,
     unknown_modes: BTreeSet<String>,
     collations: KnownCollations,
-    database_charsets: BTreeMap<String, String>,
+    database_collations: BTreeMap<String, String>,
+    utf8mb4: Option<String>,
+    defaults: SourceDefaults,
 }
 
 impl<'a> Translator<'a> {
-    /// Queries the target's collations, and tests which of `modes` it accepts.
+    /// Queries the target's collations, and tests which of the source's modes it accepts.
     pub async fn probe(
         conn: &mut Conn,
         routes: &'a Routes,
         (source, target): (&'a ServerInfo, &'a ServerInfo),
-        modes: BTreeSet<String>,
+        defaults: SourceDefaults,
     ) -> mysql_async::Result<Self> {
         let mut unknown_modes = BTreeSet::new();
-        for mode in modes.into_iter().filter(|_| !target.is_tidb()).collect::<Vec<_>>() {
+        for mode in defaults.modes.iter().filter(|_| !target.is_tidb()).cloned().collect::<Vec<_>>() {
             let request = [format!("SET sql_mode = {}", quote_string(&mode)), "SET sql_mode = 0".to_owned()];
             match query_until_error(conn, &request).await?.pop() {
                 Some(Err(e)) if e.code == WRONG_VALUE_FOR_VARIABLE => unknown_modes.extend([mode]),
@@ -57,8 +88,9 @@ impl<'a> Translator<'a> {
             false => conn.query("SELECT COLLATION_NAME FROM information_schema.COLLATIONS").await?,
         };
         let collations = KnownCollations::new(collations);
-        let database_charsets = catalog::list_database_charsets(conn).await?.into_iter().collect();
-        Ok(Self { routes, source, target, unknown_modes, collations, database_charsets })
+        let database_collations = catalog::list_database_collations(conn).await?.into_iter().collect();
+        let utf8mb4 = conn.query_first(UTF8MB4_DEFAULT_SQL).await?;
+        Ok(Self { routes, source, target, unknown_modes, collations, database_collations, utf8mb4, defaults })
     }
 
     /// Returns the definition that the target needs, or the reason why there is none. `routed_schema` is the
@@ -89,6 +121,12 @@ impl<'a> Translator<'a> {
             return Err(format!("it depends on the sql_mode {mode}, which the target lacks"));
         }
         wanted.settings.sql_mode = kept.join(",");
+        self.keep_default_collations(&mut wanted);
+        if self.target.is_tidb() && !wanted.settings.charset.starts_with("utf8") && !wanted.body.is_ascii() {
+            // TiDB would take the bytes of a latin1 session for UTF-8.
+            "utf8mb4".clone_into(&mut wanted.settings.charset);
+            "utf8mb4_general_ci".clone_into(&mut wanted.settings.collation);
+        }
         self.replace_collations(&mut wanted);
         if self.target.is_mariadb() && !self.source.is_mariadb() {
             // MariaDB would execute a comment that the source ignores.
@@ -99,6 +137,28 @@ impl<'a> Translator<'a> {
             Some(_) => Ok(wanted),
             None => Err(format!("its character set {} cannot express its names", wanted.settings.charset)),
         }
+    }
+
+    /// Spells out the source's default collations where the target has others.
+    fn keep_default_collations(&self, definition: &mut Definition) {
+        let if_lost = |name: &str, default: Option<&String>| {
+            let kept = self.collations.server_spelling(name).or_else(|| self.collations.closest(name))?;
+            (normalise_collation(kept) != normalise_collation(default?)).then_some(kept)
+        };
+        let source_default = self.defaults.utf8mb4.as_deref();
+        let settings = &definition.settings;
+        let lost = LostDefaults {
+            utf8mb4: source_default.and_then(|name| if_lost(name, self.utf8mb4.as_ref())),
+            database: if_lost(
+                &definition.database_collation,
+                self.database_collations.get(&definition.key.name.schema),
+            ),
+            literals_have_default: settings.charset == "utf8mb4"
+                && source_default == Some(&settings.collation),
+            binary_columns: &self.defaults.binary_columns,
+        };
+        let is_routine = matches!(definition.key.kind, ObjectKind::Function | ObjectKind::Procedure);
+        definition.body = lost.make_explicit(&definition.body, &definition.tokens(), is_routine);
     }
 
     /// Replaces the collations that the target lacks with those that the migrated tables get.
@@ -132,16 +192,7 @@ impl<'a> Translator<'a> {
             let advice = "Add the table to the task's `block-allow-list`, or create it on the target.";
             warnings.push(Problem::warning(OBJECTS, message, advice));
         }
-        let before = charset_of_collation(&original.database_collation).map(normalise_charset);
-        let after = self.database_charsets.get(&key.name.schema).map(|charset| normalise_charset(charset));
-        if let Some((before, after)) = before.zip(after).filter(|(before, after)| before != after) {
-            let message = format!(
-                "the variables of {key} default to character set {before} on the source, but to {after} on the target"
-            );
-            let advice =
-                "If that matters, declare its parameters and variables with CHARACTER SET on the source.";
-            warnings.push(Problem::warning(OBJECTS, message, advice));
-        }
+
         warnings
     }
 }

@@ -31,6 +31,11 @@ impl Trigger {
         Some(Self { table: TableName::new(schema, &definition.firing.as_ref()?.table), name, definition })
     }
 
+    /// Takes the definer of an earlier version of the trigger.
+    pub fn restore_definer(&mut self, earlier: &Self) {
+        self.definition.definer.clone_from(&earlier.definition.definer);
+    }
+
     /// Creates the trigger in two round trips, after the table's existing triggers. The session keeps its
     /// variables, but the table's database becomes its default database.
     pub async fn create(&self, conn: &mut Conn) -> Result<()> {

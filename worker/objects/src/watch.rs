@@ -145,7 +145,10 @@ async fn update_target(context: &SubtaskContext) -> Result<Vec<Problem>, Failure
 }
 
 fn report(context: &SubtaskContext, problems: &[Problem]) {
-    let shown = if is_ignored(&context.subtask, ITEM) { Vec::new() } else { abbreviate(problems.to_vec()) };
+    // The checklist of a switch has the warnings, such as a privilege that a managed service cannot grant.
+    let blockers =
+        problems.iter().filter(|problem| problem.is_blocker() && !is_ignored(&context.subtask, ITEM));
+    let shown = abbreviate(blockers.map(|problem| problem.clone().for_task(&context.subtask)).collect());
     context.status.set_findings(ITEM, &Vec::from_iter(shown.iter().map(to_failure)));
 }
 

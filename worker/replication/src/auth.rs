@@ -59,7 +59,7 @@ pub(crate) async fn authenticate(
             Some((&answer::SWITCH, rest)) => {
                 (plugin, nonce) = parse_auth_switch(rest)?;
                 let auth_data = match plugin {
-                    SHA256 if packets.is_tls() || password.as_bytes().is_empty() => {
+                    SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
                         [password.as_bytes(), &[0]].concat()
                     }
                     // Request the server's public key to encrypt the password.
@@ -72,7 +72,7 @@ pub(crate) async fn authenticate(
                 // Fast authentication succeeded, and an OK packet follows.
                 [0x03] => {}
                 // Full authentication needs the password itself, which may be sent unencrypted only over TLS.
-                [0x04] if packets.is_tls() => {
+                [0x04] if packets.is_secure() => {
                     packets.write(&[password.as_bytes(), &[0]].concat(), timeout).await?;
                 }
                 // Without TLS, request the server's public key.

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::{
@@ -30,11 +29,10 @@ impl Connection {
     pub async fn open(config: &ReplicationConfig) -> Result<Self, ReplicationError> {
         let io_timeout = config.connect_timeout;
         let open = async {
-            let stream = TcpStream::connect((config.host.as_str(), config.port)).await.map_err(|e| {
+            let stream = crate::socket::Socket::connect(&config.host, config.port).await.map_err(|e| {
                 ReplicationError::lost(format!("cannot connect to {}:{}: {e}", config.host, config.port))
             })?;
-            // Commands are small and each waits for its response, so they must not be delayed.
-            stream.set_nodelay(true).map_err(|e| ReplicationError::lost(e.to_string()))?;
+
             let mut packets = PacketStream::new(stream);
             let greeting = ServerHandshake::parse(&packets.read(io_timeout).await?)?;
             greeting.check_flavor(config.flavor)?;

@@ -4,9 +4,7 @@ use std::{io, time::Duration};
 
 use bytes::{Bytes, BytesMut};
 use dm_dial::DialError;
-use socket2::SockRef;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{error::ReplicationError, handshake::ServerHandshake, socket::Socket};
@@ -36,9 +34,9 @@ pub(crate) struct PacketStream {
 }
 
 impl PacketStream {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+    pub(crate) fn new(stream: Socket) -> Self {
         Self {
-            stream: Socket::Plain(stream),
+            stream,
             buffer: BytesMut::with_capacity(READ_BUFFER_BYTES),
             partial: None,
             sequence: 0,
@@ -88,10 +86,15 @@ impl PacketStream {
         matches!(self.stream, Socket::Secure(_))
     }
 
+    /// Returns whether the server expects a password in plaintext.
+    pub(crate) fn is_secure(&self) -> bool {
+        matches!(self.stream, Socket::Secure(_) | Socket::Local(_))
+    }
+
     /// Shrinks the socket's receive buffer to the minimum, so that the server can send little ahead of the
     /// reader.
     pub(crate) fn minimise_receive_buffer(&self) -> Result<(), ReplicationError> {
-        let socket = SockRef::from(self.stream.tcp());
+        let socket = self.stream.raw();
         socket.set_recv_buffer_size(1).map_err(|e| ReplicationError::lost(e.to_string()))
     }
 

@@ -9,11 +9,17 @@ use dm_proto::pb::{
     StopWrites,
 };
 
-/// Renders the checklist. Blockers come last, so that they stay on the screen.
-pub fn render_checklist(checks: &[CutoverCheck], screen: &Screen) -> Vec<Line> {
-    let mut checks: Vec<_> = checks.iter().collect();
-    checks.sort_by_key(|check| check.state());
-    checks.into_iter().flat_map(|check| render_check(check, screen)).collect()
+/// Renders the blockers, the warnings, and what has passed. Unless the output is `verbose`, that takes one line.
+pub fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen) -> Vec<Line> {
+    let is_shown = |check: &&CutoverCheck| verbose || check.state() != CutoverCheckState::CutoverCheckPassed;
+    let (mut shown, passed): (Vec<_>, Vec<_>) = checks.iter().partition(is_shown);
+    shown.sort_by_key(|check| std::cmp::Reverse(check.state()));
+    let mut lines = Vec::from_iter(shown.iter().flat_map(|check| render_check(check, screen)));
+    if !passed.is_empty() {
+        let text = format!("{}; --verbose lists them", pluralise(passed.len(), "check"));
+        lines.push(Line::styled(Tone::Good, format!("{:9}", "PASSED")).with_span(Tone::Plain, text));
+    }
+    lines
 }
 
 fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
@@ -23,7 +29,7 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
         CutoverCheckState::CutoverCheckBlocker => Tone::Bad,
     };
     let head = Line::styled(tone, format!("{:9}", check_state_name(check.state()).to_uppercase()))
-        .with_span(Tone::Strong, format!("{:10}  ", check.name));
+        .with_span(Tone::Strong, format!("{:11} ", check.name));
     let indent = head.width();
     [
         render_hanging(head, Tone::Plain, &check.message, screen),
@@ -39,7 +45,7 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
 }
 
 /// Renders the checklist, the accounts, the SQL that reopens the old side, and the consequences of a switch.
-pub fn render_switch_plan(plan: &OperateCutoverResponse, screen: &Screen) -> Vec<Line> {
+pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: &Screen) -> Vec<Line> {
     let options = plan.options.clone().unwrap_or_default();
     let heading = format!(
         "Keep this SQL. It reopens the {} if the cluster is lost before the {} is opened:",
@@ -47,8 +53,12 @@ pub fn render_switch_plan(plan: &OperateCutoverResponse, screen: &Screen) -> Vec
         side_name(!options.back)
     );
     let is_blocked = plan.checks.iter().any(CutoverCheck::is_blocker);
+    let checklist = render_checklist(&plan.checks, verbose, screen);
+    if is_blocked && !verbose {
+        return checklist;
+    }
     join_blocks([
-        render_checklist(&plan.checks, screen),
+        checklist,
         plan.servers.iter().flat_map(|server| render_accounts(server, screen)).collect(),
         render_open_sql(&plan.servers, true, &heading, screen),
         if is_blocked { Vec::new() } else { render_consequences(&options, screen) },

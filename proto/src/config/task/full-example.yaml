@@ -122,6 +122,7 @@ syncers:
     safe-mode-duration: "60s"
     enable-ansi-quotes: true
 objects: [views, routines, triggers, events, accounts]
+definers: {"root@localhost": "admin@%"}
 diff:
   after-load: false
   auto-repair: false

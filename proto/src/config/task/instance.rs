@@ -32,6 +32,7 @@ pub(super) struct SharedSettings {
     pub online_ddl: Option<OnlineDdlConfig>,
     pub diff: DiffConfig,
     pub objects: BTreeSet<ObjectGroup>,
+    pub definers: super::DefinerMap,
     pub shard_mode: Option<ShardMode>,
 }
 
@@ -179,6 +180,9 @@ pub(super) fn resolve_instance(
     for name in unique_rule_names("expression-filters", instance.expression_filters, &source)? {
         expressions.push(sections.expressions.get(&name, &source)?);
     }
+    let is_from_migrate = [&instance.block_allow_list, &instance.loader_config_name]
+        .iter()
+        .all(|name| name.as_deref() == Some(super::MIGRATE_BLOCK));
     let block_allow = match non_empty(instance.block_allow_list).or(non_empty(instance.black_white_list)) {
         Some(name) => {
             let list = sections.lists.get(&name, &source)?;
@@ -254,6 +258,8 @@ pub(super) fn resolve_instance(
         validator,
         diff: common.diff.clone(),
         objects: common.objects.clone(),
+        definers: common.definers.clone(),
+        is_from_migrate,
         source_id: source,
     })
 }

@@ -1,6 +1,7 @@
 //! The task file: what is replicated from which sources to which target.
 
 mod checks;
+mod definers;
 mod extracts;
 mod instance;
 mod objects;
@@ -15,6 +16,7 @@ mod tests_bad;
 #[cfg(test)]
 mod tests_keys;
 
+pub use definers::{DefinerMap, parse_definers};
 pub use objects::ObjectGroup;
 pub use session::{EXCLUDED_SQL_MODES, foreign_key_checks};
 
@@ -82,7 +84,14 @@ pub struct SubtaskConfig {
     pub diff: super::DiffConfig,
     /// What is migrated in addition to tables.
     pub objects: BTreeSet<ObjectGroup>,
+    /// The definers that views and stored programs get on the target.
+    pub definers: DefinerMap,
+    /// `dmctl migrate` has generated the task, so advice names its flags instead of keys.
+    pub is_from_migrate: bool,
 }
+
+/// The name of the blocks that `dmctl migrate` generates in `block-allow-list` and in `loaders`.
+pub const MIGRATE_BLOCK: &str = "migrate";
 
 impl SubtaskConfig {
     /// Adds `case-sensitive` and the filters of the source file. The source's filters follow the task's, and

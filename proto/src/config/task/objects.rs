@@ -1,4 +1,5 @@
 //! The task key `objects`, which selects what is migrated in addition to tables.
+use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 
 use super::TaskMode;
@@ -35,6 +36,22 @@ impl ObjectGroup {
     }
 }
 
+/// Reads `objects` as a list, or as a comma-separated text such as `all`.
+pub(super) fn deserialize_objects<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "`objects` must be a list or `all`")]
+    enum Entries {
+        List(Vec<String>),
+        Text(String),
+    }
+    Ok(Option::deserialize(input)?.map(|entries| match entries {
+        Entries::List(names) => names,
+        Entries::Text(text) => text.split(',').map(str::to_owned).collect(),
+    }))
+}
+
 /// Validates `objects`. A task needs both a source server and a target to migrate them.
 pub(super) fn parse_objects(names: &[String], mode: TaskMode) -> Result<BTreeSet<ObjectGroup>, Error> {
     if !names.is_empty() && matches!(mode, TaskMode::Dump | TaskMode::Load) {
@@ -54,7 +71,10 @@ pub(super) fn parse_objects(names: &[String], mode: TaskMode) -> Result<BTreeSet
                     .with_workaround(format!("Use one or more of these entries: {known}."))
             })
     };
-    names.iter().map(parse).collect()
+    let (all, named): (Vec<_>, Vec<_>) =
+        names.iter().partition(|name| name.trim().eq_ignore_ascii_case("all"));
+    let groups = named.into_iter().map(parse).collect::<Result<_, _>>()?;
+    Ok(if all.is_empty() { groups } else { ObjectGroup::ALL.into() })
 }
 
 #[cfg(test)]

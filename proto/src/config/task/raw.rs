@@ -56,10 +56,13 @@ pub(super) struct TaskYaml {
     pub target_database: Option<DatabaseYaml>,
     /// The sources of the task, one entry for each. Required.
     pub mysql_instances: Option<Vec<Option<InstanceYaml>>>,
-    /// What to migrate in addition to tables. Views, routines and accounts are created after the load.
+    /// What to migrate in addition to tables, or `all`. Views, routines and accounts are created after the load.
     /// Triggers and events take effect only with `dmctl cutover`. Default: only tables are migrated.
     #[schemars(extend("x-values" = super::ObjectGroup::ALL.map(super::ObjectGroup::as_str)))]
+    #[serde(default, deserialize_with = "super::objects::deserialize_objects")]
     pub objects: Option<Vec<String>>,
+    /// Replaces the definers of views and stored programs, as in `{"root@localhost": "admin@%"}`. Default: definers are kept.
+    pub definers: Option<BTreeMap<String, String>>,
     /// Recognise schema changes made with gh-ost and pt-online-schema-change: skip the tools' own tables, and
     /// alter the original table on the target. Default: `true`.
     pub online_ddl: Option<bool>,

@@ -129,6 +129,17 @@ fn the_shortest_file_gets_the_defaults() {
 }
 
 #[test]
+fn all_objects_and_days_are_accepted() {
+    let task = TaskConfig::parse(
+        "{name: t, task-mode: all, target-database: {host: h, port: 1, user: u}, mysql-instances: [{source-id: s}], \
+         objects: all, diff: {interval: 1d}}",
+    )
+    .unwrap();
+    assert_eq!(task.subtasks[0].objects, crate::config::ObjectGroup::ALL.into());
+    assert_eq!(task.subtasks[0].diff.interval.map(|interval| interval.as_secs()), Some(86_400));
+}
+
+#[test]
 fn check_yaml_checks_only_keys_and_types() {
     assert_eq!(TaskConfig::check_yaml("{name: t}").unwrap().as_deref(), Some("t"));
     assert!(TaskConfig::check_yaml("{nam: t}").is_err());

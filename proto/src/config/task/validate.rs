@@ -2,6 +2,7 @@
 
 use super::{
     OnlineDdlConfig, TaskConfig, checks,
+    definers::parse_definers,
     instance::{Sections, SharedSettings, resolve_instance},
     objects::parse_objects,
     raw::TaskYaml,
@@ -91,6 +92,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         online_ddl,
         diff: task.diff.take().unwrap_or_default().validate(mode)?,
         objects: parse_objects(&task.objects.take().unwrap_or_default(), mode)?,
+        definers: parse_definers(task.definers.take().unwrap_or_default())?,
         shard_mode,
     };
 

@@ -123,11 +123,29 @@ async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<Check
     }
 }
 
+/// Returns whether the new side may still lack tables.
+pub fn is_loading(ctx: &LeaderContext, proposed: &Cutover) -> bool {
+    let channels = proposed.running_channels();
+    ctx.state(|state| {
+        channels
+            .iter()
+            .filter_map(|channel| observe(ctx, state, channel))
+            .any(|subtask| subtask.view.state() == SubtaskState::Loading)
+    })
+}
+
 fn observe(ctx: &LeaderContext, state: &State, channel: &Channel) -> Option<CheckedSubtask> {
     let Channel { task, source_id, .. } = channel;
     let observed = ObservedSource::capture(ctx, state, source_id).filter(|observed| observed.is_alive);
     let source = SourceView { source: source_id.clone(), enabled: true, ..SourceView::default() };
-    let view = subtask_view(task, &source, state.subtask(task, source_id)?, None, observed.as_ref(), false);
+    let view = subtask_view(
+        task,
+        &source,
+        state.subtask(task, source_id)?,
+        state.diff(task),
+        observed.as_ref(),
+        false,
+    );
     let report = observed.as_ref().and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
     Some(CheckedSubtask { findings: subtask_findings(&view, report), view })
 }

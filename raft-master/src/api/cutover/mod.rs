@@ -7,4 +7,4 @@ mod workers;
 
 pub use get::get;
 pub use operate::operate;
-pub use workers::{check_objects_supported, check_versions};
+pub use workers::{check_objects_supported, check_versions, preview_switch};

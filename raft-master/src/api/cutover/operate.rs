@@ -9,9 +9,9 @@ use dm_state::{CUTOVERS_SINCE, Cutover, SWITCH_OVERRIDES_SINCE, State, switch_ob
 use tracing::info;
 
 use super::{
-    checklist::{check_replication, obstacle_line},
+    checklist::{check_replication, is_loading, obstacle_line},
     get::check_task_known,
-    workers::{check_databases, check_workers},
+    workers::{check_databases, check_queries, check_workers},
 };
 use crate::{
     api::tasks::lock_task,
@@ -42,6 +42,9 @@ pub async fn operate(
     let command = match request.op() {
         CutoverOp::Invalid => return Err(invalid_request_error(&task, "the operation is unknown").into()),
         CutoverOp::Check => return run_checklist(&ctx, &task, &options, true).await,
+        CutoverOp::CheckQueries => {
+            return try_queries(&ctx, &task, request.queries.unwrap_or_default()).await;
+        }
         CutoverOp::Start => return start(&ctx, &task, &options, &request.plan_digest).await,
         CutoverOp::Undo => Body::UndoSwitch(undo_command(&ctx, task)),
         CutoverOp::Finish => {
@@ -128,6 +131,31 @@ async fn run_checklist(
         (response.servers, response.plan_digest) = (checked.servers, checked.plan_digest);
     }
     Ok(response)
+}
+
+/// Tries the application's SQL on the side that the next switch would open.
+async fn try_queries(
+    ctx: &LeaderContext,
+    task: &str,
+    queries: dm_proto::pb::QueryCheck,
+) -> Result<OperateCutoverResponse, HandlerError> {
+    let (proposed, is_switched) = ctx.state(|state| {
+        let back = state.cutovers.get(task).is_some_and(|cutover| cutover.status.target_in_charge());
+        // This method spares the worker the analysis of accounts.
+        let options = CutoverOptions { back, stop_writes: StopWrites::Manual.into(), ..Default::default() };
+        (Cutover::proposed(state, task, &options), back)
+    });
+    if is_loading(ctx, &proposed) {
+        return Err(Code::CutoverRejected
+            .error(format!("task {task} has not finished its copy"))
+            .with_workaround("Wait until it has.")
+            .into());
+    }
+    let checks = check_queries(ctx, &proposed, queries).await?;
+    if checks.is_empty() && is_switched {
+        return Err(Code::TaskSwitched.error(format!("task {task} has switched without a way back")).into());
+    }
+    Ok(OperateCutoverResponse { result: true, checks, ..Default::default() })
 }
 
 /// Commits a switch unless its checklist has a blocker, or attaches to the same running switch.

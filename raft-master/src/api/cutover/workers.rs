@@ -1,18 +1,20 @@
 //! Checks that the workers can run a cutover, and requests the coordinator's lines of the checklist.
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use dm_proto::{
+    CheckState,
     config::TaskConfig,
-    cutover::PLAN_FORMAT,
+    cutover::{APPLICATION_CHECK, PLAN_FORMAT},
     error::{Code, Error},
-    pb::CutoverCheck,
-    worker::CheckCutoverResponse,
+    pb::{CutoverCheck, CutoverOptions, QueryCheck},
+    worker::{AssignedCutover, CheckCutoverResponse, CheckItem, SubtaskFiles},
 };
 use dm_state::{CUTOVERS_SINCE, Cutover};
 use tokio::time::timeout;
+use tonic::transport::Channel;
 
 use crate::{
-    api::{check::worker_client, forward::MAX_MESSAGE_BYTES},
+    api::{check::worker_client, forward::MAX_MESSAGE_BYTES, source_access::SourceAccess},
     context::LeaderContext,
     handler_error::RETRY_WHEN_WORKER_ONLINE,
     leader::CutoverAssignment,
@@ -72,7 +74,7 @@ fn reject_workers(
 
 /// Has the coordinator check the databases. A request that fails results in a blocker.
 pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCutoverResponse {
-    request_check(ctx, proposed).await.unwrap_or_else(|error| {
+    request_check(ctx, proposed, None).await.unwrap_or_else(|error| {
         let source = proposed.coordinating_source();
         let message =
             format!("the worker of source {source} has not checked the databases: {}", error.message);
@@ -81,17 +83,84 @@ pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCu
     })
 }
 
-async fn request_check(ctx: &LeaderContext, proposed: &Cutover) -> Result<CheckCutoverResponse, Error> {
-    let failure = |cause: &str| Code::WorkerTimeout.error(cause).with_workaround(RETRY_WHEN_WORKER_ONLINE);
-    let settings = &ctx.node.settings;
-    let request = ctx.state(|state| CutoverAssignment::new(state, proposed)).to_message(&settings.vault)?;
+/// Has the coordinator try the application's SQL, and returns the lines "application".
+pub async fn check_queries(
+    ctx: &LeaderContext,
+    proposed: &Cutover,
+    queries: QueryCheck,
+) -> Result<Vec<CutoverCheck>, Error> {
+    let response = request_check(ctx, proposed, Some(queries)).await?;
+    let message = format!("cannot check the queries of task {}", proposed.status.task);
+    let error = Code::CutoverFailed.error(message);
+    match response.checks.iter().find(|check| check.name != APPLICATION_CHECK) {
+        None => Ok(response.checks),
+        Some(line) if response.servers.is_empty() => {
+            Err(error.with_cause(&line.message).with_workaround("Check the servers with `dmctl doctor`."))
+        }
+        // A worker of an earlier version responds with the whole checklist.
+        Some(_) => Err(error.with_workaround("Upgrade all workers, then run the command again.")),
+    }
+}
+
+/// Returns what a later switch of a new task will need. `file` is the task's file.
+pub async fn preview_switch(
+    ctx: &LeaderContext,
+    (task, file): (&str, &str),
+    sources: &[SourceAccess],
+    options: &CutoverOptions,
+) -> Vec<CheckItem> {
+    let files = |source: &SourceAccess| {
+        (
+            source.id.clone(),
+            SubtaskFiles { source_config: source.config.clone(), task_config: file.to_owned() },
+        )
+    };
+    let request = AssignedCutover {
+        record: Some(ctx.state(|state| Cutover::proposed(state, task, options)).to_record()),
+        forward: sources.iter().map(files).collect(),
+        before_copy: true,
+        ..Default::default()
+    };
+    let channel = sources.first().and_then(|source| ctx.leader.workers.get(&source.worker)?.channel);
+    let cause = match send_check(ctx, channel, request).await {
+        Ok(response) if response.checks.is_empty() => return response.items,
+        Ok(_) => "the worker runs an earlier version".to_owned(),
+        Err(error) => error.message.clone(),
+    };
+    let message = format!("the switch will be checked only after the copy: {cause}");
+    vec![CheckItem {
+        name: "cutover_servers".to_owned(),
+        state: CheckState::Warning.into(),
+        message,
+        ..Default::default()
+    }]
+}
+
+async fn request_check(
+    ctx: &LeaderContext,
+    proposed: &Cutover,
+    queries: Option<QueryCheck>,
+) -> Result<CheckCutoverResponse, Error> {
+    let request =
+        ctx.state(|state| CutoverAssignment::new(state, proposed)).to_message(&ctx.node.settings.vault)?;
     let channel =
         ctx.binding(proposed.coordinating_source()).and_then(|binding| ctx.owner(&binding)?.channel);
+    send_check(ctx, channel, AssignedCutover { queries, ..request }).await
+}
+
+async fn send_check(
+    ctx: &LeaderContext,
+    channel: Option<Channel>,
+    request: AssignedCutover,
+) -> Result<CheckCutoverResponse, Error> {
+    let failure = |cause: &str| Code::WorkerTimeout.error(cause).with_workaround(RETRY_WHEN_WORKER_ONLINE);
+    let trial_time = Duration::from_millis(request.queries.as_ref().map_or(0, |queries| queries.timeout_ms));
+    let limit = ctx.node.settings.timing.rpc_timeout.saturating_add(trial_time);
     let mut client = worker_client(channel.ok_or_else(|| failure("no worker is connected"))?);
-    match timeout(settings.timing.rpc_timeout, client.check_cutover(request)).await {
+    match timeout(limit, client.check_cutover(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(failure(status.message())),
-        Err(_) => Err(failure(&format!("timed out after {} s", settings.timing.rpc_timeout.as_secs())).with_workaround(
+        Err(_) => Err(failure(&format!("timed out after {} s", limit.as_secs())).with_workaround(
             "Check that the databases respond. If the check needs more time, raise `rpc-timeout` on the masters.",
         )),
     }

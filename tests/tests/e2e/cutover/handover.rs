@@ -26,7 +26,10 @@ async fn no_account_gains_access() -> Result<()> {
         m.source.run(&["CREATE USER etl@'127.0.0.1' ACCOUNT LOCK"]).await?;
         add_account(&m.target, "namesake", "ACCOUNT LOCK", "payroll").await?;
         m.start_task().await?;
-        m.switch(&["--reverse"]).await?.assert_check("accounts", "warning", "namesake")?;
+        m.try_switch(&["--reverse"]).await?.assert_check("accounts", "blocker", "namesake")?;
+        m.switch(&["--reverse", "--allow", "accounts"])
+            .await?
+            .assert_check("accounts", "warning", "namesake")?;
         login(&m.target, "leaver").await?;
         ensure!(login(&m.target, "namesake").await.is_err() && login(&m.target, "etl").await.is_err());
 

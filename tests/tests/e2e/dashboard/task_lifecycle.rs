@@ -96,10 +96,12 @@ async fn start_and_load(browser: &Browser) -> Result<()> {
 
 /// Verifies that the rate counts rows rather than transactions, and that both graphs are drawn.
 async fn check_graphs(browser: &Browser, source: &Database) -> Result<()> {
+    let addresses = "return [...document.querySelectorAll('.card dd')].slice(0, 2).every(e => /:\\d+$/.test(e.innerText))";
+    browser.wait_for_script(addresses).await?;
     wait_until(WAIT_TIMEOUT, "a rate in rows per second", async || {
         source.run(&["UPDATE shop.orders SET amount = amount + 1 WHERE id <= 500"]).await?;
         let script =
-            "return Number(document.querySelectorAll('.card dd')[2].innerText.replace(',', '')) >= 200";
+            "return Number(document.querySelectorAll('.card dd')[4].innerText.replace(',', '')) >= 200";
         Ok(browser.run_script(script, &[]).await? == true)
     })
     .await?;

@@ -56,3 +56,38 @@ async fn ssl_modes_have_the_meaning_of_mysql() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_option_file_that_demands_tls_never_leads_to_plaintext() -> Result<()> {
+    let user = User::new().await?;
+    for (options, code, expected) in [
+        ("[client]\nssl", 2, "cannot connect to the source"),
+        ("[client-mariadb]\nssl-verify-server-cert", 2, "needs `ssl-ca`"),
+        ("[client_target]\nssl-crl=list", 2, "`ssl-crl` concerns security"),
+        ("[client]\nssl\nskip-ssl\n[mysqld]\nssl", 0, "not encrypted"),
+    ] {
+        std::fs::write(user.path(".my.cnf"), [b"# Caf\xe9\n", options.as_bytes()].concat())?;
+        user.migrate(&["--dry-run"])?.expect(code, &[expected]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sockets_login_paths_and_the_urls_of_drivers_work() -> Result<()> {
+    let user = User::privileged([Server::MySql80, Server::MariaDb], DatabaseOptions::default()).await?;
+    // `mysql_config_editor set --login-path=old --user=mover --password` has written this file.
+    std::fs::write(user.path(".mylogin.cnf"), include_bytes!("mylogin.cnf"))?;
+    user.source.run(&["ALTER USER mover IDENTIFIED BY 'hunter2'"]).await?;
+    let source = format!("mysql2:///shop?socket={}&charset=utf8mb4", user.source.socket().display());
+    let target = format!("jdbc:{}?useSSL=false&serverTimezone=UTC", url(&user.target, ""));
+    let migrate = |path| {
+        user.dmctl(
+            &[],
+            &["migrate", &source, &target, "--login-path", path, "--tables", "`shop`.`orders`", "--once"],
+        )
+    };
+    migrate("new")?.expect(2, &["no login path `new`"]).await?;
+    migrate("old")?.expect(0, &["/sock", "3 rows", "all equal"]).await?;
+    user.source.run(&["CALL shop.place()"]).await?;
+    migrate("old")?.expect(0, &["4 rows", "all equal"]).await.map(drop)
+}

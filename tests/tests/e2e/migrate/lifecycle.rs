@@ -123,6 +123,7 @@ async fn a_private_run_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
         .expect(2, &["already exists with other database"])
         .await?;
 
+    user.target.run(&["GRANT ALL ON copy.* TO owner"]).await?;
     let mut run =
         user.migrate_with(&[], ["shop", "copy"], &["--master-addr", &masters, "--objects", "none"])?;
     run.wait_for(&["ready to switch"]).await?;

@@ -4,11 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result};
 use dm_tests::{Database, DatabaseOptions, Server, wait_until};
-use mysql_async::Conn;
-use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
 
-use super::user::{TIMEOUT, User, url, value};
+use super::user::{TIMEOUT, User, run_as, url, value};
 
 const CUTOVER: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root"];
 
@@ -22,7 +20,7 @@ async fn with_application() -> Result<User> {
 }
 
 async fn place_order(server: &Database) -> mysql_async::Result<()> {
-    Conn::new(server.opts_for("app", "app")).await?.query_drop("INSERT INTO shop.orders VALUES ()").await
+    run_as(server, "app", "INSERT INTO shop.orders VALUES ()").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -27,10 +27,7 @@ pub struct User {
 impl User {
     /// Starts two MariaDB servers on which the account `mover` has every privilege.
     pub async fn new() -> Result<Self> {
-        let user =
-            Self::between([Server::MariaDb; 2].map(|server| (server, DatabaseOptions::default()))).await?;
-        user.grant_everything().await?;
-        Ok(user)
+        Self::privileged([Server::MariaDb; 2], DatabaseOptions::default()).await
     }
 
     /// Starts two servers on which `mover` has no privilege. The source has the database `shop`.
@@ -55,6 +52,23 @@ impl User {
         ];
         source.run(&schema).await?;
         Ok(Self { source, target, home: Scratch::new("migrate")?, commands: Cell::new(0) })
+    }
+
+    /// Starts two servers on which `mover` has every privilege.
+    pub async fn privileged(servers: [Server; 2], options: DatabaseOptions) -> Result<Self> {
+        let user = Self::between(servers.map(|server| (server, options.clone()))).await?;
+        user.grant_everything().await?;
+        Ok(user)
+    }
+
+    /// Runs the SQL of the scripts that `run` has printed. The application's accounts have the password `app`.
+    pub async fn run_scripts(&self, run: &Run) -> Result<()> {
+        for (side, server) in [("source", &self.source), ("target", &self.target)] {
+            for line in run.script(side)?.iter().filter(|line| !line.starts_with("--")) {
+                server.run(&[&line.replace("<password>", "app")]).await?;
+            }
+        }
+        Ok(())
     }
 
     pub async fn grant_everything(&self) -> Result<()> {
@@ -111,6 +125,11 @@ pub fn url(server: &Database, path: &str) -> String {
     format!("mysql://mover:{ENCODED_PASSWORD}@127.0.0.1:{}/{path}", server.port())
 }
 
+/// Runs a statement as one of the application's users, whose password is `app`.
+pub async fn run_as(server: &Database, user: &str, sql: &str) -> mysql_async::Result<()> {
+    mysql_async::Conn::new(server.opts_for(user, "app")).await?.query_drop(sql).await
+}
+
 pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) -> Result<T> {
     server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
 }
@@ -134,6 +153,21 @@ impl Run {
         let text = self.output()?;
         let rest = text.lines().find_map(|line| Some(line.split_once(start)?.1.to_owned()));
         rest.with_context(|| format!("no {start:?} in:\n{text}"))
+    }
+
+    /// Returns the lines of the script for `side`.
+    pub fn script(&self, side: &str) -> Result<Vec<String>> {
+        let text = self.output()?;
+        let rest =
+            text.split_once(&format!("Run as an administrator on the {side}:\n")).unwrap_or_default().1;
+        Ok(rest.lines().map_while(|line| line.strip_prefix("            ")).map(str::to_owned).collect())
+    }
+
+    /// Waits until the check has ended, and returns whether the copy follows.
+    pub async fn passes_check(&self) -> Result<bool> {
+        let has_passed = self.wait_for(&["Checked "]).await.is_ok();
+        println!("{}", self.output()?);
+        Ok(has_passed)
     }
 
     /// Waits until the output contains `parts` in this order, or until the command has exited.

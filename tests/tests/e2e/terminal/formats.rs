@@ -40,6 +40,7 @@ const WHILE_RUNNING: &[&str] = &[
     "!diff shop",
     "!cutover shop --dry-run",
     "cutover shop --status",
+    "check-queries shop",
     "config task shop",
     "config source s1",
     "config master m1",

@@ -1,4 +1,5 @@
 //! How long the source keeps the binlog that a task still needs.
+use crate::binlog_expiry::{BinlogExpiry, retention_advice};
 use dm_proto::{
     config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -10,19 +11,13 @@ use dm_worker_db::{
     source::{self, binlog_file_create_time, check_binlog_available},
 };
 
-use super::{
-    findings::Findings,
-    server::{binlog_expiry, read_clock},
-};
+use super::{findings::Findings, server::read_clock};
 
 const HOUR: u64 = 3600;
 /// With less retention left, the operator must act immediately.
 const CRITICAL_RETENTION_SECS: u64 = HOUR;
 /// A shorter retention does not cover a weekend.
 const MIN_RETENTION_SECS: u64 = 72 * HOUR;
-
-const RAISE_RETENTION_ADVICE: &str =
-    "raise binlog_expire_logs_seconds (older servers: expire_logs_days) on the source";
 
 /// Returns whether the task reads the binlog, now or after its load.
 pub fn reads_binlog(subtask: &SubtaskConfig) -> bool {
@@ -39,10 +34,11 @@ pub fn format_duration(seconds: u64) -> String {
 }
 
 /// Warns if the source's binlog expiry is short, regardless of the state of its tasks.
-pub fn diagnose_binlog_expiry(server: &ServerInfo, findings: &mut Findings) {
-    if let Some(expiry) = binlog_expiry(server).filter(|expiry| *expiry < MIN_RETENTION_SECS) {
+pub fn diagnose_binlog_expiry(server: &ServerInfo, expiry: BinlogExpiry, findings: &mut Findings) {
+    if let Some(expiry) = expiry.seconds().filter(|expiry| *expiry < MIN_RETENTION_SECS) {
         let advice = format!(
-            "A task that is paused for longer must copy its tables again. To allow more time, {RAISE_RETENTION_ADVICE}."
+            "A task that is paused for longer must copy its tables again. To allow more time, {}.",
+            retention_advice(server)
         );
         findings.add(
             Severity::Warning,
@@ -70,6 +66,7 @@ pub async fn diagnose_retention(
         // A separate finding reports a disabled binlog.
         return Ok(());
     }
+    let expiry = BinlogExpiry::read(&mut conn, &identity).await?.seconds();
     let now = read_clock(&mut conn, Scope::Upstream).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
     let files = source::list_binlog_files(&mut conn).await.map_err(failed)?;
@@ -79,7 +76,7 @@ pub async fn diagnose_retention(
     for (task, position) in behind {
         let subject = format!("task {task} on {}", findings.object);
         let at = files.iter().position(|file| Some(file) == position.file.as_ref());
-        let mut finding = match (at, binlog_expiry(&identity)) {
+        let mut finding = match (at, expiry) {
             (Some(_), None) => continue,
             (Some(at), Some(expiry)) => {
                 // The last write to a file happened when the next file was created.
@@ -87,7 +84,7 @@ pub async fn diagnose_retention(
                     Some(next) => binlog_file_create_time(source, &identity, next).await?,
                     None => now,
                 };
-                expiry_finding(&subject, (closed + expiry).saturating_sub(now))
+                expiry_finding(&subject, &identity, (closed + expiry).saturating_sub(now))
             }
             (None, _) => match purged_binlog_finding(source, &identity, position, &subject).await? {
                 Some(finding) => finding,
@@ -109,7 +106,7 @@ pub async fn diagnose_retention(
 
 /// Builds the finding that the binlog which a task needs expires in `seconds_left`. The severity rises as the
 /// time runs out.
-fn expiry_finding(subject: &str, seconds_left: u64) -> Finding {
+fn expiry_finding(subject: &str, server: &ServerInfo, seconds_left: u64) -> Finding {
     let severity = match seconds_left {
         ..CRITICAL_RETENTION_SECS => Severity::Critical,
         CRITICAL_RETENTION_SECS..MIN_RETENTION_SECS => Severity::Warning,
@@ -117,7 +114,8 @@ fn expiry_finding(subject: &str, seconds_left: u64) -> Finding {
     };
     let advice = format!(
         "After that time the source may purge changes that the task has not applied, and the tables must \
-         be copied again. Let the task catch up before then, or {RAISE_RETENTION_ADVICE}."
+         be copied again. Let the task catch up before then, or {}.",
+        retention_advice(server)
     );
     Finding::with_advice(
         severity,

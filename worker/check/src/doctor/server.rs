@@ -29,15 +29,6 @@ pub fn describe_version(server: &ServerInfo) -> String {
     }
 }
 
-/// Returns how many seconds after its last write a binlog file is purged, or `None` if files do not
-/// expire.
-pub fn binlog_expiry(server: &ServerInfo) -> Option<u64> {
-    let number = |name| server.variable(name).parse::<f64>().ok().filter(|number| *number > 0.0);
-    let seconds =
-        number("binlog_expire_logs_seconds").or(number("expire_logs_days").map(|days| days * 86_400.0));
-    seconds.filter(|_| server.variable("binlog_expire_logs_auto_purge") != "OFF").map(|s| s as u64)
-}
-
 /// Adds findings for clock skew, a connection without TLS and too few free connections. `needed` is the
 /// number of connections that a worker opens in a takeover.
 pub async fn diagnose_server(
@@ -80,23 +71,4 @@ pub async fn diagnose_server(
         );
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn binlog_expiry_is_read_from_the_variables_of_each_version() {
-        let expiry = |variables: &[(&str, &str)]| {
-            let variables = variables.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned()));
-            binlog_expiry(&ServerInfo::from_variables(variables))
-        };
-        let (seconds, days) = ("binlog_expire_logs_seconds", "expire_logs_days");
-        assert_eq!(expiry(&[(days, "2")]), Some(172_800));
-        assert_eq!(expiry(&[(seconds, "0"), (days, "1")]), Some(86_400));
-        assert_eq!(expiry(&[(seconds, "3600"), (days, "0.041667")]), Some(3600));
-        assert_eq!(expiry(&[(seconds, "0"), (days, "0.000000")]), None);
-        assert_eq!(expiry(&[(seconds, "3600"), ("binlog_expire_logs_auto_purge", "OFF")]), None);
-    }
 }

@@ -11,10 +11,13 @@ use dm_worker_db::{failure::Failure, server::ServerInfo};
 use super::{
     findings::Findings,
     retention::{self, reads_binlog},
-    server::{binlog_expiry, describe_version, diagnose_server},
+    server::{describe_version, diagnose_server},
     tables,
 };
-use crate::{AUXILIARY_CONNECTIONS, CheckItems, dump_lock, source, source_connections_needed};
+use crate::{
+    AUXILIARY_CONNECTIONS, CheckItems, binlog_expiry::BinlogExpiry, dump_lock, source,
+    source_connections_needed,
+};
 
 /// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
 /// durability and its tables.
@@ -37,8 +40,13 @@ pub async fn diagnose_source(
     }
     let Some((mut conn, server)) = conn else { return Ok(()) };
 
-    let kept = binlog_expiry(&server)
-        .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::format_duration(s)));
+    let expiry = BinlogExpiry::read(&mut conn, &server).await?;
+    let kept = match expiry {
+        BinlogExpiry::Never => "has no expiry".to_owned(),
+        BinlogExpiry::After(0) => "is deleted at once".to_owned(),
+        BinlogExpiry::After(seconds) => format!("is kept for {}", retention::format_duration(seconds)),
+        BinlogExpiry::Unknown => "is kept for a time that only the service's console shows".to_owned(),
+    };
     let (host, port) = (&config.from.host, config.from.port);
     findings.description = Some(format!(
         "{} at {host}:{port}: {}, its binlog {kept}",
@@ -54,7 +62,7 @@ pub async fn diagnose_source(
         tasks.iter().map(|(_, subtask)| subtask).filter(|s| reads_binlog(s)).collect();
     if server.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
         diagnose_binlog_settings(config, &server, findings);
-        retention::diagnose_binlog_expiry(&server, findings);
+        retention::diagnose_binlog_expiry(&server, expiry, findings);
     }
     tables::diagnose_tables(&mut conn, &following, findings).await?;
     // Nothing was written, so an error while disconnecting does not matter.
@@ -77,13 +85,20 @@ fn diagnose_binlog_settings(config: &SourceConfig, server: &ServerInfo, findings
             ),
         );
     }
+    let make_durable = |name| {
+        let persist =
+            if server.provider().is_some() { "" } else { ", and add the setting to its option file" };
+        format!("{}{persist}.", server.setting_advice(Scope::Upstream, name, "1"))
+    };
     if let Some(value) = server.non_durable_value("sync_binlog") {
         findings.add(
             Severity::Warning,
             "sync-binlog",
             &format!("may lose the end of its binlog in a power failure: sync_binlog is {value}"),
-            "The target would then have transactions that the binlog lacks, and the tasks would stop. Run \
-             'SET GLOBAL sync_binlog=1;' on the source, and add the setting to its option file.",
+            format!(
+                "The target would then have transactions that the binlog lacks, and the tasks would stop. {}",
+                make_durable("sync_binlog")
+            ),
         );
     }
     if let Some(value) = server.non_durable_value("innodb_flush_log_at_trx_commit") {
@@ -91,8 +106,10 @@ fn diagnose_binlog_settings(config: &SourceConfig, server: &ServerInfo, findings
             Severity::Warning,
             "source-durability",
             &format!("may lose commits in a crash: innodb_flush_log_at_trx_commit is {value}"),
-            "The target would keep rows that the source has lost. Run 'SET GLOBAL \
-             innodb_flush_log_at_trx_commit=1;' on the source, and add the setting to its option file.",
+            format!(
+                "The target would keep rows that the source has lost. {}",
+                make_durable("innodb_flush_log_at_trx_commit")
+            ),
         );
     }
 }

@@ -26,8 +26,8 @@ const CHECK_VIOLATED: u16 = 3819;
 const ROW_TOO_LARGE: u16 = 8025;
 
 /// The workaround for a change that exceeds the target's `max_allowed_packet`.
-pub const RAISE_PACKET_LIMIT_WORKAROUND: &str =
-    "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, then run `resume-task`.";
+pub const RAISE_PACKET_LIMIT_WORKAROUND: &str = "Run \"SET GLOBAL max_allowed_packet = 1073741824;\" on the target, or set that parameter of a managed \
+     service. Then run `resume-task`.";
 
 /// Converts an error of the target protocol into a failure. If the fence rejected a write, also counts and
 /// logs the rejection.
@@ -171,7 +171,7 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         }
         TargetError::Sql { code: READ_ONLY, .. } => {
             "If the target is a replica or a cluster's secondary, set `target-database` to its primary. Only if it is \
-             the primary, run \"SET GLOBAL read_only = OFF;\" on the target."
+             the primary, run \"SET GLOBAL read_only = OFF;\" on the target, or clear that parameter of a managed service."
         }
         TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
         TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,

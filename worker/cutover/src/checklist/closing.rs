@@ -7,7 +7,10 @@ use dm_worker_db::{problem::Problem, server::Capability};
 use dm_worker_objects::accounts::{Account, Login};
 
 use super::{
-    Checklist, Survey, method::Method, opening::check_counterparts, privileges::barrier_grants,
+    Checklist, Survey,
+    method::Method,
+    opening::describe_withdrawn,
+    privileges::{alternative_to_super, barrier_grants},
     unless_allowed,
 };
 use crate::{
@@ -103,7 +106,7 @@ pub fn list(accounts: impl IntoIterator<Item = impl ToString>) -> String {
 }
 
 /// Adds the lines about who is locked out, and how.
-pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }: &mut Checklist) {
+pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys, .. }: &mut Checklist) {
     for survey in surveys.values().filter(|survey| !survey.events.is_empty()) {
         let events = list(survey.events.iter().map(|event| &event.name));
         checks.push(Problem::passed(
@@ -153,7 +156,7 @@ pub fn describe_closing(topology: &Topology, Checklist { checks, plan, surveys }
     }
     for channel in topology.channels() {
         if let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) {
-            checks.extend(check_counterparts(channel, plan, old, new));
+            checks.extend(describe_withdrawn(plan, old, new));
         }
     }
 }
@@ -166,8 +169,14 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         uses if uses.is_empty() => login.account.to_string(),
         uses => format!("{} (also uses {uses})", login.account),
     }));
-    let spared = (!method.shared.is_empty())
-        .then(|| format!("the accounts that other databases or replicas need: {shared}"));
+    let spared = (!method.shared.is_empty()).then(|| {
+        let reason = if survey.cannot_kill_sessions() {
+            "whose sessions the service does not let anybody close"
+        } else {
+            "that other databases or replicas need"
+        };
+        format!("the accounts {reason}: {shared}")
+    });
     let writers = Vec::from_iter(method.gaps.iter().cloned().chain(spared)).join("; ");
     if plan.barrier.is_some() {
         let time = if server.side == Side::Old { "from the switch on" } else { "until the switch" };
@@ -187,10 +196,7 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     }
     let mut advice =
         format!("Run this SQL on {server}, so that a write barrier can close only the migrated tables.");
-    if !survey.info.can(Capability::LogPrograms) {
-        let place = if survey.info.provider().is_some() { " in the service's parameters" } else { "" };
-        advice += &format!(" Setting `log_bin_trust_function_creators`{place} can replace SUPER.");
-    }
+    advice += alternative_to_super(&survey.info);
     let mut grants = barrier_grants(topology, survey);
     if is_requested {
         return Some(
@@ -199,10 +205,10 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
                 format!("account {account} cannot create a write barrier on {server}"),
                 advice,
             )
-            .with_statements(grants),
+            .with_grants(server.scope(), grants),
         );
     }
-    if !method.shared.is_empty() {
+    if !method.shared.is_empty() && !survey.cannot_kill_sessions() {
         advice += " Or name those accounts with `--admin` if they never write there, or lock them with `--allow shared-accounts`.";
         // The users of a hidden database count as writers, because it may have routines that write.
         grants.extend(
@@ -210,8 +216,9 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
                 .then(|| format!("GRANT SELECT, TRIGGER, SHOW VIEW ON *.* TO {}", account.quoted())),
         );
     }
-    let warning =
-        method.leaves_writers().then(|| Problem::warning(NAME, message, advice).with_statements(grants))?;
+    let warning = method
+        .leaves_writers()
+        .then(|| Problem::warning(NAME, message, advice).with_grants(server.scope(), grants))?;
     Some(if server.side == Side::Old && plan.read_only.is_none() {
         unless_allowed(&topology.options, Risk::OpenWriters, warning)
     } else {
@@ -238,6 +245,10 @@ fn describe_server(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> V
             NAME,
             format!("{server} has no writing account to lock, and will {setting}"),
             "Check that the application uses neither the task's account nor one in `--admin`.",
+        ),
+        (Side::New, false) if plan.lock.iter().all(Account::is_default_administrator) => Problem::passed(
+            NAME,
+            format!("these administrators will be locked on {server} during the switch: {locked}"),
         ),
         (Side::New, false) => Problem::warning(
             NAME,

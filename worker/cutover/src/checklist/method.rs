@@ -21,8 +21,8 @@ pub struct Clients {
     pub writers: Vec<Login>,
     /// The users whose accounts have privileges on what stays. Sessions show only the user, so its accounts belong together.
     pub users_of_other_data: BTreeSet<String>,
-    /// The users as which replicas are connected.
-    pub replica_users: BTreeSet<String>,
+    /// The users whose sessions must not or cannot be closed, such as those of replicas.
+    pub spared_users: BTreeSet<String>,
     /// The users that have sessions, but no account any more.
     pub dropped_users: BTreeSet<String>,
     /// The enabled events of other databases whose definers can write, and which the switch does not disable.
@@ -56,7 +56,7 @@ impl Method {
     pub fn for_accounts(options: &CutoverOptions, clients: &Clients) -> Self {
         let is_shared = |Login { account, .. }: &Login| {
             clients.users_of_other_data.contains(&account.user)
-                || clients.replica_users.contains(&account.user)
+                || clients.spared_users.contains(&account.user)
         };
         let is_locked = |login: &Login| {
             options.stop_writes() == StopWrites::Accounts
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(choose("", &[], &shared()), "app +barrier");
         assert_eq!(choose("", &[Risk::OpenWriters], &shared()), "app");
         assert_eq!(choose("", &[Risk::SharedAccounts], &shared()), "app both +barrier");
-        let with_replica = Clients { replica_users: ["both".to_owned()].into(), ..dedicated() };
+        let with_replica = Clients { spared_users: ["both".to_owned()].into(), ..dedicated() };
         assert_eq!(choose("", &[], &with_replica), "app +read_only +barrier");
     }
 

@@ -1,4 +1,5 @@
 //! Checks the servers for a switch, and plans its changes. Nothing here writes to a server.
+mod application;
 mod closing;
 mod forced;
 mod method;
@@ -7,6 +8,7 @@ mod privileges;
 mod roles;
 mod servers;
 mod survey;
+mod usability;
 mod way_back;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -14,8 +16,8 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_proto::{
     cutover::Risk,
     error::with_task,
-    pb::{CutoverOptions, StopWrites},
-    worker::{AssignedCutover, CheckCutoverResponse},
+    pb::{CutoverOptions, QueryCheck, StopWrites},
+    worker::{AssignedCutover, CheckCutoverResponse, CheckItem},
 };
 use dm_worker_core::context::Process;
 use dm_worker_db::{
@@ -39,8 +41,18 @@ use super::{
 
 const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
 
+/// Why the checklist runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Occasion {
+    /// `dmctl migrate` collects what a later switch needs. The new side has no tables yet.
+    BeforeCopy,
+    DryRun,
+    Switch,
+}
+
 /// The result of the checks.
 pub struct Checklist {
+    pub occasion: Occasion,
     pub checks: Vec<Problem>,
     pub plan: Plan,
     /// By server key.
@@ -54,24 +66,56 @@ pub fn check_cutover<'a>(
 ) -> BoxFuture<'a, CheckCutoverResponse> {
     Box::pin(async move {
         let record = assigned.record.clone().unwrap_or_default();
+        let mut response = CheckCutoverResponse::default();
         let checked = TIMEOUT.run("cannot check the servers", async {
             let topology = Topology::parse(assigned)?;
+            if let Some(request) = &assigned.queries {
+                return Box::pin(check_queries(&topology, request)).await;
+            }
+            let occasion = if assigned.before_copy { Occasion::BeforeCopy } else { Occasion::DryRun };
             let Checklist { checks, plan, .. } =
-                Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, true)).await?;
-            Ok(CheckCutoverResponse {
-                checks: checks.into_iter().map(Into::into).collect(),
-                servers: plan.to_wire(&topology),
-                plan_digest: plan.digest(&topology),
-            })
+                Box::pin(Checklist::run(process, &topology, &Plan::parse(&record.plan)?, occasion)).await?;
+            response.servers = plan.to_wire(&topology);
+            response.plan_digest = plan.digest(&topology);
+            Ok(checks)
         });
-        let mut response = checked.await.unwrap_or_else(|failure| CheckCutoverResponse {
-            checks: vec![Problem::from_failure("servers", &failure).into()],
-            ..Default::default()
-        });
+        let incomplete =
+            |failure| vec![Problem { waits_for_copy: true, ..Problem::from_failure("servers", &failure) }];
+        let checks = checked.await.unwrap_or_else(incomplete);
         let task = record.cutover.unwrap_or_default().task;
-        response.checks.iter_mut().for_each(|check| check.advice = with_task(&check.advice, &task));
+        let checks =
+            checks.into_iter().map(|check| Problem { advice: with_task(&check.advice, &task), ..check });
+        if assigned.before_copy {
+            response.items = checks.map(to_pre_check_item).collect();
+        } else {
+            response.checks = checks.map(Into::into).collect();
+        }
         response
     })
+}
+
+/// Converts a line for `dmctl migrate`, which prints the statements of all lines together.
+fn to_pre_check_item(mut line: Problem) -> CheckItem {
+    if line.waits_for_copy {
+        line.tolerate();
+    }
+    let mut flag_advice = line.advice.clone();
+    if !line.grants.is_empty() {
+        for words in ["this SQL", "this statement", "the SQL"] {
+            flag_advice = flag_advice.replace(words, "the script");
+        }
+    }
+    Problem { name: format!("cutover_{}", line.name), flag_advice, ..line }.into()
+}
+
+async fn check_queries(topology: &Topology, request: &QueryCheck) -> Result<Vec<Problem>, Failure> {
+    let mut surveys = BTreeMap::new();
+    for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
+        let (_, survey) = Box::pin(Survey::read(server, topology, &surveys)).await?;
+        surveys.insert(server.key.clone(), survey);
+    }
+    let list = Checklist { occasion: Occasion::DryRun, checks: Vec::new(), plan: Plan::default(), surveys };
+    Box::pin(usability::check_usability(topology, &list, Some(request))).await
 }
 
 impl Checklist {
@@ -80,29 +124,34 @@ impl Checklist {
         process: &Process,
         topology: &Topology,
         previous: &Plan,
-        is_dry_run: bool,
+        occasion: Occasion,
     ) -> Result<Self, Failure> {
         let uses_hook =
             process.settings.cutover_hook.is_some() || topology.options.stop_writes() == StopWrites::Hook;
         let plan = Plan { uses_hook, ..previous.successor(topology.cutover.id) };
-        let mut list = Self { checks: vec![check_hook(process, uses_hook)], plan, surveys: BTreeMap::new() };
+        let mut list =
+            Self { occasion, checks: vec![check_hook(process, uses_hook)], plan, surveys: BTreeMap::new() };
         if topology.options.force {
             Box::pin(forced::check_forced(topology, &mut list)).await?;
         } else {
             Box::pin(list.check_both_sides(topology)).await?;
-            if is_dry_run || topology.options.reverse {
+            match Box::pin(usability::check_usability(topology, &list, None)).await {
+                Ok(lines) => list.checks.extend(lines),
+                Err(failure) => list.checks.push(Problem::from_failure("objects", &failure)),
+            }
+            if occasion == Occasion::DryRun || topology.options.reverse {
                 Box::pin(way_back::check_way_back(topology, &mut list)).await?;
             }
         }
-        const ORDER: [&str; 7] =
-            ["servers", "objects", "privileges", "settings", "accounts", "hook", "reverse"];
+        const ORDER: [&str; 8] =
+            ["servers", "objects", "privileges", "settings", "accounts", "application", "hook", "reverse"];
         list.checks.sort_by_key(|check| ORDER.iter().position(|name| *name == check.name));
         list.checks.dedup();
         Ok(list)
     }
 
     async fn check_both_sides(&mut self, topology: &Topology) -> Result<(), Failure> {
-        let Self { checks, plan, surveys } = self;
+        let Self { checks, plan, surveys, .. } = self;
         // The new side's tables, accounts and events are derived from the old side's.
         for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
             let (link, mut survey) = Box::pin(Survey::read(server, topology, surveys)).await?;
@@ -124,11 +173,7 @@ impl Checklist {
         for channel in topology.channels() {
             let reviewed = review_objects(&channel.source, &channel.subtask, topology.tolerance()).await;
             for line in reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]) {
-                self.checks.push(Problem {
-                    message: channel.name_hosts(&line.message),
-                    advice: channel.name_hosts(&line.advice),
-                    ..line
-                });
+                self.checks.push(channel.adapt_line(line));
             }
         }
         Ok(())
@@ -141,7 +186,7 @@ fn unless_allowed(options: &CutoverOptions, risk: Risk, warning: Problem) -> Pro
         return warning;
     }
     let advice = format!("{} To switch regardless, add `--allow {}`.", warning.advice, risk.name());
-    Problem { impact: Impact::Blocker, advice, ..warning }
+    Problem { impact: Impact::Blocker, advice: advice.trim_start().to_owned(), ..warning }
 }
 
 fn check_hook(process: &Process, uses_hook: bool) -> Problem {

@@ -6,7 +6,11 @@ use dm_schema::TableName;
 use dm_worker_db::{failure::Failure, problem::Problem, server::Role};
 use dm_worker_objects::accounts::{Account, Login, held_accounts};
 
-use super::{Survey, closing::list, survey::read_logins_if_allowed};
+use super::{
+    Survey,
+    closing::{is_admin, list},
+    survey::read_logins_if_allowed,
+};
 use crate::{
     gate::Link,
     plan::{Plan, ReadOnly, ServerPlan},
@@ -28,13 +32,18 @@ pub async fn plan_opening(
     let mut accounts = earlier.lock;
     for channel in topology.channels_to(&survey.server.key) {
         let Some(old) = surveys.get(&channel.from) else { continue };
+        let users = Vec::from_iter(old.logins.iter().flatten().filter(|login| {
+            !login.is_system && !is_admin(topology, &login.account) && login.account != old.account
+        }));
         let counterparts = survey
             .logins
             .iter()
             .flatten()
-            .filter(|new| old.clients.writers.iter().any(|old| is_counterpart(old, new)));
+            .filter(|new| !new.is_system && users.iter().any(|old| is_counterpart(old, new)));
         accounts.extend(counterparts.map(|login| login.account.clone()));
-        accounts.extend(read_held_accounts(link, channel).await?);
+        if !topology.is_before_copy || survey.info.grants.has_on_schema(topology.meta_schema(), &["SELECT"]) {
+            accounts.extend(read_held_accounts(link, channel).await?);
+        }
         accounts = &accounts - &withdrawn_accounts(plan, old);
         for event in &plan.server(&channel.from).events {
             events.extend(survey.counterparts(channel, &event.name)?);
@@ -69,7 +78,7 @@ pub async fn read_held_accounts(link: &Link, channel: &Channel) -> Result<BTreeS
     Ok(held.await?.into_iter().collect())
 }
 
-/// Returns whether a locked account of the new side was prepared for a writer of the old side. An account that only has the
+/// Returns whether a locked account of the new side was prepared for a user of the old side. An account that only has the
 /// same name was locked for another reason.
 fn is_counterpart(old: &Login, new: &Login) -> bool {
     let reaches_further = match (old.writes_globally, new.writes_globally) {
@@ -78,7 +87,9 @@ fn is_counterpart(old: &Login, new: &Login) -> bool {
         (true, false) => false,
         (false, false) => !new.other_uses.is_subset(&old.other_uses),
     };
-    old.account == new.account && !old.locked && new.locked && new.has_write_grant && !reaches_further
+    let has_same_use =
+        if new.has_write_grant { old.has_write_grant } else { old.has_access && new.has_access };
+    old.account == new.account && !old.locked && new.locked && has_same_use && !reaches_further
 }
 
 /// Returns the accounts that the earlier switch has opened on a server, and that were dropped or locked there since.
@@ -90,35 +101,16 @@ fn withdrawn_accounts(plan: &Plan, old: &Survey) -> BTreeSet<Account> {
     &opened.unlock - &usable.collect()
 }
 
-/// Returns the lines about the accounts that cannot log in to the new side after the switch.
-pub fn check_counterparts(channel: &Channel, plan: &Plan, old: &Survey, new: &Survey) -> Vec<Problem> {
-    let unlock = plan.server(&channel.to).unlock;
-    let is_absent = |account: &&Account| {
-        let same_user: Vec<&Login> =
-            new.logins.iter().flatten().filter(|login| login.account.user == account.user).collect();
-        let will_be_copied = same_user.is_empty() && channel.subtask.objects.contains(&ObjectGroup::Accounts);
-        !will_be_copied && same_user.iter().all(|login| login.locked && !unlock.contains(&login.account))
-    };
-    let writers = old.clients.writers.iter().filter(|login| login.has_write_grant && !login.locked);
-    let absent = Vec::from_iter(writers.map(|login| &login.account).filter(is_absent));
-    let mut lines = Vec::new();
-    if !absent.is_empty() {
-        let message =
-            format!("these writing accounts are missing or stay locked on {}: {}", new.server, list(absent));
-        let advice = "Create or unlock the accounts that the application needs there, or add `accounts` to the task's `objects`.";
-        lines.push(Problem::warning("accounts", message, advice));
-    }
+/// Names the accounts that stay locked on the new side, because the operator has withdrawn them since the earlier switch.
+pub fn describe_withdrawn(plan: &Plan, old: &Survey, new: &Survey) -> Option<Problem> {
     let withdrawn = withdrawn_accounts(plan, old);
-    if !withdrawn.is_empty() {
-        let message = format!(
-            "these accounts were dropped or locked on {}, and will not be unlocked on {}: {}",
-            old.server,
-            new.server,
-            list(withdrawn)
-        );
-        lines.push(Problem::passed("accounts", message));
-    }
-    lines
+    let message = format!(
+        "these accounts were dropped or locked on {}, and will not be unlocked on {}: {}",
+        old.server,
+        new.server,
+        list(&withdrawn)
+    );
+    (!withdrawn.is_empty()).then(|| Problem::passed("accounts", message))
 }
 
 #[cfg(test)]

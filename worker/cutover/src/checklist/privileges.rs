@@ -1,7 +1,11 @@
 //! The privileges that a switch needs in addition to those of the task, on each kind of server.
 use std::collections::BTreeSet;
 
-use dm_proto::{error::shell_word, pb::StopWrites};
+use dm_proto::{
+    config::ObjectGroup,
+    error::shell_word,
+    pb::{MissingGrant, StopWrites},
+};
 use dm_schema::TableName;
 use dm_worker_db::{
     problem::Problem,
@@ -25,11 +29,21 @@ struct Missing<'a> {
     survey: &'a Survey,
     privileges: MissingPrivileges<'a>,
     purposes: Vec<&'static str>,
+    /// The purposes for which a managed service withholds a privilege.
+    impossible: BTreeSet<&'static str>,
+    /// The provider's procedure that replaces the privilege to close connections.
+    procedure: Option<&'static str>,
 }
 
 impl<'a> Missing<'a> {
     fn new(survey: &'a Survey) -> Self {
-        Self { survey, privileges: MissingPrivileges::new(&survey.info), purposes: Vec::new() }
+        Self {
+            survey,
+            privileges: MissingPrivileges::new(&survey.info),
+            purposes: Vec::new(),
+            impossible: BTreeSet::new(),
+            procedure: None,
+        }
     }
 
     fn add_purpose(&mut self, purpose: &'static str) {
@@ -39,8 +53,23 @@ impl<'a> Missing<'a> {
     }
 
     fn global(&mut self, capability: Capability, purpose: &'static str) {
-        if self.privileges.require(capability) {
+        if capability != LogPrograms && self.survey.info.withholder(capability).is_some() {
+            self.impossible.insert(purpose);
+        } else if self.privileges.require(capability) {
             self.add_purpose(purpose);
+        }
+    }
+
+    fn for_disconnecting(&mut self) {
+        const PURPOSE: &str = "close connections";
+        self.global(ListSessions, PURPOSE);
+        match self.survey.info.withholder(KillSessions).and_then(|provider| provider.kill_procedure()) {
+            _ if self.survey.writers.kill_procedure.is_some() => {}
+            None => self.global(KillSessions, PURPOSE),
+            procedure => {
+                self.procedure = procedure;
+                self.add_purpose(PURPOSE);
+            }
         }
     }
 
@@ -70,12 +99,29 @@ impl<'a> Missing<'a> {
         }
     }
 
-    fn into_blocker(self, name: &str, alternative: &str) -> Option<Problem> {
-        let Survey { server, account, .. } = self.survey;
-        let message =
-            format!("account {account} lacks the privileges on {server} to {}", self.purposes.join(", "));
-        let check = Problem::blocker(name, message, format!("Run this SQL on {server}.{alternative}"));
-        (!self.purposes.is_empty()).then(|| check.with_statements(self.privileges.into_statements()))
+    /// Returns a blocker for what can be granted, and another for what cannot. `way_out` does without the privileges.
+    fn into_blockers(self, name: &str, way_out: &str) -> Vec<Problem> {
+        let Survey { server, account, info, .. } = self.survey;
+        let mut lines = Vec::new();
+        if !self.purposes.is_empty() {
+            let message =
+                format!("account {account} lacks the privileges on {server} to {}", self.purposes.join(", "));
+            let mut statements = Vec::from_iter(
+                self.procedure
+                    .map(|name| format!("GRANT EXECUTE ON PROCEDURE {name} TO {}", info.grants.account())),
+            );
+            statements.extend(self.privileges.into_statements());
+            let advice = format!("Run this SQL on {server}. If you cannot, {way_out}.");
+            lines.push(Problem::blocker(name, message, advice).with_grants(server.scope(), statements));
+        }
+        if let Some(provider) = info.provider().filter(|_| !self.impossible.is_empty()) {
+            let message = format!(
+                "{provider} makes it impossible for account {account} on {server} to {}",
+                Vec::from_iter(self.impossible).join(", ")
+            );
+            lines.push(Problem::blocker(name, message, format!("To continue, {way_out}.")));
+        }
+        lines
     }
 }
 
@@ -91,11 +137,11 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     if is_blind || !plan.unlock.is_empty() {
         missing.global(LockAccounts, "lock and unlock accounts");
     }
-    if (is_blind && !survey.info.is_tidb()) || !survey.writers.users.is_empty() {
-        missing.global(ListSessions, "close connections");
-        if survey.writers.kill_procedure.is_none() {
-            missing.global(KillSessions, "close connections");
-        }
+    // A blind account may not know yet that it is on a managed service, which has other means.
+    if (is_blind && !survey.info.is_tidb() && !topology.is_before_copy && !survey.cannot_kill_sessions())
+        || !survey.writers.users.is_empty()
+    {
+        missing.for_disconnecting();
     }
     missing.for_definers(
         plan.events.iter().map(|event| &event.definer),
@@ -113,23 +159,31 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
             missing.global(ListXaTransactions, "list prepared XA transactions");
         }
     }
-    let alternative = if locks_accounts {
-        " If you cannot, stop the application and its events yourself, and use `--stop-writes manual`."
+    let way_out = if topology.options.stop_writes().is_enforced() {
+        "stop the application and its events yourself, and use `--stop-writes manual`"
     } else {
-        ""
+        "switch the application by hand"
     };
-    let passed = || {
-        Problem::passed(
+    let mut checks = missing.into_blockers(NAME, way_out);
+    // Proof that the server has no other database avoids a write barrier, whose DDL can deadlock with the application.
+    // That does not justify a line of its own.
+    if let Some(line) = checks.first_mut()
+        && topology.is_before_copy
+        && locks_accounts
+        && !survey.sees_all_databases()
+        && !survey.info.grants.has_global(&["SHOW DATABASES"])
+    {
+        let grant = survey.info.grants.grant_globally(&["SHOW DATABASES"]);
+        line.grants.push(MissingGrant { on_target: survey.server.side == Side::New, statement: grant });
+    }
+    if checks.is_empty() {
+        checks.push(Problem::passed(
             NAME,
             format!("account {} has the privileges for the switch on {}", survey.account, survey.server),
-        )
-    };
-    let checks = [
-        Some(missing.into_blocker(NAME, alternative).unwrap_or_else(passed)),
-        check_system_users(survey),
-        check_position(survey),
-    ];
-    checks.into_iter().flatten().collect()
+        ));
+    }
+    checks.extend(check_system_users(survey).into_iter().chain(check_position(survey)));
+    checks
 }
 
 /// Returns the statements that grant what the task's account lacks for a write barrier.
@@ -169,13 +223,17 @@ fn check_system_users(survey: &Survey) -> Option<Problem> {
             "account {} cannot lock these accounts on {}, because they have SYSTEM_USER: {names}",
             survey.account, survey.server
         ),
-        format!(
-            "If they are administrators, add `{}`. Otherwise run this statement on {}.",
-            Vec::from_iter(flags).join(" "),
-            survey.server
-        ),
+        format!("If they are administrators, add `{}`.", Vec::from_iter(flags).join(" ")),
     );
-    (!protected.is_empty()).then(|| check.with_statements([grant(&survey.info, ManageSystemUsers)]))
+    protected.first()?;
+    if survey.info.withholder(ManageSystemUsers).is_some() {
+        return Some(check);
+    }
+    let advice = format!("{} Otherwise run this statement on {}.", check.advice, survey.server);
+    Some(
+        Problem { advice, ..check }
+            .with_grants(survey.server.scope(), [grant(&survey.info, ManageSystemUsers)]),
+    )
 }
 
 fn check_position(survey: &Survey) -> Option<Problem> {
@@ -185,23 +243,71 @@ fn check_position(survey: &Survey) -> Option<Problem> {
     );
     let check = Problem::warning(NAME, message, format!("Run this statement on {server}."));
     (survey.info.has_binlog() && !survey.info.can(ReadBinlogPosition))
-        .then(|| check.with_statements([grant(&survey.info, ReadBinlogPosition)]))
+        .then(|| check.with_grants(server.scope(), [grant(&survey.info, ReadBinlogPosition)]))
 }
 
 /// Checks the privileges for replicating from the new side to the old side. `name` is the name of the line.
-pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Option<Problem> {
+pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
+    const WAY_OUT: &str = "switch without `--reverse`";
     let mut missing = Missing::new(survey);
     if survey.server.side == Side::New {
         missing.global(ReadBinlog, "read the binlog");
-        return missing.into_blocker(name, "");
+        return missing.into_blockers(name, WAY_OUT);
     }
     missing.on_migrated(&[WriteRows, ChangeTables, ManageTriggers], "apply changes");
     missing.on_schema(topology.meta_schema(), &[WriteRows, DropTables], "keep a checkpoint");
-    missing.for_definers(survey.trigger_definers.iter(), "remove and restore triggers");
+    missing.for_definers(survey.trigger_definers.iter(), "restore the triggers of other definers");
     let mut alternative = "";
     if !survey.trigger_definers.is_empty() && !survey.info.can(LogPrograms) {
         missing.global(LogPrograms, "remove and restore triggers");
-        alternative = " Setting `log_bin_trust_function_creators` can replace SUPER.";
+        alternative = alternative_to_super(&survey.info);
     }
-    missing.into_blocker(name, alternative)
+    let mut lines = missing.into_blockers(name, WAY_OUT);
+    lines.iter_mut().for_each(|line| line.advice += alternative);
+    lines
+}
+
+/// Warns about the further privileges that `--back` will need, when there may be no time to obtain them.
+pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
+    let mut missing = Missing::new(survey);
+    let method = topology.options.stop_writes();
+    let selects = |group| topology.forward.iter().any(|channel| channel.subtask.objects.contains(&group));
+    let mut lines = Vec::new();
+    if survey.server.side == Side::Old {
+        if selects(ObjectGroup::Triggers) && !survey.trigger_definers.is_empty() {
+            missing.on_schema(topology.meta_schema(), &[ManageTriggers], "try the triggers");
+        }
+    } else if method.is_enforced() && survey.logins.is_some() {
+        if method == StopWrites::Accounts && !survey.cannot_kill_sessions() {
+            missing.global(LockAccounts, "lock and unlock accounts");
+            missing.for_disconnecting();
+        }
+        let grants = barrier_grants(topology, survey);
+        let is_shared = !survey.clients.other_databases.is_empty() || !survey.method.shared.is_empty();
+        if !grants.is_empty()
+            && (method == StopWrites::Databases || survey.cannot_kill_sessions() || is_shared)
+        {
+            let Survey { server, account, .. } = survey;
+            let message = format!("account {account} cannot create a write barrier on {server}");
+            let advice = format!("Run this SQL on {server}.{}", alternative_to_super(&survey.info));
+            lines.push(Problem::warning(name, message, advice).with_grants(server.scope(), grants));
+        }
+    } else if !method.is_enforced() {
+        missing.on_migrated(&[LockTables], "wait for open transactions");
+    }
+    lines.extend(missing.into_blockers(name, "plan to stop the writes and to create the objects by hand"));
+    for line in &mut lines {
+        line.tolerate();
+        line.message.insert_str(0, "for `--back`, ");
+    }
+    lines
+}
+
+/// Returns a sentence for the advice, if its statements grant SUPER only for the sake of the binlog.
+pub fn alternative_to_super(server: &ServerInfo) -> &'static str {
+    if server.can(LogPrograms) || server.provider().is_some() {
+        ""
+    } else {
+        " Setting `log_bin_trust_function_creators` can replace SUPER."
+    }
 }

@@ -23,7 +23,7 @@ pub fn check_role(options: &CutoverOptions, server: &Server, info: &ServerInfo) 
     let mut line = if info.may_hide_upstream() && !info.role().is_follower() {
         let message = format!("{server} may be a replica, which the task's account is not allowed to see");
         Problem::warning(NAME, message, format!("Run this statement on {server}."))
-            .with_statements([grant(info, Capability::ReadReplicaStatus)])
+            .with_grants(server.scope(), [grant(info, Capability::ReadReplicaStatus)])
     } else {
         Problem::warning(
             NAME,

@@ -16,10 +16,9 @@ use crate::{gate::Link, plan::ServerPlan, sessions::undecided_xa, topology::Topo
 
 const NAME: &str = "servers";
 
-const MUST_BE_EQUAL: [&str; 9] = [
+const MUST_BE_EQUAL: [&str; 8] = [
     "time_zone",
     "sql_mode",
-    "character_set_server",
     "collation_server",
     "transaction_isolation",
     "lower_case_table_names",
@@ -55,7 +54,7 @@ pub async fn check_old_server(
             format!("{server} has super_read_only, which rejects the switch's changes"),
             format!("Run this statement on {server}."),
         );
-        checks.push(check.with_statements(["SET GLOBAL super_read_only = OFF".to_owned()]));
+        checks.push(check.with_statements([survey.info.setting_statement("super_read_only", "OFF")]));
     }
     let has_account_lock =
         survey.info.version_at_least(if survey.info.flavor == Flavor::MariaDb { [10, 4] } else { [5, 7] });
@@ -66,7 +65,9 @@ pub async fn check_old_server(
             "Use `--stop-writes databases`, `--stop-writes manual` or `--stop-writes hook`.",
         ));
     }
-    checks.extend(check_transactions(link, survey).await?);
+    if !topology.is_before_copy {
+        checks.extend(check_transactions(link, survey).await?);
+    }
     if checks.is_empty() {
         checks.push(Problem::passed(NAME, format!("{server} can be closed")));
     }
@@ -102,7 +103,9 @@ fn check_events(topology: &Topology, survey: &Survey, events: &[EventState]) -> 
     for event in &survey.events {
         let due_in =
             survey.schedules.get(&event.name).and_then(|schedule| schedule.due_in(RARE_EVENT_INTERVAL));
-        if let Some(wait) = due_in.filter(|wait| *wait < topology.options.timeout() * 4) {
+        if let Some(wait) =
+            due_in.filter(|wait| !topology.is_before_copy && *wait < topology.options.timeout() * 4)
+        {
             let message = format!(
                 "event {} falls due on {server} in {} s, and is skipped if that is during the pause",
                 event.name,
@@ -212,13 +215,12 @@ fn compare_settings(old: &Survey, new: &Survey) -> Vec<Problem> {
         && old.info.is_on("event_scheduler") != new.info.is_on("event_scheduler"))
     .then_some("event_scheduler");
     let warn = |name| {
-        let message = format!(
-            "{name} is '{}' on {}, but '{}' on {}",
-            effective_value(old, name),
-            old.server,
-            effective_value(new, name),
-            new.server
-        );
+        let values = [old, new].map(|survey| effective_value(survey, name));
+        let message = if name == "sql_mode" {
+            format!("sql_mode on {} {}", new.server, describe_mode_change(&values))
+        } else {
+            format!("{name} is '{}' on {}, but '{}' on {}", values[0], old.server, values[1], new.server)
+        };
         Problem::warning(
             "settings",
             message,
@@ -239,6 +241,15 @@ fn compare_settings(old: &Survey, new: &Survey) -> Vec<Problem> {
         checks.push(Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and "))));
     }
     checks
+}
+
+/// Names only the modes in which the new side differs.
+fn describe_mode_change(values: &[String; 2]) -> String {
+    let [old, new] = values.each_ref().map(|modes| BTreeSet::from_iter(modes.split_terminator(',')));
+    let changes =
+        [("adds", &new - &old), ("lacks", &old - &new)].into_iter().filter(|(_, modes)| !modes.is_empty());
+    Vec::from_iter(changes.map(|(verb, modes)| format!("{verb} {}", Vec::from_iter(modes).join(", "))))
+        .join(", and ")
 }
 
 /// Returns a setting without the differences in spelling between server versions.

@@ -47,6 +47,8 @@ pub struct Survey {
     pub tables: Vec<TableName>,
     pub schemas: BTreeSet<String>,
     pub sequences: Vec<TableName>,
+    /// Those of the old side's `tables` whose engine is not InnoDB.
+    pub non_transactional: Vec<TableName>,
     /// Those of `schemas` whose new tables are migrated too.
     whole_schemas: BTreeSet<String>,
     /// `None` if the switch locks no accounts, or if the task's account may not read them.
@@ -78,7 +80,10 @@ impl Survey {
         topology: &Topology,
         surveyed: &BTreeMap<String, Self>,
     ) -> Result<(Link, Self), Failure> {
-        let (link, info) = Link::open(server).await?;
+        let (link, mut info) = Link::open(server).await?;
+        if topology.is_before_copy && server.side == Side::Old {
+            info.assume_binlog();
+        }
         let counts = StatementCounts::read(&link).await?;
         let account: Vec<String> = link.rows("read the current account", "SELECT CURRENT_USER()").await?;
 
@@ -95,6 +100,7 @@ impl Survey {
             tables: Vec::new(),
             schemas: BTreeSet::new(),
             sequences: Vec::new(),
+            non_transactional: Vec::new(),
             whole_schemas: BTreeSet::new(),
             logins: None,
             events: Vec::new(),
@@ -153,6 +159,21 @@ impl Survey {
         Ok(objects.into_iter().map(widen).collect())
     }
 
+    /// Returns whether the server may have a database whose tables the account cannot see.
+    async fn may_hide_databases(&self, link: &Link, topology: &Topology) -> Result<bool, Failure> {
+        if self.sees_all_databases() {
+            return Ok(false);
+        }
+        if !self.info.grants.has_global(&["SHOW DATABASES"]) {
+            return Ok(true);
+        }
+        let databases =
+            link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
+        Ok(databases
+            .iter()
+            .any(|name| name != topology.meta_schema() && !self.info.grants.has_on_schema(name, &["SELECT"])))
+    }
+
     async fn read_clients(&mut self, link: &Link, topology: &Topology) -> Result<(), Failure> {
         if self.info.is_mariadb()
             && link.rows::<Option<String>>("read the role", "SELECT CURRENT_ROLE()").await? != [None]
@@ -170,15 +191,25 @@ impl Survey {
             .chain(self.schemas.iter().map(TableName::schema_only))
             .collect();
         self.logins = read_logins_if_allowed(link, objects, staying.iter().cloned().collect()).await?;
-        self.clients = self.describe_clients(topology, &staying);
+        let is_dedicated = staying.is_empty() && !self.may_hide_databases(link, topology).await?;
+        self.clients = self.describe_clients(topology, &staying, is_dedicated);
         if !self.info.is_tidb() {
             let sql = "SELECT USER FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
-            self.clients.replica_users.extend(link.rows::<String>("list the replicas", sql).await?);
+            // Sessions show only the user, so closing them would also hit a provider's account of the same name.
+            let cannot_kill = self.cannot_kill_sessions();
+            let spared = self.logins.iter().flatten().filter(|login| login.is_system || cannot_kill);
+            self.clients.spared_users.extend(spared.map(|login| login.account.user.clone()));
+            self.clients.spared_users.extend(link.rows::<String>("list the replicas", sql).await?);
         }
         Ok(())
     }
 
-    fn describe_clients(&self, topology: &Topology, staying: &BTreeSet<TableName>) -> Clients {
+    fn describe_clients(
+        &self,
+        topology: &Topology,
+        staying: &BTreeSet<TableName>,
+        is_dedicated: bool,
+    ) -> Clients {
         let logins = self.logins.as_deref().unwrap_or_default();
         let same_address = topology.servers.iter().filter(|server| server.address() == self.server.address());
         let own: BTreeSet<&String> =
@@ -211,7 +242,7 @@ impl Survey {
                 .filter(|login| !login.other_uses.is_empty())
                 .map(|login| login.account.user.clone())
                 .collect(),
-            replica_users: BTreeSet::new(),
+            spared_users: BTreeSet::new(),
             dropped_users: self
                 .sessions
                 .iter()
@@ -224,13 +255,25 @@ impl Survey {
                 .filter(|object| object.is_schema())
                 .map(|object| object.schema.clone())
                 .collect(),
-            is_dedicated: staying.is_empty() && self.sees_all_databases(),
-            own_writer: writes_rows.then(|| self.account.to_string()),
+            is_dedicated,
+            // The way back needs these privileges, so the account is about to get them.
+            own_writer: (writes_rows || topology.options.reverse).then(|| self.account.to_string()),
             own_account_is_active: self
                 .sessions
                 .iter()
                 .any(|session| session.user == self.account.user && self.schemas.contains(&session.database)),
         }
+    }
+
+    /// Returns whether a managed service offers no way to close the connections of other accounts.
+    pub fn cannot_kill_sessions(&self) -> bool {
+        self.info
+            .withholder(Capability::KillSessions)
+            .is_some_and(|provider| provider.kill_procedure().is_none())
+    }
+
+    pub fn has_programs(&self) -> bool {
+        !self.trigger_definers.is_empty() || !self.routine_schemas.is_disjoint(&self.schemas)
     }
 
     pub fn sees_all_databases(&self) -> bool {
@@ -256,6 +299,9 @@ impl Survey {
                 && channels.iter().any(|channel| channel.rules.migrates(name))
         };
         self.tables = self.all_tables.iter().filter(|table| migrates(table)).cloned().collect();
+        let engines =
+            link.call("list the tables", |conn| Box::pin(catalog::list_non_innodb_tables(conn))).await?;
+        self.non_transactional = engines.into_iter().map(|(table, _)| table).filter(migrates).collect();
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
         schemas.retain(|schema| migrates(&TableName::new(schema, NEW_TABLE)));

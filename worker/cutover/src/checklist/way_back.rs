@@ -11,6 +11,7 @@ use dm_worker_core::{guards::Hazard, status::HostNames};
 use dm_worker_db::{
     failure::Failure,
     problem::{Impact, Problem},
+    server::Capability,
 };
 
 use super::{Checklist, Survey, closing::list, privileges, survey::NEW_TABLE};
@@ -25,11 +26,13 @@ const NAME: &str = "reverse";
 /// Adds the lines about the way back, and the reverse tasks' rules. Obstacles block only a switch with `--reverse`.
 pub async fn check_way_back(
     topology: &Topology,
-    Checklist { checks, plan, surveys }: &mut Checklist,
+    Checklist { checks, plan, surveys, .. }: &mut Checklist,
 ) -> Result<(), Failure> {
     let Some(target) = surveys.get(TARGET) else { return Ok(()) };
     let mut found = Vec::new();
-    if !topology.options.back {
+    // The privileges below are known even before the account can see a table.
+    let is_blind = topology.is_before_copy && target.tables.is_empty();
+    if !topology.options.back && !is_blind {
         match invert_rules(topology, surveys, target)? {
             Ok(rules) => plan.reverse = rules,
             Err(reason) => {
@@ -38,18 +41,24 @@ pub async fn check_way_back(
             }
         }
     }
-    if found.is_empty() {
-        found
-            .extend(surveys.values().filter_map(|survey| privileges::check_way_back(NAME, topology, survey)));
+    let can_invert = found.is_empty();
+    if can_invert {
+        found.extend(check_binlog(target, surveys));
+        found.extend(surveys.values().flat_map(|survey| privileges::check_way_back(NAME, topology, survey)));
+        found.extend(surveys.values().filter_map(check_engines));
     }
     let is_possible = found.is_empty();
     for channel in &topology.forward {
-        if let Some(rules) = plan.reverse.get(&channel.key).filter(|_| is_possible) {
-            found.extend(
-                pre_check(channel, reverse_files(topology, channel, rules, &Position::default())?).await?,
-            );
+        if let Some(rules) = plan.reverse.get(&channel.key).filter(|_| target.info.has_binlog()) {
+            let files = reverse_files(topology, channel, rules, &Position::default())?;
+            found.extend(pre_check(channel, files, is_possible && !topology.is_before_copy).await?);
             found.extend(warn_about_new_tables(rules));
         }
+    }
+    if topology.options.reverse && !plan.reverse.is_empty() && !topology.options.back {
+        found.extend(
+            surveys.values().flat_map(|survey| privileges::check_switch_back(NAME, topology, survey)),
+        );
     }
     found.extend(warn_about_left_tables(target).filter(|_| topology.options.back));
     if !found.iter().any(Problem::is_blocker) {
@@ -60,11 +69,46 @@ pub async fn check_way_back(
         };
         found.insert(0, Problem::passed(NAME, message));
     }
-    for check in found.iter_mut().filter(|check| check.is_blocker() && !topology.options.reverse) {
-        check.tolerate();
+    // The needs of a way back that nobody has requested deserve no warning.
+    for check in found.iter_mut().filter(|check| check.impact != Impact::None && !topology.options.reverse) {
+        if can_invert {
+            check.impact = Impact::None;
+            check.message.insert_str(0, "only with `--reverse`: ");
+        } else {
+            check.tolerate();
+        }
     }
     checks.extend(found);
     Ok(())
+}
+
+fn check_binlog(Survey { info, server, .. }: &Survey, surveys: &BTreeMap<String, Survey>) -> Option<Problem> {
+    if info.has_binlog() || info.is_tidb() {
+        return None;
+    }
+    let mut script = vec![format!("-- {}", info.binlog_instruction())];
+    let mut later = info.clone();
+    later.assume_binlog();
+    if !later.can(Capability::LogPrograms) && surveys.values().any(Survey::has_programs) {
+        script.push(info.setting_statement("log_bin_trust_function_creators", "ON"));
+    }
+    let advice = format!("{}. Or switch without `--reverse`.", info.binlog_instruction());
+    Some(
+        Problem::blocker(NAME, "there is no way back: binary logging is disabled on the target", advice)
+            .with_script(server.scope(), script),
+    )
+}
+
+/// Rows can be applied exactly once only to transactional tables.
+fn check_engines(Survey { server, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
+    tables.first()?;
+    let message =
+        format!("the way back needs transactional tables on {server}, which these are not: {}", list(tables));
+    let advice = format!(
+        "Convert them on {server}, which blocks their writes meanwhile. Or switch without `--reverse`."
+    );
+    let statements = tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE = InnoDB"));
+    Some(Problem::blocker(NAME, message, advice).with_statements(statements).on_server(server.scope()))
 }
 
 /// Returns each source's reverse rules, or the reason why the target's changes cannot be applied to the sources.
@@ -76,9 +120,7 @@ fn invert_rules(
     if target.info.is_tidb() {
         return Ok(Err("the target is TiDB, which has no binlog".to_owned()));
     }
-    if !target.info.is_on("log_bin") {
-        return Ok(Err("binary logging is disabled on the target".to_owned()));
-    }
+
     // The origins of each of the target's tables, and of the tables that may be created in each of its databases.
     let mut origins: BTreeMap<TableName, Vec<(&String, TableName)>> = BTreeMap::new();
     for channel in &topology.forward {
@@ -158,10 +200,12 @@ fn row_difference(Channel { subtask, rules, .. }: &Channel, table: &TableName) -
     }
 }
 
-/// Runs the pre-check of a reverse task, without the items that the switch itself resolves.
+/// Runs the pre-check of a reverse task, without the items that the switch itself resolves. Unless the task
+/// `can_run`, only the results about the binlog are meaningful.
 async fn pre_check(
     forward: &Channel,
     SubtaskFiles { source_config, task_config }: SubtaskFiles,
+    can_run: bool,
 ) -> Result<Vec<Problem>, Failure> {
     let without_position = (["mysql-instances", "0", "meta"].map(str::to_owned).to_vec(), None);
     let request = CheckRequest {
@@ -182,12 +226,23 @@ async fn pre_check(
     let mut problems = find_problems(&request).await;
     // The other warnings repeat those of the task's own pre-check.
     problems.retain(|problem| {
-        problem.is_blocker() || (problem.impact == Impact::Warning && problem.name == "target_columns")
+        problem.is_blocker()
+            || (problem.impact == Impact::Warning
+                && ["target_columns", "binlog_enable"].contains(&problem.name.as_str()))
     });
-    problems.retain(|problem| !resolved.contains(problem.name.as_str()));
+    problems.retain(|problem| {
+        // A rejected query only repeats that a privilege is missing.
+        let is_binlog_setting = problem.name.starts_with("binlog_") && problem.server_error.is_none();
+        !resolved.contains(problem.name.as_str()) && (can_run || is_binlog_setting)
+    });
     let hosts = HostNames::new(&forward.subtask.target, &forward.source.from);
     for problem in &mut problems {
         NAME.clone_into(&mut problem.name);
+        problem
+            .grants
+            .iter_mut()
+            .chain(&mut problem.script)
+            .for_each(|line| line.on_target = !line.on_target);
         problem.message = format!("the reverse task: {}", hosts.apply(&problem.message));
         problem.advice = hosts.apply(&problem.advice);
     }

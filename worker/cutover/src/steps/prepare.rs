@@ -10,7 +10,7 @@ use tracing::info;
 
 use super::{Steps, forced::abandon_target};
 use crate::{
-    checklist::{Checklist, plan_opening},
+    checklist::{Checklist, Occasion, plan_opening},
     counters::Counters,
     protocol::StepResult,
     topology::{Channel, Side},
@@ -19,8 +19,8 @@ use crate::{
 
 pub async fn prepare(steps: &mut Steps) -> StepResult {
     let topology = Arc::clone(&steps.topology);
-    let Checklist { checks, plan, surveys } =
-        Box::pin(Checklist::run(&steps.process, &topology, &steps.plan, false)).await?;
+    let Checklist { checks, plan, surveys, .. } =
+        Box::pin(Checklist::run(&steps.process, &topology, &steps.plan, Occasion::Switch)).await?;
     if let Some(blocker) = checks.into_iter().find(|check| check.is_blocker()) {
         return Err(Failure::new(Code::CutoverBlocked, blocker.message));
     }
@@ -88,12 +88,23 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
         }
         let migrates_triggers = channel.subtask.objects.contains(&ObjectGroup::Triggers);
         let unmigrated = if migrates_triggers { never_migrated(steps, channel, &saved)? } else { Vec::new() };
-        let prepared = prepare_switch(&channel.source, &channel.subtask, &unmigrated, topology.tolerance())
-            .await
-            .map_err(|mut failure| {
-                failure.error.message = channel.name_hosts(&failure.error.message);
-                failure.edit_workaround(|advice| channel.name_hosts(advice))
-            })?;
+        let mut prepared =
+            prepare_switch(&channel.source, &channel.subtask, &unmigrated, topology.tolerance())
+                .await
+                .map_err(|mut failure| {
+                    failure.error.message = channel.name_hosts(&failure.error.message);
+                    failure.edit_workaround(|advice| channel.name_hosts(advice))
+                })?;
+        if topology.options.back && !channel.subtask.definers.is_empty() {
+            // Several definers can have the same substitute, so the inverted mapping is not enough.
+            for trigger in &mut prepared {
+                if let Some(original) =
+                    saved.iter().find(|other| qualified_name(other) == qualified_name(trigger))
+                {
+                    trigger.restore_definer(original);
+                }
+            }
+        }
         let triggers = if migrates_triggers { prepared } else { saved };
         let all = steps.triggers.entry(channel.to.clone()).or_default();
         for trigger in triggers {

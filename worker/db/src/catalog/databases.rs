@@ -18,6 +18,11 @@ pub async fn list_user_databases(conn: &mut Conn) -> Result<Vec<String>> {
     conn.query(format!("{DATABASES_SQL} WHERE SCHEMA_NAME NOT IN {SYSTEM_DATABASES} ORDER BY 1")).await
 }
 
+/// Lists the databases, each with its default collation.
+pub async fn list_database_collations(conn: &mut Conn) -> Result<Vec<(String, String)>> {
+    conn.query("SELECT SCHEMA_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA").await
+}
+
 /// Lists the databases, each with its default character set.
 pub async fn list_database_charsets(conn: &mut Conn) -> Result<Vec<(String, String)>> {
     conn.query("SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA").await

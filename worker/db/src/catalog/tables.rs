@@ -36,6 +36,25 @@ fn single_table_sql(columns: &str, table: &TableName) -> String {
     tables_sql(columns, &format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"))
 }
 
+/// Lists the columns in some databases whose row of `information_schema.COLUMNS` meets `condition`.
+pub async fn list_columns(
+    conn: &mut Conn,
+    schemas: &BTreeSet<String>,
+    condition: &str,
+) -> Result<Vec<(TableName, String)>> {
+    // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
+    let query = |schema: &String| {
+        format!(
+            "SELECT {NAMES}, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND ({condition})",
+            quote_string(schema)
+        )
+    };
+    let results = conn.query_batch(&Vec::from_iter(schemas.iter().map(query))).await?;
+    let rows: Vec<(String, String, String)> =
+        convert_rows(results.into_iter().flatten().flatten().collect())?;
+    Ok(rows.into_iter().map(|(schema, table, column)| (TableName::new(schema, table), column)).collect())
+}
+
 /// Counts the rows of a table, up to `limit`. A missing table has none.
 pub async fn count_rows(conn: &mut impl BatchQuery, table: &TableName, limit: u64) -> Result<u64> {
     let sql = format!("SELECT COUNT(*) FROM (SELECT 1 FROM {} LIMIT {limit}) AS counted", table.quoted());

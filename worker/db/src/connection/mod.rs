@@ -108,6 +108,16 @@ pub fn is_missing_object(error: &mysql_async::Error) -> bool {
     matches!(error, mysql_async::Error::Server(e) if is_missing_object_code(e.code))
 }
 
+/// Converts the error for a missing privilege into `Ok(None)`, and keeps all other errors.
+pub fn none_if_denied<T>(result: mysql_async::Result<T>) -> mysql_async::Result<Option<T>> {
+    match result {
+        Err(mysql_async::Error::Server(error)) if crate::failure::PRIVILEGE_ERRORS.contains(&error.code) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
 /// Converts the error for a missing table or database into `Ok(None)`, and keeps all other errors.
 pub fn none_if_missing<T>(result: mysql_async::Result<T>) -> mysql_async::Result<Option<T>> {
     match result {

@@ -64,7 +64,12 @@ impl ServerInfo {
             ReadBinlog => &["REPLICATION SLAVE", "REPLICATION CLIENT"],
             ReadReplicaStatus if mariadb_10_5 => &["SLAVE MONITOR"],
             ReadBinlogPosition | ReadReplicaStatus => &["REPLICATION CLIENT"],
-            ReadRoutineBodies if self.is_mysql_since([8, 0, 20]) => &["SHOW_ROUTINE"],
+            ReadRoutineBodies
+                if self.is_mysql_since([8, 0, 20])
+                    && (self.has_privilege("SHOW_ROUTINE") || !self.withholds_privilege("SHOW_ROUTINE")) =>
+            {
+                &["SHOW_ROUTINE"]
+            }
             ReadRoutineBodies | ReadRows => &["SELECT"],
             ListSessions => &["PROCESS"],
             LockAccounts => &["CREATE USER"],
@@ -156,17 +161,23 @@ pub struct MissingPrivileges<'a> {
     server: &'a ServerInfo,
     global: BTreeSet<&'static str>,
     by_schema: BTreeMap<String, BTreeSet<&'static str>>,
+    /// The setting that replaces SUPER on a managed service.
+    setting: Option<String>,
 }
 
 impl<'a> MissingPrivileges<'a> {
     pub fn new(server: &'a ServerInfo) -> Self {
-        Self { server, global: BTreeSet::new(), by_schema: BTreeMap::new() }
+        Self { server, global: BTreeSet::new(), by_schema: BTreeMap::new(), setting: None }
     }
 
     /// Requires a global capability, and returns whether the account lacks it.
     pub fn require(&mut self, capability: Capability) -> bool {
         let missing = self.server.missing_globally(capability);
-        self.global.extend(&missing);
+        if self.server.withholder(capability).is_none() {
+            self.global.extend(&missing);
+        } else if capability == Capability::LogPrograms {
+            self.setting = Some(self.server.setting_statement("log_bin_trust_function_creators", "ON"));
+        }
         !missing.is_empty()
     }
 
@@ -184,7 +195,8 @@ impl<'a> MissingPrivileges<'a> {
         }
     }
 
-    /// Returns one GRANT statement for the global privileges, and one for each database.
+    /// Returns one GRANT statement for the global privileges, and one for each database. What a managed service
+    /// withholds is omitted.
     pub fn into_statements(self) -> Vec<String> {
         let grants = &self.server.grants;
         let global = (!self.global.is_empty()).then(|| grants.grant_globally(&Vec::from_iter(self.global)));
@@ -192,6 +204,7 @@ impl<'a> MissingPrivileges<'a> {
         global
             .into_iter()
             .chain(schemas.map(|(schema, names)| grants.grant_on_schema(&Vec::from_iter(names), &schema)))
+            .chain(self.setting)
             .collect()
     }
 }

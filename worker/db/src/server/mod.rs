@@ -2,6 +2,7 @@
 
 mod address;
 mod capabilities;
+mod provider;
 mod replication;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use mysql_async::Conn;
 pub use self::{
     address::ADDRESS_POLL_INTERVAL,
     capabilities::{Capability, MissingPrivileges},
+    provider::Provider,
     replication::{Cluster, Role, Upstream},
 };
 use crate::{
@@ -32,18 +34,10 @@ const VARIABLES: &str = "aurora_version auto_increment_increment auto_increment_
     group_replication_single_primary_mode gtid_binlog_pos gtid_domain_id gtid_executed gtid_mode gtid_slave_pos \
     gtid_strict_mode innodb_flush_log_at_trx_commit innodb_native_foreign_keys lc_time_names log_bin \
     log_bin_trust_function_creators log_replica_updates log_slave_updates max_allowed_packet max_connections old_mode \
-    partial_revokes read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
+    partial_revokes performance_schema read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
     tx_isolation wsrep_gtid_mode wsrep_on";
 /// The error of SHOW GRANTS under `skip-grant-tables`.
 const NO_GRANT_TABLES: u16 = 1290;
-
-/// A managed service, on which settings are changed through the provider and not with SET GLOBAL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Provider {
-    Amazon,
-    Azure,
-    Google,
-}
 
 /// A source or a target as the connected account sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +50,7 @@ pub struct ServerInfo {
     pub grants: Grants,
     /// The servers from which this server replicates, or `None` if the account may not list them.
     pub upstreams: Option<Vec<Upstream>>,
+    provider_of_accounts: Option<Provider>,
     /// Global variables and status variables, by their names in lower case.
     variables: BTreeMap<String, String>,
 }
@@ -80,6 +75,7 @@ impl ServerInfo {
             };
             server.set_grants(lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect());
             server.read_replication(conn).await?;
+            server.read_provider(conn).await?;
             Ok(server)
         })
     }
@@ -111,6 +107,7 @@ impl ServerInfo {
             server_id: value("server_id").parse().unwrap_or(0),
             grants: Grants::default(),
             upstreams: None,
+            provider_of_accounts: None,
             variables,
         }
     }
@@ -162,15 +159,9 @@ impl ServerInfo {
         }
     }
 
-    /// Returns the managed service that runs the server, if the server reveals one.
-    pub fn provider(&self) -> Option<Provider> {
-        if self.variable("basedir").starts_with("/rdsdbbin/") || !self.variable("aurora_version").is_empty() {
-            Some(Provider::Amazon)
-        } else if !self.variable("azure_server_name").is_empty() {
-            Some(Provider::Azure)
-        } else {
-            self.version.contains("-google").then_some(Provider::Google)
-        }
+    /// Treats the binlog as enabled, so that a check finds what the server will need once it is.
+    pub fn assume_binlog(&mut self) {
+        self.variables.insert("log_bin".to_owned(), "ON".to_owned());
     }
 
     /// Returns whether the server writes a binlog. TiDB's `log_bin` has another meaning.

@@ -2,10 +2,10 @@
 
 use dm_dial::{Product, Query as _};
 use dm_schema::TableName;
-use mysql_async::{Conn, Error, Result, Row};
+use mysql_async::{Conn, Result, Row};
 
 use super::{Capability, ServerInfo};
-use crate::failure::PRIVILEGE_ERRORS;
+use crate::connection::none_if_denied;
 
 /// These counters need no privilege.
 const STATUS_SQL: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Slaves_running', 'wsrep_cluster_size', \
@@ -206,13 +206,6 @@ impl ServerInfo {
             (Some(Cluster::SinglePrimaryGroup), Some(primary)) => primary != self.variable("server_uuid"),
             (Some(_), _) => self.is_read_only(),
         }
-    }
-}
-
-fn none_if_denied<T>(result: Result<T>) -> Result<Option<T>> {
-    match result {
-        Err(Error::Server(error)) if PRIVILEGE_ERRORS.contains(&error.code) => Ok(None),
-        result => result.map(Some),
     }
 }
 

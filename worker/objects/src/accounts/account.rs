@@ -2,7 +2,10 @@
 use std::fmt;
 
 use dm_schema::quote_identifier;
-use dm_worker_db::privileges::NameMatching;
+use dm_worker_db::{
+    privileges::NameMatching,
+    server::{Provider, ServerInfo},
+};
 use serde::{Deserialize, Serialize};
 
 /// The users and roles of the server itself, of RDS and Aurora, of Cloud SQL and of Azure.
@@ -11,7 +14,7 @@ const SYSTEM_USERS: &str = "mysql.sys mysql.session mysql.infoschema mariadb.sys
     rds_superuser_role AWS_BEDROCK_ACCESS AWS_COMPREHEND_ACCESS AWS_LAMBDA_ACCESS AWS_LOAD_S3_ACCESS \
     AWS_SAGEMAKER_ACCESS AWS_SELECT_S3_ACCESS \
     cloudsqladmin cloudsqlagent cloudsqlapplier cloudsqlexport cloudsqlimport cloudsqlobservabilityadmin \
-    cloudsqloneshot cloudsqlreplica cloudsqlsuperuser cloudiamgroup \
+    cloudsqloneshot cloudsqlreplica cloudsqlreadonly cloudsqlreplicaindex cloudsqlsuperuser cloudiamgroup \
     azure_superuser";
 
 /// A user or a role. A role of MariaDB has an empty host.
@@ -39,8 +42,22 @@ impl Account {
     }
 
     /// Returns whether the account belongs to the server or to its provider.
-    pub(super) fn is_system(&self) -> bool {
-        SYSTEM_USERS.split(' ').any(|user| user == self.user)
+    pub(super) fn is_system(&self, server: &ServerInfo) -> bool {
+        let user = self.user.as_str();
+        // On other servers, these names can be the user's own.
+        let is_reserved = match server.provider() {
+            Some(Provider::Google) => user == "root" && self.is_local(),
+            Some(Provider::Aiven) => {
+                ["root", "repluser"].contains(&user) || user.starts_with("metrics_user_")
+            }
+            _ => server.is_tidb() && user == "cloud_admin",
+        };
+        is_reserved || SYSTEM_USERS.split(' ').any(|name| name == user)
+    }
+
+    /// Returns whether the account is only for clients on the server's own machine.
+    pub(super) fn is_local(&self) -> bool {
+        ["localhost", "127.0.0.1", "::1"].contains(&self.host.as_str())
     }
 
     /// Returns whether a server's installation creates this administrator, so that each server has its own.

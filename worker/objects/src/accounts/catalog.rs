@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{TableName, quote_identifier};
-use dm_worker_db::{connection::BatchQuery, privileges::NameMatching, server::ServerInfo};
+use dm_worker_db::{
+    catalog::list_columns, connection::BatchQuery, privileges::NameMatching, server::ServerInfo,
+};
 use mysql_async::{Conn, Error, Result};
 use serde_json::Value;
 
@@ -337,6 +339,40 @@ impl AccountCatalog {
         named("")
             .chain(named(&account.user))
             .filter(move |other| *other != account && !self.is_mariadb_role(other))
+    }
+
+    pub fn is_system(&self, account: &Account) -> bool {
+        account.is_system(&self.server)
+    }
+
+    /// Before 8.5.6, TiDB stores column privileges and ignores them.
+    pub fn enforces_column_privileges(&self) -> bool {
+        let release = self.server.version.rsplit("TiDB-v").next().unwrap_or_default();
+        !self.server.is_tidb()
+            || release.split(['.', '-']).map_while(|part| part.parse::<u32>().ok()).ge([8, 5, 6])
+    }
+
+    /// Forgets the privileges on dropped columns, which servers keep but cannot grant again.
+    pub async fn forget_dropped_columns(&mut self, conn: &mut Conn) -> Result<()> {
+        let column_of = |right: &Right| match right {
+            Right::Privilege { level: Level::Column(table, name), .. } => Some((table.clone(), name.clone())),
+            _ => None,
+        };
+        // Only SELECT on the whole table shows all of its columns.
+        let mut dropped = BTreeSet::from_iter(self.rights.values().flatten().filter_map(column_of));
+        dropped.retain(|(table, _)| self.server.grants.has_on_table(table, &["SELECT"]));
+        if dropped.is_empty() {
+            return Ok(());
+        }
+        let schemas = dropped.iter().map(|(table, _)| table.schema.clone()).collect();
+        let fold = |name: String| if self.names.folds_names { name.to_lowercase() } else { name };
+        for (table, name) in list_columns(conn, &schemas, "TRUE").await? {
+            dropped.remove(&(TableName::new(fold(table.schema), fold(table.table)), name.to_lowercase()));
+        }
+        for rights in self.rights.values_mut() {
+            rights.retain(|right| column_of(right).is_none_or(|column| !dropped.contains(&column)));
+        }
+        Ok(())
     }
 
     pub fn is_mariadb_role(&self, account: &Account) -> bool {

@@ -2,7 +2,8 @@
 //!
 //! `catalog` reads a server's grant tables. `selection` and `routing` derive what the target should have, and `plan`
 //! compares that with what it has. `apply` runs the resulting steps, and `report` describes those that remain.
-//! `ledger` records which accounts the task has created.
+//! `ledger` records which accounts the task has created. `access` checks the result for a switch.
+mod access;
 mod account;
 mod apply;
 mod catalog;
@@ -23,13 +24,14 @@ mod writers;
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{SourceConfig, SubtaskConfig},
+    config::{ObjectGroup, SourceConfig, SubtaskConfig},
     pb,
 };
 use dm_worker_db::{failure::Failure, problem::Problem};
 use futures::future::BoxFuture;
 
 pub use self::{
+    access::SwitchFacts,
     account::Account,
     ledger::held_accounts,
     writers::{Login, read_logins},
@@ -73,6 +75,45 @@ pub fn review_accounts<'a>(
     })
 }
 
+/// Returns the checklist lines about the logins and privileges that the application has after a switch.
+pub fn check_access<'a>(
+    source: &'a SourceConfig,
+    subtask: &'a SubtaskConfig,
+    switch: &'a SwitchFacts<'a>,
+) -> BoxFuture<'a, Result<Vec<Problem>, Failure>> {
+    Box::pin(async move {
+        let definers = switch
+            .objects
+            .iter()
+            .map(|object| crate::definers::map_definer(&subtask.definers, &object.original.definer))
+            .collect();
+        let mut connections = Connections::open(source, subtask).await?;
+        match connections.read(subtask, &definers).await? {
+            Ok(snapshot) => access::AccessCheck {
+                target_objects: connections
+                    .list_target_objects(&snapshot)
+                    .await?
+                    .iter()
+                    .map(access::fold_name)
+                    .collect(),
+                snapshot: &snapshot,
+                switch,
+                copies_accounts: subtask.objects.contains(&ObjectGroup::Accounts),
+                is_same_host: source.from.host == subtask.target.host,
+                has_one_password: source.from.password == subtask.target.password,
+            }
+            .run(),
+            Err(mut lines) => {
+                for line in &mut lines {
+                    line.tolerate();
+                    line.message += ", so the application's privileges are not checked";
+                }
+                Ok(lines)
+            }
+        }
+    })
+}
+
 /// Returns the number of compared accounts, and those that are not known to be equal. Locks are not compared.
 pub fn diff_accounts<'a>(
     source: &'a SourceConfig,
@@ -84,7 +125,10 @@ pub fn diff_accounts<'a>(
         Ok(match servers.read(subtask, definers).await? {
             Ok(snapshot) => {
                 let plans = plan::plan_accounts(&snapshot);
-                (plans.len() as u64, plans.iter().filter_map(report::difference).collect())
+                (
+                    plans.len() as u64,
+                    plans.iter().filter_map(|plan| report::difference(plan, &snapshot)).collect(),
+                )
             }
             Err(blockers) => (0, blockers.iter().map(report::not_compared).collect()),
         })

@@ -83,6 +83,8 @@ impl PasswordState {
 /// The differences of one account.
 pub struct AccountPlan {
     pub account: Account,
+    /// The task has created or will create the account, and nobody can use it yet.
+    pub is_held: bool,
     /// The changes that the task makes.
     pub steps: Vec<Step>,
     /// The changes that are left to the operator.
@@ -118,8 +120,6 @@ struct Planner<'a> {
     snapshot: &'a AccountSnapshot,
     account: &'a Account,
     actual: Option<&'a Definition>,
-    /// The task has created or will create the account, and nobody can use it yet.
-    is_held: bool,
     plan: AccountPlan,
 }
 
@@ -140,6 +140,7 @@ impl<'a> Planner<'a> {
         };
         let is_held = record.is_some() && !is_in_use;
         let plan = AccountPlan {
+            is_held,
             account: account.clone(),
             steps: Vec::new(),
             manual_steps: Vec::new(),
@@ -148,7 +149,7 @@ impl<'a> Planner<'a> {
             shadows,
             record,
         };
-        Self { snapshot, account, actual, is_held, plan }
+        Self { snapshot, account, actual, plan }
     }
 
     fn plan(mut self) -> AccountPlan {
@@ -158,7 +159,7 @@ impl<'a> Planner<'a> {
             (Some(wanted), _) => self.compare(wanted),
             (None, None) => self.plan.record = None,
             (None, Some(actual)) if self.claims().len() == 1 => {
-                self.add(self.is_held, Step::Drop { is_role: actual.is_role })
+                self.add(self.plan.is_held, Step::Drop { is_role: actual.is_role })
             }
             (None, Some(_)) => self.revoke_copied_rights(&BTreeSet::new()),
         }
@@ -220,9 +221,9 @@ impl<'a> Planner<'a> {
         let (target, definition) = (&self.snapshot.target, &wanted.definition);
         let is_first_source =
             self.claims().first().is_some_and(|claim| claim.source == self.snapshot.source_id);
-        let follows = self.is_held && is_first_source;
+        let follows = self.plan.is_held && is_first_source;
         if self.actual.is_none() {
-            self.add(self.is_held, if definition.is_role { Step::CreateRole } else { Step::CreateUser });
+            self.add(self.plan.is_held, if definition.is_role { Step::CreateRole } else { Step::CreateUser });
         }
         if !definition.is_role {
             self.compare_password(definition, is_first_source);
@@ -236,9 +237,10 @@ impl<'a> Planner<'a> {
         self.list_additional_rights(&wanted.rights);
         for right in wanted.rights.difference(target.rights(self.account)) {
             // A held account gets the same grants as on the source, even where a wider grant includes them.
-            let needs_exact = self.is_held && matches!(right, Right::Privilege { .. } | Right::Role { .. });
+            let needs_exact =
+                self.plan.is_held && matches!(right, Right::Privilege { .. } | Right::Role { .. });
             if needs_exact || !target.has_right(self.account, right) {
-                self.add(self.is_held, Step::Grant(right.clone()));
+                self.add(self.plan.is_held, Step::Grant(right.clone()));
             }
         }
         if !definition.is_role {
@@ -268,10 +270,10 @@ impl<'a> Planner<'a> {
         let target = &self.snapshot.target;
         let is_portable = wanted.credential.supported_by(&target.plugins, target.is_mariadb).is_some();
         self.plan.is_password_outdated = is_first_source && self.track_password_change(wanted);
-        let follows = self.is_held && is_first_source;
+        let follows = self.plan.is_held && is_first_source;
         match self.actual.map(|actual| &actual.credential) {
             // The operator's CREATE USER includes the password.
-            None if !self.is_held => {}
+            None if !self.plan.is_held => {}
             Some(actual) if *actual == wanted.credential => {}
             _ if is_portable && follows => self.add(true, Step::Password),
             // Nobody logs in with an account that is locked on the source, such as a definer.
@@ -301,7 +303,7 @@ impl<'a> Planner<'a> {
     fn revoke_copied_rights(&mut self, wanted: &BTreeSet<Right>) {
         for right in self.snapshot.target.rights(self.account).iter().rev() {
             if !wanted.contains(right) && self.claimants(right) == [&self.snapshot.source_id] {
-                self.add(self.is_held, Step::Revoke(right.clone()));
+                self.add(self.plan.is_held, Step::Revoke(right.clone()));
             }
         }
     }

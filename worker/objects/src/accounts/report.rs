@@ -2,7 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    error::Scope,
+    error::{Code, Scope},
     pb::{DiffObject, DiffObjectState},
 };
 use dm_worker_db::problem::Problem;
@@ -17,6 +17,7 @@ use super::{
     settings::TLS,
     snapshot::AccountSnapshot,
 };
+use crate::definers::advise_mapping;
 
 const CHECK_NAME: &str = "accounts";
 const MAX_LISTED_DIFFERENCES: usize = 5;
@@ -52,13 +53,16 @@ impl Reporter<'_> {
         lines
     }
 
-    /// Returns whether an application may depend on the account for its writes.
-    fn is_writer(&self, account: &Account) -> bool {
-        self.snapshot.wanted.get(account).is_some_and(|wanted| match wanted.definition.is_role {
-            // The host of a role differs between MySQL and MariaDB.
-            true => self.writers.iter().any(|writer| writer.user == account.user),
-            false => self.writers.contains(account),
-        })
+    /// Returns whether an application may depend on the account: it can write, or a grant names a migrated database.
+    fn is_needed(&self, account: &Account) -> bool {
+        let Some(wanted) = self.snapshot.wanted.get(account) else { return false };
+        // The host of a role differs between MySQL and MariaDB.
+        let is_writing_role =
+            wanted.definition.is_role && self.writers.iter().any(|writer| writer.user == account.user);
+        let is_named = |right: &Right| {
+            matches!(right, Right::Role { .. }) || (right.concerns_data() && right.global_name().is_none())
+        };
+        is_writing_role || self.writers.contains(account) || wanted.rights.iter().any(is_named)
     }
 
     fn refusal(&self, account: &Account, step: &Step) -> Option<&ServerError> {
@@ -101,6 +105,17 @@ impl Reporter<'_> {
         let target = &self.snapshot.target;
         let steps = plans.iter().flat_map(|plan| &plan.steps).filter(|step| is_essential(step));
         let missing: BTreeSet<Right> = steps.flat_map(|step| missing_rights(step, target)).collect();
+        let is_withheld =
+            |right: &&Right| right.global_name().is_some_and(|name| target.server.withholds_privilege(name));
+        if let Some((provider, right)) = target.server.provider().zip(missing.iter().find(is_withheld)) {
+            let message =
+                format!("copying the accounts needs {}, which {provider} does not grant", right.label());
+            return Some(Problem::blocker(
+                "privileges",
+                message,
+                "Create the accounts on the target yourself, and do not select `accounts`.",
+            ));
+        }
         let message = format!("account {} lacks privileges to copy accounts to the target", target.own);
         let line = Problem::blocker("privileges", message, "Run the SQL on the target as an administrator.");
         (!missing.is_empty()).then(|| line.with_grants(Scope::Downstream, grant_statements(&missing, target)))
@@ -134,13 +149,22 @@ impl Reporter<'_> {
             }
         };
         let message = format!("account {account} cannot log in on the target: {cause}");
-        Some(self.line(
-            self.is_writer(account) && !definition.locked,
-            message,
-            self.run_advice(account),
-            account,
-            &[&Step::Password],
-        ))
+        let is_blocker = self.is_needed(account) && !definition.locked;
+        let line = self.line(is_blocker, message, self.run_advice(account), account, &[&Step::Password]);
+        let target = &self.snapshot.target;
+        if target.accounts.contains_key(account) {
+            return Some(line.on_server(Scope::Downstream));
+        }
+        if plan.steps.iter().any(|step| matches!(step, Step::Grant(right) if !right.needs_no_object())) {
+            return Some(Problem { waits_for_copy: true, ..line });
+        }
+        // Creating the account now saves a run after the copy.
+        let steps = plan.steps.iter().filter(|step| is_essential(step) || !self.lacks_privilege(step));
+        let script =
+            steps.map(|step| step.sql(account, target) + if step.is_create() { " ACCOUNT LOCK" } else { "" });
+        let flag_advice =
+            format!("Create the account yourself, or enable {plugins} on the target. {FILL_IN_PASSWORD}");
+        Some(Problem { flag_advice, ..line }.with_script(Scope::Downstream, script))
     }
 
     /// Reports the steps that the target has rejected or will reject, unless another line covers them.
@@ -156,11 +180,23 @@ impl Reporter<'_> {
             _ => was_attempted,
         });
         let steps: Vec<&Step> = steps.collect();
+        let server = &self.snapshot.target.server;
+        if let Some(provider) = server.provider()
+            && !steps.is_empty()
+            && steps.iter().all(|step| is_optional_grant(step))
+        {
+            let message = format!("on {provider}, account {account} {}", summarize(&steps));
+            return Some(Problem::warning(
+                CHECK_NAME,
+                message,
+                "Check that the account does not need these administrative privileges.",
+            ));
+        }
         let blocking = steps.iter().find(|step| {
             let lacks_object =
                 self.refusal(account, step).is_some_and(|error| MISSING_OBJECT.contains(&error.code));
             (restricts_access(step) && !is_missing)
-                || (is_essential(step) && !lacks_object && self.is_writer(account))
+                || (is_essential(step) && !lacks_object && self.is_needed(account))
         });
         let (cause, advice) = match self.refusal(account, blocking.or(steps.first())?) {
             Some(error) if MISSING_OBJECT.contains(&error.code) => {
@@ -192,7 +228,16 @@ impl Reporter<'_> {
                 self.snapshot.source_id
             ),
         };
-        let is_blocker = plan.shadows.is_some() && self.is_writer(account);
+        if let Some(other) = plan
+            .shadows
+            .as_ref()
+            .filter(|_| account.is_default_administrator() && self.snapshot.definers.contains(account))
+        {
+            // No copy can resolve this, so the code makes `dmctl migrate` stop before it.
+            let problem = advise_mapping(Problem::blocker(CHECK_NAME, message, ""), [account], other);
+            return Some(problem.with_code(Code::CheckFailed));
+        }
+        let is_blocker = plan.shadows.is_some() && self.is_needed(account);
         Some(self.line(
             is_blocker,
             message,
@@ -245,6 +290,10 @@ fn is_essential(step: &Step) -> bool {
     }
 }
 
+fn is_optional_grant(step: &Step) -> bool {
+    matches!(step, Step::Grant(_)) && !is_essential(step)
+}
+
 fn describe_error(error: &ServerError) -> String {
     format!("Error {}: {}", error.code, error.message.trim_end_matches('.'))
 }
@@ -260,20 +309,19 @@ fn summarize(steps: &[&Step]) -> String {
 }
 
 /// Returns the diff's entry for an account, unless the account is equal on both servers.
-pub fn difference(plan: &AccountPlan) -> Option<DiffObject> {
+/// What the task cannot grant or compare is left to the checklist, because it would fail every diff.
+pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<DiffObject> {
     let password = plan.password.needs_operator().then_some(&Step::Password);
-    let steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();
+    let mut steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();
+    steps.retain(|step| !is_optional_grant(step) || missing_rights(step, &snapshot.target).is_empty());
     let state = match steps.first() {
         Some(step) if step.is_create() => DiffObjectState::DiffObjectMissing,
         Some(Step::Drop { .. }) => DiffObjectState::DiffObjectExtra,
         Some(_) => DiffObjectState::DiffObjectDifferent,
-        None if plan.password == PasswordState::Unknown => DiffObjectState::DiffObjectNotCompared,
+
         None => return None,
     };
-    let reason = match steps.is_empty() {
-        true => "the password hashes have different plugins or salts; everything else is equal".to_owned(),
-        false => format!("the target's account {}", summarize(&steps)),
-    };
+    let reason = format!("the target's account {}", summarize(&steps));
     Some(DiffObject {
         kind: "account".to_owned(),
         name: plan.account.to_string(),

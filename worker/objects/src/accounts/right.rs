@@ -125,6 +125,14 @@ impl Right {
             if is_data_privilege(name) && !is_system_schema(&level.object().schema))
     }
 
+    /// Returns whether the right can be granted before any table, routine or role exists.
+    pub fn needs_no_object(&self) -> bool {
+        matches!(
+            self,
+            Self::Privilege { level: Level::Global | Level::Database(_), .. } | Self::Dynamic { .. }
+        )
+    }
+
     /// Returns whether the holder of this right also has `other`.
     pub fn includes(&self, other: &Self, names: NameMatching) -> bool {
         match (self, other) {

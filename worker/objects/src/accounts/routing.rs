@@ -52,6 +52,11 @@ impl GrantRouter {
         Ok(router)
     }
 
+    /// Returns the target name of each migrated database.
+    pub fn databases(&self) -> &BTreeMap<String, String> {
+        &self.databases
+    }
+
     /// Returns the source names of the migrated tables and databases.
     pub fn source_objects(&self) -> Vec<TableName> {
         self.databases.keys().map(TableName::schema_only).chain(self.tables.keys().cloned()).collect()

@@ -65,9 +65,12 @@ impl<'a> AccountSelector<'a> {
                 || account.is_default_administrator();
             let is_needed = match is_local {
                 true => is_definer && !self.target.accounts.contains_key(account),
-                false => is_definer || self.has_access(account, is_after_switch),
+                false => {
+                    is_definer
+                        || self.has_access(account, is_after_switch || self.is_monitor_of_both(account))
+                }
             };
-            !account.is_system() && (is_copied || is_needed)
+            !self.is_system(account) && (is_copied || is_needed)
         });
         let roots = Vec::from_iter(roots);
         // An account with a narrower host may exist only to keep that host from logging in as the wider account.
@@ -80,7 +83,7 @@ impl<'a> AccountSelector<'a> {
                 && roots.iter().any(narrows)
         });
         let mut selected = self.source.with_roles(narrower.chain(roots.iter().copied()));
-        selected.retain(|account| !account.is_system());
+        selected.retain(|account| !self.is_system(account));
         let wanted = selected.iter().filter_map(|account| {
             Some((
                 self.target_name(account)?,
@@ -88,6 +91,17 @@ impl<'a> AccountSelector<'a> {
             ))
         });
         wanted.collect()
+    }
+
+    fn is_system(&self, account: &Account) -> bool {
+        self.source.is_system(account) || self.target.is_system(account)
+    }
+
+    /// Returns whether an account that cannot write globally exists on both servers. Unless a grant names a migrated
+    /// database, it serves backups or monitoring, and each server has its own.
+    fn is_monitor_of_both(&self, account: &Account) -> bool {
+        let writes = |name: &&str| self.source.has_right(account, &Right::privilege(Level::Global, *name));
+        self.target.accounts.contains_key(account) && !["INSERT", "UPDATE", "DELETE"].iter().any(writes)
     }
 
     fn routed_rights(&self, account: &Account) -> Vec<&Right> {
@@ -130,7 +144,7 @@ impl<'a> AccountSelector<'a> {
         };
         let is_available = match self.target.accounts.get(&name) {
             Some(existing) => existing.is_role == is_role,
-            None => !role.is_system() && (name == *role || !self.source.accounts.contains_key(&name)),
+            None => !self.is_system(role) && (name == *role || !self.source.accounts.contains_key(&name)),
         };
         (self.target.has_roles && is_available && ![role, &name].contains(&&public_role())).then_some(name)
     }
@@ -244,6 +258,9 @@ pub fn supported_right(right: &Right, server: &AccountCatalog) -> Option<Right> 
         Right::Privilege { level: Level::Routine(..), .. } | Right::Proxy { .. }
             if server.server.is_tidb() =>
         {
+            return None;
+        }
+        Right::Privilege { level: Level::Column(..), .. } if !server.enforces_column_privileges() => {
             return None;
         }
         // MySQL 8.0 has removed this table. Drivers for older servers read it to find the parameters of routines.

@@ -4,20 +4,24 @@ use std::{
     time::Duration,
 };
 
-use dm_proto::config::{SourceConfig, SubtaskConfig};
-use dm_schema::quote_identifier;
+use dm_proto::{
+    config::{ObjectGroup, SourceConfig, SubtaskConfig},
+    error::Scope,
+};
+use dm_schema::{TableName, quote_identifier};
 use dm_worker_core::{
     checkpoint::{lookalikes::read_lookalikes, switch_start::StartDefinitions},
     rules::Rules,
 };
 use dm_worker_db::{
     catalog::{list_all_tables, list_user_databases},
-    connection::QueryTimeout,
+    connection::{QueryTimeout, none_if_denied},
     failure::Failure,
     problem::Problem,
     server::{Capability, ServerInfo},
 };
-use mysql_async::{Conn, Error};
+use futures::FutureExt as _;
+use mysql_async::Conn;
 
 use super::{
     Account,
@@ -29,11 +33,10 @@ use super::{
     selection::{AccountSelector, WantedAccount},
     writers::find_writers,
 };
+use crate::read::list_objects;
 
 const SOURCE_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 pub const TARGET_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60));
-/// The errors for a missing privilege on a database, a table and a column.
-const ACCESS_DENIED: [u16; 3] = [1044, 1142, 1143];
 
 /// The accounts of both servers at one time.
 pub struct AccountSnapshot {
@@ -43,6 +46,7 @@ pub struct AccountSnapshot {
     pub ledger: AccountLedger,
     pub router: GrantRouter,
     pub wanted: BTreeMap<Account, WantedAccount>,
+    pub definers: BTreeSet<Account>,
 }
 
 /// The connections of one comparison.
@@ -66,18 +70,19 @@ impl Connections {
         definers: &BTreeSet<Account>,
     ) -> Result<Result<AccountSnapshot, Vec<Problem>>, Failure> {
         let source_id = subtask.source_id.clone();
-        let source = read_catalog(&mut self.source, SOURCE_TIMEOUT, &format!("source {source_id}")).await?;
-        let (source, target) =
-            match (source, read_catalog(&mut self.target, TARGET_TIMEOUT, "the target").await?) {
+        let source = read_catalog(&mut self.source, Scope::Upstream, &format!("source {source_id}")).await?;
+        let (mut source, target) =
+            match (source, read_catalog(&mut self.target, Scope::Downstream, "the target").await?) {
                 (Ok(source), Ok(target)) => (source, target),
                 (source, target) => return Ok(Err(source.err().into_iter().chain(target.err()).collect())),
             };
         let message = "cannot read which accounts the task has created";
-        let ledger = none_if_denied(Box::pin(AccountLedger::read(&mut self.target, subtask)));
+        let ledger = Box::pin(AccountLedger::read(&mut self.target, subtask)).map(none_if_denied);
         let Some(ledger) = TARGET_TIMEOUT.query(message, ledger).await? else {
             return Ok(Err(vec![privilege_blocker(
                 &target.server,
                 "the target",
+                Scope::Downstream,
                 Capability::WriteRows,
                 &subtask.meta_schema,
             )]));
@@ -85,6 +90,7 @@ impl Connections {
         let message = "cannot list the tables of the source";
         let databases = SOURCE_TIMEOUT.query(message, list_user_databases(&mut self.source)).await?;
         let tables = SOURCE_TIMEOUT.query(message, list_all_tables(&mut self.source)).await?;
+        SOURCE_TIMEOUT.query(message, Box::pin(source.forget_dropped_columns(&mut self.source))).await?;
         let rules = Rules::new(subtask)?;
         read_lookalikes(&rules, subtask, &tables).await?;
         let is_after_switch =
@@ -95,7 +101,30 @@ impl Connections {
             &ledger.copied_from(&source_id),
             is_after_switch,
         );
-        Ok(Ok(AccountSnapshot { source_id, source, target, ledger, router, wanted }))
+        Ok(Ok(AccountSnapshot {
+            source_id,
+            source,
+            target,
+            ledger,
+            router,
+            wanted,
+            definers: definers.clone(),
+        }))
+    }
+
+    /// Lists the target's tables, views and routines, on which alone a privilege can be granted.
+    pub async fn list_target_objects(
+        &mut self,
+        snapshot: &AccountSnapshot,
+    ) -> Result<Vec<TableName>, Failure> {
+        let message = "cannot list the objects of the target";
+        let schemas = snapshot.router.databases().values().cloned().collect();
+        let groups = [ObjectGroup::Routines].into();
+        let routines =
+            TARGET_TIMEOUT.query(message, list_objects(&mut self.target, &groups, &schemas)).await?;
+        let mut names = TARGET_TIMEOUT.query(message, list_all_tables(&mut self.target)).await?;
+        names.extend(routines.into_iter().map(|routine| routine.key.name));
+        Ok(names)
     }
 
     /// Describes the differences in a snapshot.
@@ -120,37 +149,34 @@ impl Connections {
     }
 }
 
-/// Returns `None` if the account lacks a privilege for a query.
-async fn none_if_denied<T>(
-    query: impl Future<Output = mysql_async::Result<T>>,
-) -> mysql_async::Result<Option<T>> {
-    match query.await {
-        Err(Error::Server(error)) if ACCESS_DENIED.contains(&error.code) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-fn privilege_blocker(info: &ServerInfo, server: &str, needed: Capability, database: &str) -> Problem {
+fn privilege_blocker(
+    info: &ServerInfo,
+    server: &str,
+    scope: Scope,
+    needed: Capability,
+    database: &str,
+) -> Problem {
     let message = format!(
         "account {} cannot read the accounts in database {} of {server}",
         info.grants.account(),
         quote_identifier(database)
     );
     Problem::blocker("privileges", message, format!("Run this statement on {server}."))
-        .with_statements([info.grants.grant_on_schema(info.privileges_for(needed), database)])
+        .with_grants(scope, [info.grants.grant_on_schema(info.privileges_for(needed), database)])
 }
 
 async fn read_catalog(
     conn: &mut Conn,
-    timeout: QueryTimeout,
+    scope: Scope,
     server: &str,
 ) -> Result<Result<AccountCatalog, Problem>, Failure> {
+    let timeout = QueryTimeout::new(scope, SOURCE_TIMEOUT.duration());
     let message = format!("cannot read the accounts of {server}");
     if let Some(catalog) =
-        timeout.query(&message, none_if_denied(Box::pin(AccountCatalog::read(conn)))).await?
+        timeout.query(&message, Box::pin(AccountCatalog::read(conn)).map(none_if_denied)).await?
     {
         return Ok(Ok(catalog));
     }
     let info = timeout.query(&message, ServerInfo::read(conn)).await?;
-    Ok(Err(privilege_blocker(&info, server, Capability::ReadRows, "mysql")))
+    Ok(Err(privilege_blocker(&info, server, scope, Capability::ReadRows, "mysql")))
 }

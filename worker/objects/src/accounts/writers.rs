@@ -26,6 +26,8 @@ pub struct Login {
     pub can_write: bool,
     /// That is so through privileges on databases or their objects, and not only through a privilege such as SUPER.
     pub has_write_grant: bool,
+    /// The user has any privilege on one of the databases or on its objects.
+    pub has_access: bool,
     /// The user has a write privilege on all databases.
     pub writes_globally: bool,
     /// The databases and tables that stay on the server, and on which the user has privileges too.
@@ -62,8 +64,9 @@ pub fn read_logins<'a>(
                 account: account.clone(),
                 locked: definition.locked,
                 can_write: writers.contains(account),
-                is_system: account.is_system(),
+                is_system: catalog.is_system(account),
                 has_system_user: global.contains(&"SYSTEM_USER"),
+                has_access: analysis.has_access(account),
                 has_write_grant: granted.contains(account),
                 writes_globally: global.iter().any(|name| WRITE_PRIVILEGES.contains(name)),
                 other_uses: analysis.other_uses(account, staying),
@@ -95,6 +98,12 @@ impl<'c> WriteAnalysis<'c> {
         let entry_points = EntryPoints::read(conn, &catalog.server).await?;
         let databases = tables.iter().map(|table| TableName::schema_only(&table.schema)).collect();
         Ok(Self { catalog, entry_points, tables, databases })
+    }
+
+    fn has_access(&self, account: &Account) -> bool {
+        let catalog = self.catalog;
+        let rights = catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
+        rights.filter(|right| right.concerns_data()).any(|right| matches!(right, Right::Privilege { level, .. } if self.databases.iter().any(|name| level.overlaps(name, catalog.names))))
     }
 
     /// Returns those of `staying` on which an account has privileges, and the databases in its grants that may exist

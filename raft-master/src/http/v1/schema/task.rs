@@ -45,6 +45,9 @@ pub struct Task {
     /// What to migrate in addition to tables: `views`, `routines`, `triggers`, `events` and `accounts`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<Vec<String>>,
+    /// The definer on the target for each definer of the source, both as `user@host`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definers: Option<BTreeMap<String, String>>,
 }
 
 /// Units that a task runs.

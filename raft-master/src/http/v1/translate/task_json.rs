@@ -50,6 +50,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
             source_conf: config.subtasks.iter().map(source_conf_json).collect(),
         },
         ignore_checking_items: checks.filter(|items| !items.is_empty()),
+        definers: Some(first.definers.clone()).filter(|definers| !definers.is_empty()),
         objects: Some(objects).filter(|groups| !groups.is_empty()),
         ..Task::default()
     }

@@ -92,6 +92,8 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         validator,
         diff,
         objects,
+        definers,
+        is_from_migrate: _,
     } = subtask;
     // Secrets are never shown.
     let Endpoint { host, port, user, password: _, tls: _ } = target;
@@ -108,6 +110,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("meta", *start != back.start),
         ("diff", *diff != back.diff),
         ("objects", *objects != back.objects),
+        ("definers", *definers != back.definers),
     ];
     let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {

@@ -88,7 +88,7 @@ async fn copy_between(source: Server, target: Server, hashes_move: bool) {
     run(&f.target, PROCEDURE).await;
     if !hashes_move {
         let lines = f.task.copy().await;
-        assert!(line_with(&lines, "app@%").is_blocker() && !line_with(&lines, "reader@%").is_blocker());
+        assert!(line_with(&lines, "app@%").is_blocker() && line_with(&lines, "reader@%").is_blocker());
         for guess in ["", PASSWORD] {
             assert_eq!(attempt(&f.target, "app", guess, "DO 1").await, Err(WRONG_PASSWORD));
         }

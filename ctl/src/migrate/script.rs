@@ -1,0 +1,74 @@
+//! Combines the remedies of all problems into one script for each server.
+
+use super::server::Side;
+use dm_proto::pb::{CheckLine, MissingGrant};
+use std::collections::BTreeSet;
+
+/// Returns the GRANT statements that the task's account lacks on one server.
+pub fn missing_grants(problems: &[CheckLine], side: Side) -> Vec<String> {
+    merge_grants(of_side(problems.iter().flat_map(|line| &line.grants), side))
+}
+
+/// Returns all lines of a server's script. The manual steps come first, because a restart would undo SET GLOBAL.
+pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
+    let all =
+        problems.iter().flat_map(|line| &line.grants).chain(problems.iter().flat_map(|line| &line.script));
+    let (grants, others): (Vec<_>, Vec<_>) = of_side(all, side).partition(|line| line.starts_with("GRANT "));
+    let mut lines = Vec::new();
+    for line in others {
+        let line = if line.starts_with("--") { line.to_owned() } else { format!("{line};") };
+        if !lines.contains(&line) {
+            lines.push(line);
+        }
+    }
+    lines.sort_by_key(|line| !line.starts_with("--"));
+    lines.extend(merge_grants(grants.into_iter()));
+    lines
+}
+
+fn of_side<'a>(lines: impl Iterator<Item = &'a MissingGrant>, side: Side) -> impl Iterator<Item = &'a str> {
+    lines.filter(move |line| line.on_target == (side == Side::Target)).map(|line| line.statement.as_str())
+}
+
+/// Combines the GRANT statements that have the same object and account.
+fn merge_grants<'a>(statements: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut merged: Vec<(Vec<&str>, &str)> = Vec::new();
+    let unquoted = |rest: &str| rest.replace(['`', '\''], "");
+    for statement in statements.map(|statement| statement.trim_start_matches("GRANT ")) {
+        let (list, rest) = statement.split_at(statement.find(" ON ").unwrap_or(0));
+        // The commas of a column list do not separate privileges.
+        let mut privileges: Vec<&str> =
+            if list.contains('(') { vec![list] } else { list.split(", ").collect() };
+        match merged.iter_mut().find(|(_, other)| unquoted(other) == unquoted(rest)) {
+            Some((known, _)) => {
+                privileges.retain(|privilege| !known.contains(privilege));
+                known.extend(privileges);
+            }
+            None => merged.push((privileges, rest)),
+        }
+    }
+    // A server uses only one of the grants on `my_db` and `my\_db`, so each needs the privileges of both.
+    let unescaped = |rest: &str| unquoted(rest).replace("\\_", "_");
+    let complete = |(_, rest): &(Vec<&str>, &str)| {
+        let mut seen = BTreeSet::new();
+        let same = merged.iter().filter(|(_, other)| unescaped(other) == unescaped(rest));
+        let privileges =
+            same.flat_map(|(privileges, _)| privileges).copied().filter(|name| seen.insert(*name));
+        format!("GRANT {}{rest};", Vec::from_iter(privileges).join(", "))
+    };
+    merged.iter().map(complete).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::merge_grants;
+
+    #[test]
+    fn grants_on_the_same_object_are_merged() {
+        let statements = ["GRANT SELECT ON a.* TO u", "GRANT r TO u", "GRANT EVENT, SELECT ON a.* TO u"];
+        assert_eq!(
+            merge_grants(statements.into_iter()),
+            ["GRANT SELECT, EVENT ON a.* TO u;", "GRANT r TO u;"]
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Checks that the application's SQL works on the new side, by preparing its real statements there
+//! (docs/application.md).
+//!
+//! `workload` collects the statements, with the help of `digest` and `program`. `trial` judges each in two `session`s,
+//! and `report` describes the verdicts. `differences` covers what no trial shows.
+mod differences;
+mod digest;
+mod program;
+mod report;
+mod session;
+mod text;
+mod trial;
+mod workload;
+
+use std::{cmp::Reverse, time::Duration};
+
+use dm_proto::{
+    cutover::{APPLICATION_CHECK as NAME, MAX_QUERY_CHECK_TIME},
+    pb::QueryCheck,
+};
+use dm_worker_db::{failure::Failure, problem::Problem};
+use dm_worker_objects::{MigratedObject, ObjectKind};
+use tokio::time::Instant;
+
+use self::{
+    report::Report,
+    session::TrialSession,
+    trial::Trial,
+    workload::{Origin, Workload},
+};
+use crate::{
+    checklist::{Occasion, Survey},
+    topology::Channel,
+};
+
+/// The masters wait 30 s for the whole checklist by default.
+const CHECKLIST_TIME: Duration = Duration::from_secs(10);
+const MAX_CHECKLIST_LINES: usize = 10;
+const MAX_LINES: usize = 200;
+
+/// The two servers of one subtask.
+pub struct Sides<'a> {
+    pub channel: &'a Channel,
+    pub old: &'a Survey,
+    pub new: &'a Survey,
+    /// The operator accepts a switch without the objects that the new side rejects.
+    pub omits_rejected_objects: bool,
+}
+
+/// Returns the lines for one subtask, of which the task has `subtasks`. `request` has the options of `check-queries`.
+pub async fn check_application(
+    sides: &Sides<'_>,
+    objects: &[MigratedObject],
+    occasion: Occasion,
+    request: Option<&QueryCheck>,
+    subtasks: u32,
+) -> Result<Vec<Problem>, Failure> {
+    let time =
+        request.map(|request| Duration::from_millis(request.timeout_ms)).filter(|time| !time.is_zero());
+    let deadline = Instant::now() + time.unwrap_or(CHECKLIST_TIME).min(MAX_QUERY_CHECK_TIME) / subtasks;
+    // A switch needs only the blockers, because its dry run has shown the rest.
+    let is_switch = occasion == Occasion::Switch;
+    let mut workload = Workload::default();
+    for object in objects.iter().filter(|object| !is_switch || object.wanted.key.kind == ObjectKind::Trigger)
+    {
+        workload.add_program(object);
+    }
+    if is_switch && workload.statements.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut trial = Trial {
+        old: TrialSession::open(&sides.old.server).await?,
+        new: TrialSession::open(&sides.new.server).await?,
+        compares_results: request.is_some_and(|request| request.compare_results),
+    };
+    let mut general = Vec::new();
+    if !is_switch {
+        match request.filter(|request| !request.statements.is_empty()) {
+            // The digests count the same executions as the log.
+            Some(log) => {
+                workload.executions = log.omitted_executions;
+                log.statements.iter().try_for_each(|logged| workload.add_logged(sides, logged))?;
+            }
+            None => general.extend(workload.add_digests(sides, &trial.old).await?),
+        }
+        general.extend(Box::pin(differences::find_differences(sides, &trial)).await?);
+        if trial.old.info.product_name() != trial.new.info.product_name() {
+            let names = &differences::read_names(sides, &trial).await? | &workload.names;
+            general.extend(differences::find_reserved_words(&trial, names).await?);
+        }
+    }
+    workload.statements.sort_by_key(|statement| match statement.origin {
+        Origin::Trigger(_) => (0, Reverse(0)),
+        Origin::Executions(count) => (1, Reverse(count)),
+        Origin::Program(_) => (2, Reverse(0)),
+    });
+    let mut report = Report::default();
+    let mut has_timed_out = false;
+    for statement in &workload.statements {
+        // The triggers decide whether the switch is blocked, so only the checklist's own timeout applies to them.
+        has_timed_out = Instant::now() >= deadline && !matches!(statement.origin, Origin::Trigger(_));
+        let verdict = match occasion {
+            _ if has_timed_out => break,
+            Occasion::BeforeCopy => {
+                trial.judge_tables(statement, |table| !sides.channel.rules.migrates(table)).await?
+            }
+            _ => Box::pin(trial.judge(statement)).await?,
+        };
+        report.add(sides, statement, &verdict);
+    }
+    trial.old.close().await?;
+    trial.new.close().await?;
+    report.abbreviate(if request.is_some() { MAX_LINES } else { MAX_CHECKLIST_LINES });
+    general.extend(
+        (occasion == Occasion::DryRun).then(|| report.describe_coverage(sides, &workload, has_timed_out)),
+    );
+    Ok([report.lines, general].concat())
+}

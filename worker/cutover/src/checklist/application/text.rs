@@ -1,0 +1,169 @@
+//! Reads and rewrites the text of single statements, without parsing them.
+use dm_schema::{
+    TableName,
+    lex::{Cursor, Token, TokenKind},
+};
+
+const MAX_SHOWN_CHARS: usize = 200;
+/// The first words of the statements that are tried.
+const VERBS: [&str; 11] =
+    ["SELECT", "WITH", "(", "INSERT", "REPLACE", "UPDATE", "DELETE", "CALL", "DO", "SET", "SHOW"];
+/// A query with one of these words has an effect, or a result that depends on the time or on the server.
+const VOLATILE_WORDS: &str = "INTO FOR LOCK PROCEDURE @ ? NOW SYSDATE CURDATE CURTIME CURRENT_DATE CURRENT_TIME \
+    CURRENT_TIMESTAMP LOCALTIME LOCALTIMESTAMP UTC_DATE UTC_TIME UTC_TIMESTAMP CURRENT_USER CURRENT_ROLE RAND RANDOM_BYTES \
+    UUID_SHORT SLEEP BENCHMARK GET_LOCK RELEASE_LOCK IS_FREE_LOCK IS_USED_LOCK LOAD_FILE NEXTVAL SETVAL LASTVAL \
+    MASTER_POS_WAIT MASTER_GTID_WAIT INFORMATION_SCHEMA PERFORMANCE_SCHEMA MYSQL SYS";
+
+pub fn is_any(token: &Token<'_>, words: &[&str]) -> bool {
+    words.iter().any(|word| token.text.eq_ignore_ascii_case(word))
+}
+
+pub fn is_tried(tokens: &[Token<'_>]) -> bool {
+    tokens.first().is_some_and(|first| is_any(first, &VERBS))
+}
+
+/// Joins tokens with a space wherever the text had a gap. `replace` can substitute the token at an index.
+pub fn join(tokens: &[Token<'_>], replace: impl Fn(usize) -> Option<&'static str>) -> String {
+    let mut text = String::new();
+    for (at, token) in tokens.iter().enumerate() {
+        if at > 0 && tokens[at - 1].end < token.start {
+            text.push(' ');
+        }
+        text.push_str(replace(at).unwrap_or(token.text));
+    }
+    text
+}
+
+/// Returns the start of a statement without its literals and comments, which can hold secrets.
+pub fn redact(tokens: &[Token<'_>]) -> String {
+    use TokenKind::{Bit, Hex, Number, Str};
+    // The session of the statement may not have had ANSI_QUOTES.
+    let is_literal = |token: &Token<'_>| {
+        matches!(token.kind, Str { .. } | Number | Hex | Bit) || token.text.starts_with('"')
+    };
+    let text = join(tokens, |at| is_literal(&tokens[at]).then_some("?"));
+    match text.char_indices().nth(MAX_SHOWN_CHARS) {
+        Some((end, _)) => format!("{} ...", &text[..end]),
+        None => text,
+    }
+}
+
+/// Returns the index of the first of `words` that is outside parentheses and CASE expressions.
+pub fn find_outside(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
+    let mut depth = 0;
+    let mut cases = 0;
+    tokens.iter().position(|token| {
+        let is_found = depth == 0 && cases == 0 && is_any(token, words);
+        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
+        cases += i32::from(token.is_word("CASE")) - i32::from(cases > 0 && token.is_word("END"));
+        is_found
+    })
+}
+
+/// Returns the names that appear to be tables. Aliases and common table expressions can be among them.
+pub fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName> {
+    let mut tables = Vec::new();
+    let mut c = Cursor::new(tokens);
+    // Whether each open parenthesis has a query. FROM also occurs in functions such as EXTRACT.
+    let mut has_query = vec![true];
+    while let Some(token) = c.take() {
+        if token.is_punct('(') {
+            has_query.push(c.is_any_word(&["SELECT", "WITH"]));
+        } else if token.is_punct(')') {
+            has_query.pop();
+        }
+        let is_target = c.index() == 1 && is_any(token, &["INSERT", "REPLACE", "UPDATE"]);
+        if is_target || token.is_word("JOIN") || (token.is_word("FROM") && has_query.last() == Some(&true)) {
+            while c.eat_any_word(&["LOW_PRIORITY", "HIGH_PRIORITY", "DELAYED", "IGNORE", "INTO"]) {}
+            let Some(first) = c.eat_identifier() else { continue };
+            if c.eat_punct('.') {
+                tables.extend(c.eat_identifier().map(|table| TableName::new(first, table)));
+            } else {
+                tables.push(TableName::new(default_schema, first));
+            }
+        }
+    }
+    tables
+}
+
+/// Returns a SELECT that finds the statement's rows in the same way, with a value for each placeholder. EXPLAIN of an
+/// UPDATE or DELETE would need a session that can write.
+pub fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
+    // A string can use the index of a numeric column, but not the reverse.
+    let fill = |tokens: &[Token<'_>]| join(tokens, |at| tokens[at].is_punct('?').then_some("'1'"));
+    let verb = tokens.first()?;
+    if verb.is_word("UPDATE") {
+        let tables = tokens.get(1..find_outside(tokens, &["SET"])?)?;
+        Some(format!("SELECT * FROM {} {}", fill(tables), fill(&tokens[find_outside(tokens, &["WHERE"])?..])))
+    } else if verb.is_word("DELETE") {
+        Some(format!("SELECT * {}", fill(&tokens[find_outside(tokens, &["FROM"])?..])))
+    } else {
+        is_query(tokens)
+            .then(|| fill(&tokens[..find_outside(tokens, &["FOR", "LOCK"]).unwrap_or(tokens.len())]))
+    }
+}
+
+fn is_query(tokens: &[Token<'_>]) -> bool {
+    tokens.first().is_some_and(|first| is_any(first, &VERBS[..3]))
+        && find_outside(tokens, &["UPDATE", "DELETE"]).is_none_or(|at| tokens[at - 1].is_word("FOR"))
+        && !tokens.iter().any(|token| token.is_word("INTO"))
+}
+
+/// Returns whether a statement is a query that equal data gives the same result, and that does nothing else.
+pub fn is_repeatable_query(sql: &str, tokens: &[Token<'_>]) -> bool {
+    let is_volatile = |token: &Token<'_>| {
+        VOLATILE_WORDS.split(' ').any(|word| token.text.trim_matches('`').eq_ignore_ascii_case(word))
+    };
+    // A function without arguments, such as UUID() or VERSION(), does not depend on the data.
+    let is_nullary = |run: &[Token<'_>]| {
+        run[0].is_punct('(') && run[1].is_punct(')') && !run.get(2).is_some_and(|next| next.is_word("OVER"))
+    };
+    // A read-only session does not prevent a file, and the target may end a string at another quote.
+    let may_write_file = ["OUTFILE", "DUMPFILE"].iter().any(|word| sql.to_ascii_uppercase().contains(word));
+    is_query(tokens)
+        && !may_write_file
+        && !tokens.iter().any(is_volatile)
+        && !(1..tokens.len()).any(|at| is_nullary(&tokens[at - 1..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_schema::{SqlMode, lex::tokenize};
+
+    use super::*;
+
+    fn tokens(sql: &str) -> Vec<Token<'_>> {
+        tokenize(sql, SqlMode::default()).unwrap()
+    }
+
+    #[test]
+    fn only_queries_without_effects_are_executed() {
+        let is_repeatable = |sql| is_repeatable_query(sql, &tokens(sql));
+        assert!(is_repeatable("(SELECT user, 'now' FROM t) UNION SELECT RANK() OVER (ORDER BY 1), 2"));
+        for sql in [
+            "SELECT 1 /*!50000 INTO @a */",
+            "SELECT 1 FOR UPDATE",
+            "SELECT uuid()",
+            "WITH c AS (SELECT 1) DELETE FROM t",
+            "CALL p(1)",
+        ] {
+            assert!(!is_repeatable(sql), "{sql}");
+        }
+    }
+
+    #[test]
+    fn tables_and_lookups_are_found_and_literals_removed() {
+        let update = tokens(
+            "UPDATE a.t JOIN u SET d = EXTRACT(DAY FROM t.d) /* x */ WHERE k IN (SELECT \"x\" FROM v) OR k = ?",
+        );
+        assert_eq!(
+            named_tables(&update, "d"),
+            [("a", "t"), ("d", "u"), ("d", "v")].map(|(d, t)| TableName::new(d, t))
+        );
+        assert_eq!(
+            lookup_query(&update).unwrap(),
+            "SELECT * FROM a.t JOIN u WHERE k IN (SELECT \"x\" FROM v) OR k = '1'"
+        );
+        assert!(!redact(&update).contains('x'));
+    }
+}

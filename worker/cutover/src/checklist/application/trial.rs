@@ -1,0 +1,189 @@
+//! Decides whether one statement works on the new side as it does on the old side.
+//!
+//! The old side is the control: a statement that it rejects too is stale or was restored wrongly, and is not reported.
+use std::time::Duration;
+
+use dm_schema::TableName;
+use dm_worker_db::{connection::is_missing_object_code, failure::Failure};
+use mysql_async::ServerError;
+
+use super::{
+    session::{SessionStatement, TableAccess, TrialSession},
+    text::{find_outside, is_repeatable_query, lookup_query, named_tables},
+    workload::Statement,
+};
+use crate::gate::ACCESS_DENIED;
+
+pub const SYNTAX_ERROR: u16 = 1064;
+/// The errors about a missing database, table, variable, collation or routine, about mixed collations, and about a view
+/// that cannot be updated. No placeholder causes them, and their messages quote only names.
+const NAME_ERRORS: [u16; 11] = [1049, 1146, 1193, 1267, 1270, 1271, 1273, 1288, 1305, 1471, 1630];
+/// The same holds for these errors about columns, grouping and arguments, but an obsolete statement can cause them.
+const USAGE_ERRORS: [u16; 7] = [1052, 1054, 1055, 1140, 1235, 1582, 3065];
+/// Lock conflicts, `read_only`, and the limits of prepared statements say nothing about the statement.
+const UNRELATED_ERRORS: [u16; 6] = [1205, 1213, 1290, 1295, 1461, 1836];
+/// An optimizer may prefer a scan of a smaller table to a usable index.
+const MIN_COSTLY_ROWS: u64 = 10_000;
+/// The waits for replication before each further comparison of two results.
+const RECHECK_DELAYS: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+
+pub enum Verdict {
+    Works,
+    HasEqualResult,
+    Unknown,
+    /// Only the new side rejects the statement, with this error number and description.
+    Fails(u16, String),
+    /// Only the new side scans this table.
+    LosesIndex(String),
+    /// The numbers of rows on the old side and on the new side.
+    HasOtherResult(usize, usize),
+    /// The account on the new side cannot see whether this table exists.
+    NamesHiddenTable(TableName),
+}
+
+pub struct Trial {
+    pub old: TrialSession,
+    pub new: TrialSession,
+    pub compares_results: bool,
+}
+
+impl Trial {
+    pub async fn judge(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
+        if let Some(error) = self.new.prepare(&statement.new).await? {
+            return self.judge_error(statement, &error).await;
+        }
+        let tokens = statement.tokens();
+        let mut verdict = Verdict::Works;
+        if self.compares_results && statement.is_verbatim && is_repeatable_query(&statement.old.sql, &tokens)
+        {
+            let is_arbitrary =
+                find_outside(&tokens, &["LIMIT"]).is_some() && find_outside(&tokens, &["ORDER"]).is_none();
+            verdict = self.compare_results(statement, is_arbitrary).await?;
+        }
+        if let Some(sql) = lookup_query(&tokens)
+            && !matches!(verdict, Verdict::HasOtherResult(..))
+            && let Some(new) =
+                self.new.explain(&SessionStatement { sql: sql.clone(), ..statement.new.clone() }).await?
+            && new.iter().any(|access| access.is_scan)
+            && let Some(old) = self.old.explain(&SessionStatement { sql, ..statement.old.clone() }).await?
+            && let Some(access) = lost_index(&old, &new)
+        {
+            verdict = Verdict::LosesIndex(access.table.clone());
+        }
+        Ok(verdict)
+    }
+
+    /// Checks only that the new side has those of the statement's tables that `is_relevant` selects.
+    pub async fn judge_tables(
+        &self,
+        statement: &Statement,
+        is_relevant: impl Fn(&TableName) -> bool,
+    ) -> Result<Verdict, Failure> {
+        for (old, new) in
+            tables_of(statement, &statement.old).iter().zip(tables_of(statement, &statement.new))
+        {
+            if !is_relevant(old) {
+                continue;
+            }
+            let Some(code) = self.new.probe_table(&new).await? else { continue };
+            match self.old.probe_table(old).await? {
+                Some(code) if !ACCESS_DENIED.contains(&code) => {}
+                _ if is_missing_object_code(code) => {
+                    return Ok(Verdict::Fails(code, format!("table {new} does not exist")));
+                }
+                _ if ACCESS_DENIED.contains(&code) => return Ok(Verdict::NamesHiddenTable(new)),
+                _ => {}
+            }
+        }
+        Ok(Verdict::Unknown)
+    }
+
+    async fn judge_error(&self, statement: &Statement, error: &ServerError) -> Result<Verdict, Failure> {
+        let code = error.code;
+        if ACCESS_DENIED.contains(&code) {
+            return self.judge_tables(statement, |_| true).await;
+        }
+        let is_certain = code == SYNTAX_ERROR || NAME_ERRORS.contains(&code);
+        let fails = match self.old.prepare(&statement.old).await? {
+            None => {
+                is_certain
+                    || USAGE_ERRORS.contains(&code)
+                    || (statement.is_verbatim && !UNRELATED_ERRORS.contains(&code))
+            }
+            // The task's account usually cannot write to the source, which has still checked the syntax.
+            Some(denial) if is_certain && ACCESS_DENIED.contains(&denial.code) => {
+                !self.lacks_table_on_old_side(statement).await?
+            }
+            Some(_) => false,
+        };
+        Ok(if fails { Verdict::Fails(code, describe_error(statement, error)) } else { Verdict::Unknown })
+    }
+
+    /// A temporary table, or a table that was dropped since, is missing on both sides.
+    async fn lacks_table_on_old_side(&self, statement: &Statement) -> Result<bool, Failure> {
+        for table in tables_of(statement, &statement.old) {
+            if self.old.probe_table(&table).await?.is_some_and(is_missing_object_code) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Reports a difference only if it lasts while neither result changes. If the query `is_arbitrary` in its choice of
+    /// rows, only their number counts.
+    async fn compare_results(
+        &mut self,
+        statement: &Statement,
+        is_arbitrary: bool,
+    ) -> Result<Verdict, Failure> {
+        let mut previous = None;
+        for delay in [Duration::ZERO].into_iter().chain(RECHECK_DELAYS) {
+            tokio::time::sleep(delay).await;
+            let Some(old) = self.old.hash_rows(&statement.old).await? else { return Ok(Verdict::Works) };
+            let Some(new) = self.new.hash_rows(&statement.new).await? else { return Ok(Verdict::Works) };
+            if old == new || (is_arbitrary && old.len() == new.len()) {
+                return Ok(Verdict::HasEqualResult);
+            }
+            let results = Some((old, new));
+            if previous.is_some() && previous != results {
+                return Ok(Verdict::Works);
+            }
+            previous = results;
+        }
+        Ok(previous.map_or(Verdict::Works, |(old, new)| Verdict::HasOtherResult(old.len(), new.len())))
+    }
+}
+
+fn tables_of(statement: &Statement, side: &SessionStatement) -> Vec<TableName> {
+    named_tables(&statement.tokens(), side.database.as_deref().unwrap_or_default())
+}
+
+/// Returns a table that only the new side scans. Another join order scans another table, but not more tables.
+fn lost_index<'p>(old: &[TableAccess], new: &'p [TableAccess]) -> Option<&'p TableAccess> {
+    // The names of derived tables are in angle brackets.
+    let is_scan = |access: &&TableAccess| access.is_scan && !access.table.starts_with('<');
+    if new.iter().filter(is_scan).count() <= old.iter().filter(is_scan).count() {
+        return None;
+    }
+    new.iter().filter(is_scan).find(|scan| {
+        let had_index = old.iter().any(|access| {
+            !access.is_scan
+                && access.has_usable_index
+                && (access.table == scan.table || access.table.is_empty())
+        });
+        had_index && (!scan.has_usable_index || scan.rows >= MIN_COSTLY_ROWS)
+    })
+}
+
+/// Describes an error without any literal of the statement.
+fn describe_error(statement: &Statement, ServerError { code, message, .. }: &ServerError) -> String {
+    // Under ANSI_QUOTES, the new side takes a string for a name.
+    let may_quote_string = statement.tokens().iter().any(|token| token.text.starts_with('"'));
+    match *code {
+        SYNTAX_ERROR => format!("error {code}: invalid syntax"),
+        _ if (NAME_ERRORS.contains(code) || USAGE_ERRORS.contains(code)) && !may_quote_string => {
+            format!("error {code}: {message}")
+        }
+        _ => format!("error {code}"),
+    }
+}

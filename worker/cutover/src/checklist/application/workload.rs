@@ -1,0 +1,191 @@
+//! Collects the statements to try: from stored programs, from the old side's digests, and from a query log.
+use std::collections::BTreeSet;
+
+use dm_proto::pb::LoggedStatement;
+use dm_schema::{
+    SqlMode, TableName,
+    lex::{Token, tokenize},
+    quote_string,
+};
+use dm_worker_db::{failure::Failure, problem::Problem};
+use dm_worker_objects::{Definition, MigratedObject, ObjectKind, mentions_database};
+
+use super::{
+    NAME, Sides,
+    digest::{restore_statement, unqualified_names},
+    program::extract_statements,
+    session::{SessionStatement, TrialSession},
+    text::is_tried,
+};
+
+const DIGESTS: &str = "events_statements_summary_by_digest";
+/// A server's default number of digests.
+const MAX_DIGESTS: usize = 10_000;
+const MAX_DIGEST_CHARS: usize = 4096;
+
+/// Where a statement comes from.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Origin {
+    Trigger(String),
+    /// A routine or an event.
+    Program(String),
+    /// The application has sent the statement this often.
+    Executions(u64),
+}
+
+pub struct Statement {
+    pub origin: Origin,
+    pub old: SessionStatement,
+    pub new: SessionStatement,
+    pub lexer_mode: SqlMode,
+    /// The application has sent exactly this text.
+    pub is_verbatim: bool,
+}
+
+impl Statement {
+    pub fn tokens(&self) -> Vec<Token<'_>> {
+        // Only statements that can be tokenised are collected.
+        tokenize(&self.old.sql, self.lexer_mode).unwrap_or_default()
+    }
+}
+
+#[derive(Default)]
+pub struct Workload {
+    pub statements: Vec<Statement>,
+    /// All known executions, including those whose text is lost.
+    pub executions: u64,
+    /// The names that digests have quoted.
+    pub names: BTreeSet<String>,
+}
+
+impl Workload {
+    pub fn add_program(&mut self, MigratedObject { original, wanted }: &MigratedObject) {
+        let origin = match original.key.kind {
+            ObjectKind::View => return,
+            ObjectKind::Trigger => Origin::Trigger(original.key.to_string()),
+            _ => Origin::Program(original.key.to_string()),
+        };
+        let statements = |program: &Definition| {
+            let in_session = |sql| SessionStatement {
+                sql,
+                database: Some(program.key.name.schema.clone()),
+                sql_mode: Some(program.settings.sql_mode.clone()),
+            };
+            Vec::from_iter(extract_statements(&program.tokens()).into_iter().map(in_session))
+        };
+        let lexer_mode = original.settings.lexer_mode();
+        for (old, new) in statements(original).into_iter().zip(statements(wanted)) {
+            self.statements.push(Statement {
+                origin: origin.clone(),
+                old,
+                new,
+                lexer_mode,
+                is_verbatim: false,
+            });
+        }
+    }
+
+    /// Adds the digests whose default database is migrated, which excludes the task's own statements. Returns a line if
+    /// the server records digests, and the account cannot read them.
+    pub async fn add_digests(
+        &mut self,
+        sides: &Sides<'_>,
+        old: &TrialSession,
+    ) -> Result<Option<Problem>, Failure> {
+        let server = &old.link.server;
+        let table = TableName::new("performance_schema", DIGESTS);
+        if !old.info.is_on("performance_schema") || sides.old.schemas.is_empty() {
+            return Ok(None);
+        } else if !old.info.grants.has_on_table(&table, &["SELECT"]) {
+            let message =
+                format!("account {} cannot read the application's statements on {server}", sides.old.account);
+            let grant = format!("GRANT SELECT ON {table} TO {}", old.info.grants.account());
+            return Ok(Some(
+                Problem::warning(NAME, message, format!("Run this SQL on {server}."))
+                    .with_grants(server.scope(), [grant]),
+            ));
+        }
+        let sample = if old.info.is_mysql_since([8, 0, 3]) { "QUERY_SAMPLE_TEXT" } else { "''" };
+        // The row without a digest counts the statements for which the table had no room.
+        let sql = format!(
+            "SELECT IFNULL(SCHEMA_NAME, ''), IFNULL(LEFT(DIGEST_TEXT, {MAX_DIGEST_CHARS}), ''), \
+             IF(LENGTH({sample}) < {MAX_DIGEST_CHARS}, {sample}, ''), COUNT_STAR - SUM_ERRORS AS n FROM {table} \
+             WHERE (SCHEMA_NAME IN ({}) OR DIGEST IS NULL) AND COUNT_STAR > SUM_ERRORS ORDER BY n DESC LIMIT {MAX_DIGESTS}",
+            Vec::from_iter(sides.old.schemas.iter().map(|schema| quote_string(schema))).join(", ")
+        );
+        let rows: Vec<(String, Vec<u8>, Vec<u8>, u64)> =
+            old.link.rows("read the statement digests", sql).await?;
+        for (database, digest, sample, count) in rows {
+            let digest = String::from_utf8_lossy(&digest);
+            let sample =
+                String::from_utf8(sample).ok().filter(|text| !text.is_empty() && !text.ends_with("..."));
+            let is_verbatim = sample.is_some();
+            let sql = sample.or_else(|| restore_statement(&digest)).unwrap_or_default();
+            if !is_own_statement(&digest) {
+                self.add_executions(sides, Some(database), sql, count, is_verbatim)?;
+            }
+        }
+        Ok(None)
+    }
+
+    pub fn add_logged(&mut self, sides: &Sides<'_>, logged: &LoggedStatement) -> Result<(), Failure> {
+        let schemas = &sides.old.schemas;
+        // A log that starts within a session lacks its default database.
+        let only = schemas.first().filter(|_| logged.database.is_empty() && schemas.len() == 1);
+        let database = schemas.get(&logged.database).or(only).cloned();
+        let is_relevant =
+            database.is_some() || schemas.iter().any(|schema| mentions_database(&logged.sql, schema));
+        let is_own = logged.user == sides.old.account.user && logged.database.is_empty();
+        if is_relevant && !is_own && !is_own_statement(&logged.sql) {
+            self.add_executions(sides, database, logged.sql.clone(), logged.count, true)?;
+        }
+        Ok(())
+    }
+
+    fn add_executions(
+        &mut self,
+        sides: &Sides<'_>,
+        database: Option<String>,
+        sql: String,
+        count: u64,
+        is_verbatim: bool,
+    ) -> Result<(), Failure> {
+        let has_escapes = !sides.old.info.variable("sql_mode").contains("NO_BACKSLASH_ESCAPES");
+        let lexer_mode = SqlMode::from_bits(if has_escapes { 0 } else { SqlMode::NO_BACKSLASH_ESCAPES });
+        let tokens = tokenize(&sql, lexer_mode).unwrap_or_default();
+        // DDL and transaction control do not count as workload, but a statement whose text is lost does.
+        if tokens.is_empty() || is_tried(&tokens) {
+            self.executions = self.executions.saturating_add(count);
+        }
+        if !is_tried(&tokens) {
+            return Ok(());
+        } else if !is_verbatim {
+            self.names.extend(unqualified_names(&tokens));
+        }
+        let old = SessionStatement { sql, database, sql_mode: None };
+        let mut new = old.clone();
+        if let Some(database) = &old.database {
+            new.database = sides
+                .new
+                .counterparts(sides.channel, &TableName::schema_only(database))?
+                .pop()
+                .map(|name| name.schema);
+        }
+        self.statements.push(Statement {
+            origin: Origin::Executions(count),
+            old,
+            new,
+            lexer_mode,
+            is_verbatim,
+        });
+        Ok(())
+    }
+}
+
+/// Recognises what an earlier check has sent along with its trials. An application's statements of this kind depend on
+/// their values, which a digest lacks.
+fn is_own_statement(text: &str) -> bool {
+    ["SET @? =", "SET @dm_", "SET SESSION `sql_mode` =", "SET SESSION TRANSACTION READ"]
+        .iter()
+        .any(|start| text.starts_with(start))
+}
