@@ -167,7 +167,7 @@ mod extended {
             let replica = m.target.start_replica().await?;
             m.start_task().await?;
             m.source.run(&["ALTER TABLE shop.invoices ADD total INT", ADD_INVOICES]).await?;
-            m.switch(&[]).await?;
+            m.switch(&["--allow", "accounts"]).await?;
             m.target.run(&["USE shop", ADD_INVOICES]).await?;
             replica.wait_for_row("SELECT COUNT(total) FROM shop.invoices HAVING COUNT(*) = 9").await?;
             replica.wait_for_row("SHOW TRIGGERS FROM shop").await

@@ -73,7 +73,10 @@ async fn switch_there_and_back(
         dmctl(fixture, &["cutover", TASK, "--status"]).await?;
     }
     kea.write_during(Box::pin(dmctl(fixture, &["cutover", TASK, "--finish", "--yes"]))).await?;
-    ensure!(stored_programs(target).await? == programs, "--finish did not restore the target's triggers");
+    // A write barrier stays on the idle side.
+    let mut restored = stored_programs(target).await?;
+    restored.retain(|(name, _)| !name.starts_with("raft_dm_"));
+    ensure!(restored == programs, "--finish did not restore the target's triggers");
     kea.assert_leases_on(source).await
 }
 
