@@ -68,11 +68,12 @@ impl Server {
             tls_files.insert(key, path.to_string_lossy().into_owned());
         }
         let (host, port) = choose_address(&url, file).map_err(|reason| side.invalid_url(reason))?;
-        let rejected =
-            |reason: String| {
-                Code::MigrateArguments.error(format!("invalid TLS options for the {}: {reason}", side.name()))
-    .with_workaround("Correct the URL or the option file, or skip the file with `--defaults-file /dev/null`.")
-            };
+        let advice = "Correct the URL or the option file, or skip the file with `--defaults-file /dev/null`.";
+        let rejected = |reason: String| {
+            Code::MigrateArguments
+                .error(format!("invalid TLS options for the {}: {reason}", side.name()))
+                .with_workaround(advice)
+        };
         let tls = match choose_tls(&own, file).map_err(rejected)? {
             Tls::Enabled(_) if host.starts_with('/') => {
                 return Err(rejected("a socket needs `ssl-mode=DISABLED`".into()));

@@ -112,21 +112,34 @@ async fn switch_into_the_tidb_stand_in_has_no_way_back() -> Result<()> {
         m.task.target_port = tidb.port();
         m.task.extra = vec!["objects: [views, accounts]".to_owned()];
         m.source.run(&["DROP USER caller", "ALTER USER owner REQUIRE SSL"]).await?;
- m.source.run(&["CREATE USER clerk", "CREATE TABLE shop.notes (id INT PRIMARY KEY)", "GRANT SELECT (id) ON shop.notes TO clerk"]).await?;
- let latin1_view = b"SET NAMES latin1; CREATE DEFINER = owner VIEW shop.accents AS SELECT id, '\xe9' AS c FROM shop.notes";
- mysql_async::prelude::Queryable::query_drop(&mut m.source.conn().await?, latin1_view.as_slice()).await?;
+        m.source
+            .run(&[
+                "CREATE USER clerk",
+                "CREATE TABLE shop.notes (id INT PRIMARY KEY)",
+                "GRANT SELECT (id) ON shop.notes TO clerk",
+            ])
+            .await?;
+        let latin1_view = b"SET NAMES latin1; CREATE DEFINER = owner VIEW shop.accents \
+            AS SELECT id, '\xe9' AS c FROM shop.notes";
+        m.source.conn().await?.query_drop(latin1_view.as_slice()).await?;
         m.start_task().await?;
         let report = m.dry_run(&["--reverse"]).await?;
         report.assert_check("reverse", "blocker", "TiDB")?;
         report.assert_check("objects", "blocker", "record")?;
         report.assert_check("application", "warning", "read-only on TiDB: `shop`.`accents`")?;
- report.assert_check("accounts", "blocker", "clerk@% lacks SELECT ON `shop`.`notes`")?;
- m.target.run(&["GRANT SELECT ON shop.notes TO clerk"]).await?;
- m.source.run(&["DROP TRIGGER shop.record"]).await?; m.switch(&[]).await?;
- ensure!(tidb.hits(Switch::AutoRandom) > 0, "the AUTO_RANDOM caches were not discarded");
- let charset = "SELECT CHARACTER_SET_CLIENT FROM information_schema.VIEWS WHERE VIEW_DEFINITION LIKE '%é%notes%'";
- assert_eq!(value::<String>(&m.target, charset).await?, "utf8mb4");
- ensure!(is_writable(&m.target).await && !is_writable(&m.source).await); assert_eq!( value::<String>( &m.target, "SELECT ssl_type FROM mysql.user WHERE User = 'owner' AND account_locked = 'N'"
+        report.assert_check("accounts", "blocker", "clerk@% lacks SELECT ON `shop`.`notes`")?;
+        m.target.run(&["GRANT SELECT ON shop.notes TO clerk"]).await?;
+        m.source.run(&["DROP TRIGGER shop.record"]).await?;
+        m.switch(&[]).await?;
+        ensure!(tidb.hits(Switch::AutoRandom) > 0, "the AUTO_RANDOM caches were not discarded");
+        let charset = "SELECT CHARACTER_SET_CLIENT FROM information_schema.VIEWS \
+            WHERE VIEW_DEFINITION LIKE '%é%notes%'";
+        assert_eq!(value::<String>(&m.target, charset).await?, "utf8mb4");
+        ensure!(is_writable(&m.target).await && !is_writable(&m.source).await);
+        assert_eq!(
+            value::<String>(
+                &m.target,
+                "SELECT ssl_type FROM mysql.user WHERE User = 'owner' AND account_locked = 'N'"
             )
             .await?,
             "ANY"

@@ -73,7 +73,10 @@ async fn logged_queries_are_compared_without_changing_data_or_revealing_literals
     ]).await?;
     let run = user.migrate(&[])?;
     run.wait_for(&["time zone tables", "JSON columns", "`docs`.`doc`", "ready to switch"]).await?;
-    user.source.run(&["SET GLOBAL general_log_file = 'general.log', slow_query_log_file = 'slow.log', long_query_time = 0, general_log = 1, slow_query_log = 1"]).await?;
+    user.source
+        .run(&["SET GLOBAL general_log_file = 'general.log', slow_query_log_file = 'slow.log', \
+            long_query_time = 0, general_log = 1, slow_query_log = 1"])
+        .await?;
     user.source
         .run(&[
             "USE shop",

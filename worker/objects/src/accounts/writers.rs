@@ -103,7 +103,12 @@ impl<'c> WriteAnalysis<'c> {
     fn has_access(&self, account: &Account) -> bool {
         let catalog = self.catalog;
         let rights = catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
-        rights.filter(|right| right.concerns_data()).any(|right| matches!(right, Right::Privilege { level, .. } if self.databases.iter().any(|name| level.overlaps(name, catalog.names))))
+        rights.filter(|right| right.concerns_data()).any(|right| match right {
+            Right::Privilege { level, .. } => {
+                self.databases.iter().any(|name| level.overlaps(name, catalog.names))
+            }
+            _ => false,
+        })
     }
 
     /// Returns those of `staying` on which an account has privileges, and the databases in its grants that may exist
