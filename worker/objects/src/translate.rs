@@ -22,7 +22,7 @@ const WRONG_VALUE_FOR_VARIABLE: u16 = 1231;
 
 const UTF8MB4_DEFAULT_SQL: &str = "SELECT COLLATION(CONVERT('' USING utf8mb4))";
 
-/// What the source's objects depend on, apart from their text.
+/// The source's collations on which its objects depend without naming them.
 pub struct SourceDefaults {
     modes: BTreeSet<String>,
     /// The default collation of utf8mb4, if an object names that character set.

@@ -37,7 +37,7 @@ const SCHEMA_PRIVILEGES: [&str; 11] = [
     "EVENT",
 ];
 
-/// What the checklist knows about a switch.
+/// The facts about a planned switch that decide which accounts must work after it.
 pub struct SwitchFacts<'a> {
     pub is_admin: &'a (dyn Fn(&Account) -> bool + Sync),
     /// The users that have a session in a migrated database.

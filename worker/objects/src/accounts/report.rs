@@ -309,7 +309,7 @@ fn summarize(steps: &[&Step]) -> String {
 }
 
 /// Returns the diff's entry for an account, unless the account is equal on both servers.
-/// What the task cannot grant or compare is left to the checklist, because it would fail every diff.
+/// Only the checklist reports ungrantable privileges and incomparable passwords, which would fail every diff.
 pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<DiffObject> {
     let password = plan.password.needs_operator().then_some(&Step::Password);
     let mut steps: Vec<&Step> = plan.steps.iter().chain(&plan.manual_steps).chain(password).collect();

@@ -26,7 +26,7 @@ const NO_DATABASE: &str = "information_schema";
 pub struct SessionStatement {
     pub sql: String,
     pub database: Option<String>,
-    /// `None` stands for the server's default.
+    /// `None` means the server's default.
     pub sql_mode: Option<String>,
 }
 

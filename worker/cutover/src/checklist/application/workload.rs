@@ -23,7 +23,7 @@ const DIGESTS: &str = "events_statements_summary_by_digest";
 const MAX_DIGESTS: usize = 10_000;
 const MAX_DIGEST_CHARS: usize = 4096;
 
-/// Where a statement comes from.
+/// The stored program or the application that runs a statement.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Origin {
     Trigger(String),
