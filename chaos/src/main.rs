@@ -191,6 +191,8 @@ enum Command {
     /// Measures catch-up speed, replication lag, and the worker's CPU time and memory, compared with native
     /// replicas with 1 and 4 threads.
     BenchSync(bench::sync::Options),
+    /// Measures catch-up speed on the workloads of typical applications, compared with a native replica with 4 threads.
+    BenchWorkloads(bench::applications::Options),
 }
 
 /// The sample file in the help of `dm-chaos attack`.
@@ -289,6 +291,7 @@ async fn main() -> ExitCode {
         Command::BenchDiff(options) => bench::diff::run(&options).await.map(|()| true),
         Command::BenchUpdates => bench::updates::run().await.map(|()| true),
         Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
+        Command::BenchWorkloads(options) => bench::applications::run(&options).await.map(|()| true),
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),
     };
     match done {

@@ -97,8 +97,8 @@ async fn measure_remote_target(table: &mut Table) -> Result<()> {
         );
         table.add_speed_ratio(
             &what,
-            far.ours - far.start,
-            ("local", near.ours - near.start),
+            far.times.ours - far.times.start,
+            ("local", near.times.ours - near.times.start),
             Goal::AtLeast(0.9),
         );
     }
@@ -148,7 +148,7 @@ pub async fn run_scaling() -> Result<()> {
         .await?;
         *found = figures
             .first()
-            .map(|figures| (figures.ours, figures.peak_mib))
+            .map(|figures| (figures.times.ours, figures.times.peak_mib))
             .context("the sync benchmark returned no result")?;
     }
     add("a backlog of 50 million changes", found);

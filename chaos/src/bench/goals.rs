@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use dm_tests::Server;
 
 use super::{
-    Servers,
+    Servers, applications,
     load::{self, Shape},
     setting::Setting,
     sync,
@@ -26,6 +26,12 @@ pub enum Case {
     MysqlBacklog,
     /// A backlog of 100-row transactions on MariaDB.
     MariadbBacklog,
+    /// The backlogs of `bench-workloads` from MySQL 8.0 to 8.4.
+    MysqlWorkloads,
+    /// The backlogs of `bench-workloads` on MariaDB.
+    MariadbWorkloads,
+    /// Four loads between MySQL 8.4 servers with default settings.
+    DefaultLoads,
 }
 
 /// Measures `cases`, or all cases if there are none, and prints a Markdown table.
@@ -49,6 +55,9 @@ impl Case {
                 measure_backlog(table, MYSQL, "1 row of", 3.3, shrink).await?;
                 measure_backlog(table, MYSQL, "100 rows", 1.35, shrink).await
             }
+            Self::MysqlWorkloads => measure_workloads(table, MYSQL, shrink).await,
+            Self::MariadbWorkloads => measure_workloads(table, Servers::default(), shrink).await,
+            Self::DefaultLoads => measure_default_loads(table, shrink).await,
             Self::MariadbBacklog => measure_backlog(table, Servers::default(), "100 rows", 1.0, shrink).await,
         }
     }
@@ -81,13 +90,44 @@ async fn measure_mysql_load(table: &mut Table, shape: Shape, tables: u32, rows: 
         rows: Some(rows),
         ..load::Options::for_shape(shape)
     };
-    let figures = Box::pin(load::run(&options)).await?;
+    compare_load(table, &format!("load into {}, {tables} × {rows} rows", MYSQL.target), &options, 1.4).await
+}
+
+async fn measure_default_loads(table: &mut Table, shrink: u32) -> Result<()> {
+    let servers = Servers { source: Server::MySql84, target: Server::MySql84 };
+    let setting = Setting { distance: None, default_servers: true };
+    for (shape, tables, rows, goal) in [
+        (Shape::Documents, 1, 80_000 / shrink, 1.3),
+        (Shape::OneTable, 1, 1_000_000 / shrink, 1.3),
+        (Shape::UuidKeys, 1, 500_000 / shrink, 1.4),
+        (Shape::ManyTables, 1500 / shrink, 2, 1.4),
+    ] {
+        let options = load::Options {
+            servers,
+            setting,
+            tables: Some(tables),
+            rows: Some(rows),
+            ..load::Options::for_shape(shape)
+        };
+        let what = format!("load with default settings, {shape:?}, {tables} × {rows} rows");
+        compare_load(table, &what, &options, goal).await?;
+    }
+    Ok(())
+}
+
+/// Compares one load with mydumper and myloader.
+async fn compare_load(table: &mut Table, what: &str, options: &load::Options, goal: f64) -> Result<()> {
+    let figures = Box::pin(load::run(options)).await?;
     let results = figures.ours.first().zip(figures.rivals.first());
     let (ours, rival) =
         results.context("no result from mydumper; check that mydumper and myloader are installed")?;
-    let what = format!("load into {}, {tables} × {rows} rows", MYSQL.target);
-    table.add_speed_ratio(&what, ours.time, ("mydumper + myloader", *rival), Goal::AtLeast(1.4));
+    table.add_speed_ratio(what, ours.time, ("mydumper + myloader", *rival), Goal::AtLeast(goal));
     Ok(())
+}
+
+async fn measure_workloads(table: &mut Table, servers: Servers, shrink: u32) -> Result<()> {
+    let options = applications::Options { only: Vec::new(), repeat: 3, shrink, servers };
+    Box::pin(applications::measure(&options, table)).await
 }
 
 /// Compares raft-dm with the parallel replica on the backlog whose name contains `name`.
@@ -102,12 +142,17 @@ pub(super) async fn measure_backlog(
     let options = sync::Options { rows, only, no_rivals: false, servers, setting: Setting::default() };
     let figures = Box::pin(sync::run(&options)).await?;
     let figures = figures.first().context("the sync benchmark returned no result")?;
-    let replica = *figures.native.last().context("no replica")?;
+    let replica = *figures.times.native.last().context("no replica")?;
     let what = format!(
         "backlog into {}, {rows} updates in transactions of {}",
         servers.target,
         figures.workload.name()
     );
-    table.add_speed_ratio(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
+    table.add_speed_ratio(
+        &what,
+        figures.times.ours,
+        ("replica with 4 threads", replica),
+        Goal::AtLeast(goal),
+    );
     Ok(())
 }

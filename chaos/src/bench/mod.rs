@@ -1,5 +1,6 @@
 //! Benchmarks that print a table of results, compared with other tools where possible.
 pub mod all;
+pub mod applications;
 mod busy_machine;
 mod clients;
 pub mod cutover;

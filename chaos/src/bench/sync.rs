@@ -19,6 +19,7 @@ use super::{
 use crate::deployment::{Deployment, SOURCE, TASK};
 
 const TIMEOUT: Duration = Duration::from_secs(1800);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// The write rate while the lag is measured.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
@@ -50,26 +51,48 @@ pub struct BacklogResults {
     pub workload: Workload,
     pub distance: Option<u64>,
     pub rows: u64,
+    pub times: CatchUp,
+}
+
+/// The time and the resources that applying a backlog has taken.
+pub struct CatchUp {
     /// From `resume-task` until the first rows are committed, and until all are.
     pub start: Duration,
     pub ours: Duration,
-    /// The replicas, by [`THREADS`].
+    /// The time of each replica.
     pub native: Vec<Duration>,
     pub peak_mib: u64,
-    worker_cpu: Duration,
-    target_cpu: Duration,
-    native_cpu: Duration,
+    pub worker_cpu: Duration,
+    pub target_cpu: Duration,
+    pub native_cpu: Duration,
 }
 
 /// Prints a table of backlogs, and the lag.
 pub async fn run(options: &Options) -> Result<Vec<BacklogResults>> {
-    let (from, to) = options.servers.pair();
     let has_rivals = !options.no_rivals && options.setting.distance.is_none();
+    let replicas = if has_rivals { THREADS.len() } else { 0 };
+    let (deployment, replicas) = start_servers(options.servers, options.setting, "512M", replicas).await?;
+    let result = measure(&deployment, &replicas, options).await;
+    if result.is_err() {
+        deployment.cluster.keep();
+    }
+    result.with_context(|| deployment.cluster.log_tails())
+}
+
+/// Starts a deployment and `count` servers for replicas, with a buffer pool and a redo log of `size`.
+pub(super) async fn start_servers(
+    servers: Servers,
+    setting: Setting,
+    size: &str,
+    count: usize,
+) -> Result<(Deployment, Vec<Database>)> {
+    let (from, to) = servers.pair();
     ensure!(
-        !has_rivals || (from.flavor() == to.flavor() && to != Server::MySql57),
-        "the benchmark has no replica from {from} to {to}; add --no-rivals"
+        count == 0 || (from.flavor() == to.flavor() && to != Server::MySql57),
+        "the benchmark has no replica from {from} to {to}; use `bench-sync --no-rivals`"
     );
-    let (mut source, target) = (options.setting.server(from, "512M"), options.setting.server(to, "512M"));
+    let mut source = setting.server(from, size);
+    let target = setting.server(to, size);
     if from == Server::MySql80 {
         // By default, a replica could apply only those transactions concurrently that committed together.
         source = source.line("binlog-transaction-dependency-tracking=WRITESET");
@@ -80,15 +103,11 @@ pub async fn run(options: &Options) -> Result<Vec<BacklogResults>> {
         cluster: Cluster::start(1, 1).await?,
     };
     let mut replicas = Vec::new();
-    for _ in THREADS.iter().filter(|_| has_rivals) {
+    for _ in 0..count {
         // The replicas write a binlog, as raft-dm's target does.
         replicas.push(Database::start(to, target.clone().line("log-slave-updates=ON")).await?);
     }
-    let result = measure(&deployment, &replicas, options).await;
-    if result.is_err() {
-        deployment.cluster.keep();
-    }
-    result.with_context(|| deployment.cluster.log_tails())
+    Ok((deployment, replicas))
 }
 
 async fn measure(
@@ -145,8 +164,7 @@ async fn measure(
             for distance in setting.distances() {
                 link.set_distance(distance.unwrap_or_default());
                 let figures =
-                    measure_backlog(deployment, (replicas, &mut conns), (flush, workload, rows), distance)
-                        .await?;
+                    measure_backlog(deployment, replicas, (flush, workload, rows), distance).await?;
                 figures.print();
                 all.push(figures);
             }
@@ -175,7 +193,7 @@ async fn set_flush(deployment: &Deployment, replicas: &[Database], [log, binlog]
 /// it.
 async fn measure_backlog(
     deployment: &Deployment,
-    (replicas, conns): (&[Database], &mut [Conn]),
+    replicas: &[Database],
     (flush, workload, rows): (&'static str, Workload, u32),
     distance: Option<u64>,
 ) -> Result<BacklogResults> {
@@ -185,11 +203,22 @@ async fn measure_backlog(
     progress("writing the backlog");
     let rows =
         within(TIMEOUT, "write the backlog", workload::write(&deployment.source, workload, rows)).await?;
+    progress("applying the backlog");
+    let times = time_backlog(deployment, &Vec::from_iter(replicas.iter().zip(THREADS))).await?;
+    Ok(BacklogResults { flush, workload, distance, rows, times })
+}
+
+/// Resumes the paused task, then each stopped replica with its number of threads, and measures how they catch up.
+pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database, u32)]) -> Result<CatchUp> {
     let mut conn = deployment.source.conn().await?;
     let end = gtid_position(&mut conn, TIMEOUT).await?;
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
-    let servers: Vec<&Database> = replicas.iter().chain([&deployment.source, &deployment.target]).collect();
+    let servers: Vec<&Database> = replicas
+        .iter()
+        .map(|(replica, _)| *replica)
+        .chain([&deployment.source, &deployment.target])
+        .collect();
     wait_until_idle(&servers).await?;
 
     let worker = ProcessUsage::for_pid(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
@@ -199,7 +228,7 @@ async fn measure_backlog(
     let packets_before = packets().await?;
     worker.reset_peak_memory()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
-    progress("applying with raft-dm");
+
     let began = Instant::now();
     let starting = async {
         wait_until(TIMEOUT, "the first rows", async || Ok(packets().await? > packets_before)).await?;
@@ -214,29 +243,19 @@ async fn measure_backlog(
 
     let mut native = Vec::new();
     let mut native_cpu = Duration::ZERO;
-    for (n, conn) in conns.iter_mut().enumerate() {
+    for (replica, threads) in replicas {
+        let mut conn = replica.conn().await?;
         wait_until_idle(&servers).await?;
-        let usage = ProcessUsage::for_pid(replicas[n].pid()?);
+        let usage = ProcessUsage::for_pid(replica.pid()?);
         let before = usage.cpu()?;
-        progress("applying with the replica");
-        native
-            .push(within(2 * TIMEOUT, "the replica", time_catch_up(conn, THREADS[n], &end, TIMEOUT)).await?);
+
+        native.push(
+            within(2 * TIMEOUT, "the replica", time_catch_up(&mut conn, *threads, &end, TIMEOUT)).await?,
+        );
         native_cpu = usage.cpu()? - before;
         conn.query_drop("STOP REPLICA").await?;
     }
-    Ok(BacklogResults {
-        flush,
-        workload,
-        distance,
-        rows,
-        start,
-        ours,
-        native,
-        peak_mib,
-        worker_cpu,
-        target_cpu,
-        native_cpu,
-    })
+    Ok(CatchUp { start, ours, native, peak_mib, worker_cpu, target_cpu, native_cpu })
 }
 
 impl BacklogResults {
@@ -249,14 +268,14 @@ impl BacklogResults {
             self.workload.name(),
             self.distance.unwrap_or_default(),
             self.rows,
-            self.start.as_secs_f64(),
-            speed(&self.ours),
-            self.native.first().map(speed).unwrap_or_default(),
-            self.native.last().map(speed).unwrap_or_default(),
-            cpu(self.worker_cpu),
-            cpu(self.target_cpu),
-            self.native.last().map(|_| cpu(self.native_cpu)).unwrap_or_default(),
-            self.peak_mib
+            self.times.start.as_secs_f64(),
+            speed(&self.times.ours),
+            self.times.native.first().map(speed).unwrap_or_default(),
+            self.times.native.last().map(speed).unwrap_or_default(),
+            cpu(self.times.worker_cpu),
+            cpu(self.times.target_cpu),
+            self.times.native.last().map(|_| cpu(self.times.native_cpu)).unwrap_or_default(),
+            self.times.peak_mib
         );
     }
 }
@@ -330,9 +349,16 @@ pub(super) async fn wait_applied(deployment: &Deployment, end: (f64, f64)) -> Re
     let name = deployment.worker().await?;
     let worker = deployment.cluster.member(&name)?;
     let label = "node=\"syncer\"";
-    wait_until(TIMEOUT, "the backlog to be applied", || async {
-        let file = worker.metric("dm_syncer_binlog_file", label).await?;
-        Ok((file, worker.metric("dm_syncer_binlog_pos", label).await?) == end)
-    })
-    .await
+    // `wait_until` backs off, which would add a fifth to a short measurement.
+    let polling = async {
+        let has_value =
+            async |name, value| worker.metric(name, label).await.is_ok_and(|found| found == value);
+        while !(has_value("dm_syncer_binlog_pos", end.1).await
+            && has_value("dm_syncer_binlog_file", end.0).await)
+        {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        anyhow::Ok(())
+    };
+    within(TIMEOUT, "the backlog to be applied", polling).await
 }

@@ -48,5 +48,6 @@ impl Table {
 }
 
 pub fn format_seconds(time: Duration) -> String {
-    format!("{:.1} s", time.as_secs_f64())
+    let digits = if time.as_secs() < 10 { 2 } else { 1 };
+    format!("{:.digits$} s", time.as_secs_f64())
 }

@@ -19,6 +19,10 @@ pub enum Shape {
     ManyTables,
     /// Four tables of 30,000 rows of 5 KB.
     LargeRows,
+    /// One table of 80,000 rows with 5 KB of text and a small JSON document.
+    Documents,
+    /// One table of 500,000 rows whose primary key is a random UUID.
+    UuidKeys,
     /// One table of 750,000 rows with five secondary indexes.
     FiveKeys,
     /// Ten sources on one worker, each with a task and a table of 10,000 rows.
@@ -44,6 +48,14 @@ const WIDE: TableTemplate = (
 );
 const LARGE: TableTemplate =
     ("id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL", "i, REPEAT(SHA2(i, 256), 78)");
+const DOCUMENTS: TableTemplate = (
+    "id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL, meta JSON",
+    "i, REPEAT(SHA2(i, 256), 78), JSON_OBJECT('author', i % 1000, 'tags', JSON_ARRAY('a', 'b'), 'score', SQRT(i))",
+);
+const UUID_KEYED: TableTemplate = (
+    "uuid CHAR(36) NOT NULL PRIMARY KEY, id INT NOT NULL, note VARCHAR(100) NOT NULL, KEY id (id)",
+    "INSERT(INSERT(INSERT(INSERT(LEFT(SHA2(i, 256), 32), 21, 0, '-'), 17, 0, '-'), 13, 0, '-'), 9, 0, '-'), i, SHA2(-i, 256)",
+);
 const KEYED: TableTemplate = (
     "id INT NOT NULL PRIMARY KEY, a INT NOT NULL, b BIGINT NOT NULL, c CHAR(32) NOT NULL, d VARCHAR(64) NOT NULL, e DATETIME NOT NULL, \
      KEY a (a), KEY b (b), KEY c (c), KEY d (d), KEY e (e)",
@@ -100,6 +112,8 @@ impl Shape {
             Self::OneTable => (1, 1_500_000, NARROW),
             Self::ManyTables => (1500, 2, NARROW),
             Self::LargeRows => (4, 30_000, LARGE),
+            Self::Documents => (1, 80_000, DOCUMENTS),
+            Self::UuidKeys => (1, 500_000, UUID_KEYED),
             Self::FiveKeys => (1, 750_000, KEYED),
             Self::ManySources => (10, 10_000, NARROW),
         };
