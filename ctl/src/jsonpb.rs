@@ -7,8 +7,8 @@ use std::fmt::Write;
 use std::sync::OnceLock;
 
 const INDENT: &str = "    ";
-/// DM has no such field. It is omitted when empty, so the status of a healthy task matches DM's output.
-const FINDINGS_FIELD: &str = "pb.SubTaskStatus.findings";
+/// DM has no such fields. They are omitted when empty, so the status of a healthy task matches DM's output.
+const ADDED_FIELDS: [&str; 2] = ["pb.SubTaskStatus.findings", "pb.SyncStatus.slowTables"];
 
 /// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
 pub fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {
@@ -34,7 +34,7 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
     out.push_str("{\n");
     let mut first = true;
     for field in message.descriptor().fields() {
-        let optional = field.containing_oneof().is_some() || field.full_name() == FINDINGS_FIELD;
+        let optional = field.containing_oneof().is_some() || ADDED_FIELDS.contains(&field.full_name());
         if optional && !message.has_field(&field) {
             continue;
         }

@@ -237,6 +237,7 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
         syncer_binlog_gtid: sync.applied_binlog_gtid.clone(),
         blocking_dd_ls: blocking.into_iter().collect(),
         conflict_msg: sync.undecided_xa.clone(),
+        slow_tables: sync.slow_tables.clone(),
         binlog_type: if sync.from_relay { "local" } else { "remote" }.into(),
         seconds_behind_master: saturating_i64(sync.seconds_behind),
         total_rows: saturating_i64(sync.total_rows),

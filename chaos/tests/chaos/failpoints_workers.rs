@@ -147,6 +147,11 @@ impl Workers {
                 .await
         };
         self.kill_at_each(&[BeforePart, AfterPart], write).await?;
+        self.wait_recovered().await?;
+        let write = async |fixture: &ChaosFixture| {
+            fixture.deployment.source.run(&[&["BEGIN"], &[LARGE; 8][..], &["COMMIT"]].concat()).await
+        };
+        self.kill(AfterEarlyStatements, write).await?;
         self.wait_recovered().await
     }
 

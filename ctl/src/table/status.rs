@@ -72,9 +72,9 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
     let notes = [
         format_first_error(subtask.result.as_ref()),
         describe_shard_wait(subtask),
-        describe_throttle(subtask),
         message.to_owned(),
         finding,
+        describe_slowness(subtask),
     ];
     let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
     let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
@@ -94,9 +94,10 @@ fn format_error(error: &ProcessError) -> String {
     format!("{}: {}", error.err_code, parts.join(". "))
 }
 
-fn describe_throttle(subtask: &SubTaskStatus) -> String {
+fn describe_slowness(subtask: &SubTaskStatus) -> String {
     match &subtask.status {
         Some(Status::Load(load)) if !load.throttled.is_empty() => format!("throttled: {}", load.throttled),
+        Some(Status::Sync(sync)) => sync.slow_tables.join("; "),
         _ => String::new(),
     }
 }

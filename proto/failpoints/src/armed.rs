@@ -8,6 +8,8 @@ use crate::Failpoint;
 
 /// The file content that blocks every thread instead of only the first.
 const BLOCK_ALL_THREADS: &str = "everybody";
+/// The file content that keeps the runtime working, whose I/O a blocked thread can otherwise stall.
+const BLOCK_ONE_TASK: &str = "task";
 
 /// Lets files in `dir` arm the failpoints.
 ///
@@ -27,10 +29,18 @@ pub fn arm_from_directory(dir: &Path) -> Result<(), String> {
 fn block_if_armed(armed: &Path, held: &Path) {
     // Only one of several threads can rename the file.
     let first = armed.exists() && std::fs::rename(armed, held).is_ok();
-    if first || std::fs::read_to_string(held).is_ok_and(|content| content == BLOCK_ALL_THREADS) {
+    let has_content = |wanted| std::fs::read_to_string(held).is_ok_and(|content| content == wanted);
+    if first || has_content(BLOCK_ALL_THREADS) {
         tracing::warn!(at = %held.display(), "held by a test");
-        while held.exists() {
-            std::thread::sleep(Duration::from_micros(200));
+        let wait = || {
+            while held.exists() {
+                std::thread::sleep(Duration::from_micros(200));
+            }
+        };
+        if has_content(BLOCK_ONE_TASK) {
+            tokio::task::block_in_place(wait);
+        } else {
+            wait();
         }
         tracing::warn!(at = %held.display(), "released by a test");
     }

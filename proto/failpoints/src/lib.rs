@@ -95,6 +95,8 @@ failpoints! {
     BeforePart = "target::before_part",
     /// The target has acknowledged the part.
     AfterPart = "target::after_part",
+    /// The independent statements of a batch have run, and their transaction is open.
+    AfterEarlyStatements = "target::after_early_statements",
     /// The executed set is about to be merged into the checkpoint, with the table definitions, the source
     /// fingerprint and the DM-format checkpoint.
     BeforeCheckpoint = "target::before_checkpoint",

@@ -172,10 +172,11 @@ fn state_finding(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &s
             let lag = view.lag_seconds.filter(|lag| *lag >= LAG_WARNING_SECONDS)?;
             let mut behind =
                 finding(Severity::Warning, FindingKind::Lag, format!("{subject} is {lag} s behind"));
-            if let Some(ddl) =
-                report?.sync.as_ref().map(|sync| &sync.blocking_ddl).filter(|ddl| !ddl.is_empty())
-            {
-                behind.cause = format!("the target is executing {ddl}");
+            if let Some(sync) = &report?.sync {
+                behind.cause = match sync.blocking_ddl.as_str() {
+                    "" => sync.slow_tables.join("\n"),
+                    ddl => format!("the target is executing {ddl}"),
+                };
             }
             with_advice(
                 behind,

@@ -134,17 +134,32 @@ impl<'o> JsonPrinter<'o> {
         Ok(())
     }
 
-    /// Prints as MySQL 8 does: always with a point or an exponent, so that the number is read back as a double.
     fn write_double(&mut self, value: f64, base: usize) -> Result<(), DecodeError> {
         if !value.is_finite() {
             return Err(DecodeError::invalid(base, "JSON number"));
         }
-        let (magnitude, is_whole) = (value.abs(), value.fract() == 0.0);
-        match is_whole {
-            true if magnitude < 1e15 => self.write_number(format_args!("{value}.0")),
-            false if magnitude >= 1e-15 => self.write_number(value),
-            _ => self.write_number(format_args!("{value:e}")),
-        }
+        push_json_double(self.out, value);
+        Ok(())
+    }
+}
+
+/// Prints a finite DOUBLE as MySQL 8 does in JSON: always with a point or an exponent, so that it is read back as a DOUBLE.
+pub fn push_json_double(out: &mut Vec<u8>, value: f64) {
+    // Like the server, and unlike `std`, `ryu` rounds a tie in the last digit to even.
+    let mut buffer = ryu::Buffer::new();
+    let magnitude = value.abs();
+    let text = buffer.format_finite(magnitude);
+    out.extend(value.is_sign_negative().then_some(b'-'));
+    if (1e15..1e16).contains(&magnitude) && value.fract() == 0.0 {
+        out.extend_from_slice(format!("{magnitude:e}").as_bytes());
+    } else if (1e-15..1e-4).contains(&magnitude)
+        && let Some((digits, power)) = text.split_once("e-")
+        && let Ok(power) = power.parse::<usize>()
+    {
+        out.extend_from_slice(&b"0.00000000000000"[..=power]);
+        out.extend(digits.bytes().filter(u8::is_ascii_digit));
+    } else {
+        out.extend_from_slice(text.as_bytes());
     }
 }
 
@@ -168,9 +183,17 @@ mod tests {
 
     #[test]
     fn doubles_are_printed_as_mysql_prints_them() {
-        for text in
-            ["1.0", "-0.0", "100000000000000.0", "1e15", "1234567890123456.8", "0.000000000000001", "1e-16"]
-        {
+        for text in [
+            "1.0",
+            "-0.0",
+            "100000000000000.0",
+            "1e15",
+            "1234567890123456.8",
+            "1002173988150594.2",
+            "-0.0000012",
+            "0.000000000000001",
+            "1e-16",
+        ] {
             let doc = [[0x0B].as_slice(), &text.parse::<f64>().unwrap().to_le_bytes()].concat();
             assert_eq!(jsonb_to_string(&doc).unwrap(), text);
         }

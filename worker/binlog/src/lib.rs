@@ -58,7 +58,7 @@ pub use flavor::{Flavor, UnknownFlavor};
 pub use fragments::{Fragment, FragmentAssembler};
 pub use gtid::{Gtid, GtidParseError, GtidSet, MariaDbGtidPos, MySqlGtidSet, Sid, Tag};
 pub use header::{EventHeader, HEADER_LEN, header_flags, type_code};
-pub use jsonb::{jsonb_to_string, jsonb_to_text};
+pub use jsonb::{jsonb_to_string, jsonb_to_text, push_json_double};
 pub use jsonb_diff::changed_json_to_text;
 pub use position::{BinlogLocation, BinlogPosition, file_number, split_file_name};
 pub use position64::{LAST_32_BIT_POSITION, position_after, position_before};

@@ -63,9 +63,27 @@ impl<'a> ObjectWriter<'a> {
         &mut self,
         groups: &BTreeSet<ObjectGroup>,
     ) -> Result<(Comparison, Vec<Problem>), Failure> {
-        let mut account_problems = Box::pin(self.copy_accounts()).await?;
-        let mut comparison =
+        let compared = self.compare(groups).await?;
+        Box::pin(self.apply(compared, groups)).await
+    }
+
+    /// The first half of [`Self::reconcile`]: copies the accounts, and only reads the other objects.
+    pub async fn compare(
+        &mut self,
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<(Comparison, Vec<Problem>), Failure> {
+        let account_problems = Box::pin(self.copy_accounts()).await?;
+        let comparison =
             Box::pin(Comparison::read(&mut self.source, &mut self.target, self.subtask, groups)).await?;
+        Ok((comparison, account_problems))
+    }
+
+    /// The second half of [`Self::reconcile`].
+    pub async fn apply(
+        &mut self,
+        (mut comparison, mut account_problems): (Comparison, Vec<Problem>),
+        groups: &BTreeSet<ObjectGroup>,
+    ) -> Result<(Comparison, Vec<Problem>), Failure> {
         let mut problems =
             TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.drop_obsolete(&comparison))).await?;
         let mut results = Box::pin(self.write_all(&comparison, groups)).await?;

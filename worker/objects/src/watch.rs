@@ -124,23 +124,42 @@ async fn update_and_confirm(context: &SubtaskContext, known: &[Problem]) -> Resu
 
 /// Updates the target once, and returns the problems. Fails only if a server is unreachable.
 async fn update_target(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
-    let updating = async {
-        // The stream can hold this lock while it waits for other sources, which need the target's lock.
-        let _names = context.status.guards.objects.names.lock().await;
+    match Box::pin(reconcile(context)).await {
+        Ok(mut problems) => {
+            // The user's substitute for an object needs no further action.
+            problems.retain(|p| p.is_blocker() || (p.impact == Impact::Warning && p.name != OBJECTS));
+            Ok(problems)
+        }
+        Err(failure) if failure.retry_policy != RetryPolicy::Unreachable => Ok(vec![from_failure(&failure)]),
+        outcome => outcome,
+    }
+}
+
+/// Compares the objects and writes the differences. The stream's DDL waits only for the writes, unless it has
+/// interfered with a comparison that needs some.
+async fn reconcile(context: &SubtaskContext) -> Result<Vec<Problem>, Failure> {
+    let objects = &context.status.guards.objects;
+    let groups = live_groups(context);
+    let mut names = None;
+    loop {
+        let changes = objects.changes();
         let mut writer = Box::pin(ObjectWriter::open(&context.source, &context.subtask)).await?;
         let epoch = writer.target.query_first::<u64, _>(OwnerSql::new(&target_spec(context)).epoch_query);
         if TARGET_TIMEOUT.query(WRITE_ERROR, epoch).await?.is_none_or(|epoch| epoch > context.epoch) {
             return Err(Failure::new(Code::ObjectNotMigrated, WRITE_ERROR)
                 .cause("another worker has taken over the source"));
         }
-        let (_, mut problems) = Box::pin(writer.reconcile(&live_groups(context))).await?;
-        // The user's substitute for an object needs no further action.
-        problems.retain(|p| p.is_blocker() || (p.impact == Impact::Warning && p.name != OBJECTS));
-        Ok(problems)
-    };
-    match updating.await {
-        Err(failure) if failure.retry_policy != RetryPolicy::Unreachable => Ok(vec![from_failure(&failure)]),
-        outcome => outcome,
+        let (comparison, problems) = writer.compare(&groups).await?;
+        let has_writes = !comparison.writes().is_empty() || !comparison.obsolete_records.is_empty();
+        if has_writes && names.is_none() && objects.changes() == changes {
+            names = objects.names.try_lock().ok();
+        }
+        if !has_writes || names.is_some() {
+            return Ok(Box::pin(writer.apply((comparison, problems), &groups)).await?.1);
+        }
+        // The stream can hold the names while it waits for other sources, which need the writer's lock on the target.
+        drop(writer);
+        names = Some(objects.names.lock().await);
     }
 }
 

@@ -61,10 +61,10 @@ pub use row::BrokenTokens;
 pub use row::diff;
 pub use row::{
     CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
-    KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, ROW_EXISTENCE_BIT, RowChange,
-    RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, SqlFragments, StrictModeNeeds,
-    TableTokenReason, TokenMode, WriteError, extracted_column_errors, has_unchecked_generated_columns,
-    incompatible_columns, narrower_columns,
+    KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, OrderRule, ROW_EXISTENCE_BIT,
+    RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, ScanStatement,
+    SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, extracted_column_errors,
+    has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 pub use sql_mode::SqlMode;
 pub use transcode::Transcoder;

@@ -59,6 +59,11 @@ impl<'a> SyncTarget<'a> {
         self.attachment.submit(batch).await.map_err(|e| self.convert_error(&e))
     }
 
+    /// Returns those of `tokens` that a batch in flight has, or `None` if batches may not overlap.
+    pub fn tokens_in_flight(&self, tokens: impl Iterator<Item = u64>) -> Option<Vec<u64>> {
+        self.attachment.tokens_in_flight(tokens)
+    }
+
     /// Waits until a lane has nothing to do.
     pub async fn wait_for_idle_lane(&self) {
         self.attachment.wait_for_idle_lane().await;

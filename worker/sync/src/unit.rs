@@ -378,6 +378,7 @@ fn report_progress(
     let times = attachment.take_times();
     times.rows.iter().for_each(|took| metrics.transaction_duration.observe(took.as_secs_f64()));
     times.ddl.iter().for_each(|took| metrics.ddl_duration.observe(took.as_secs_f64()));
+    sync.record_table_times(times.tables);
     let before = counted.swap(stats.transactions, Ordering::Relaxed);
     metrics.finished_transactions.inc_by(stats.transactions.saturating_sub(before));
 }

@@ -1,5 +1,6 @@
 //! Batches: the statements that are committed in one target transaction.
 
+use crate::times::TableCost;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -134,6 +135,16 @@ pub struct Batch {
     pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
     pub part: Option<PartMark>,
+    /// The number of leading statements that conflict with no batch in flight, if they should start without waiting.
+    pub independent_statements: Option<usize>,
+    /// Slower statements with the same effect, which are sent if the target rejects these.
+    pub fallback: Option<Box<Batch>>,
+    /// The number of warnings that are not worth a log line.
+    pub harmless_warnings: u64,
+    /// By how many statement timeouts the usual timeout is extended, because a statement replaces several slow ones.
+    pub extra_timeouts: u32,
+    /// The index of the first of some statements, and the table that their time counts for.
+    pub(crate) costs: Vec<(usize, TableCost)>,
 }
 
 impl Batch {
@@ -219,6 +230,19 @@ impl Batch {
     fn end_statement(&mut self, expected: Expected) {
         let (end, txn) = (self.sql.len(), self.txns.len());
         self.statements.push(Statement { end, expected, txns: (txn, txn) });
+    }
+
+    /// Replaces the statements by those of [`Self::fallback`].
+    pub(crate) fn use_fallback(&mut self) {
+        if let Some(fallback) = self.fallback.take() {
+            let Self { txns, tokens, tables, origins, rows, part, .. } = std::mem::take(self);
+            *self = Self { txns, tokens, tables, origins, rows, part, ..*fallback };
+        }
+    }
+
+    /// Counts the time of the statements that follow for a table.
+    pub fn charge_to(&mut self, cost: TableCost) {
+        self.costs.push((self.statements.len(), cost));
     }
 
     /// Sets the observer of the last added statement.
@@ -311,6 +335,7 @@ impl Batch {
     pub fn weight(&self) -> usize {
         self.sql_bytes()
             + self.statements.len() * 96
+            + self.fallback.as_ref().map_or(0, |fallback| fallback.weight())
             + (self.tokens.len() + self.tables.len()) * 16
             + self.origins.len()
             + self.txns.len() * 64

@@ -50,6 +50,10 @@ impl ConflictDetector {
         last_batch_per_lane(&self.tables, tables)
     }
 
+    pub(crate) fn holds_token(&self, token: u64) -> bool {
+        self.tokens.contains_key(&token)
+    }
+
     /// Registers batch `number` and returns its lane and dependencies. `lane` overrides the choice for split
     /// transactions and load chunks.
     pub(crate) fn place(
@@ -76,7 +80,7 @@ impl ConflictDetector {
     }
 
     /// Returns the lane with the fewest open batches, then bytes. Ties are broken round-robin.
-    fn least_loaded(&mut self) -> u32 {
+    pub(crate) fn least_loaded(&mut self) -> u32 {
         let count = self.loads.len().max(1);
         let best = (0..self.loads.len())
             .map(|i| (self.next + i) % count)

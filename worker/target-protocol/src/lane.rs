@@ -6,21 +6,23 @@ use std::sync::Arc;
 use dm_failpoints::{Failpoint, hold};
 use dm_proto::error::with_task;
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::Instant;
 
 use crate::{
     batch::Batch,
-    error::TargetError,
+    error::{Recovery, TargetError},
     lane_progress::LaneProgress,
-    link::Link,
+    link::{Link, StatementResult},
+    literal::text_literal,
     meta_rows::origins_marker_sql,
-    request::{MissedStatement, Request, Swap},
+    request::{MissedStatement, Request, Swap, owned_lane_condition},
     resume::CheckpointUpdate,
     shared::Shared,
 };
 
 /// The number of tables whose missed rows are counted separately.
 const MAX_MISSED_TABLES: usize = 20;
+/// MySQL's `ER_DUP_ENTRY`.
+const DUPLICATE_KEY: u16 = 1062;
 
 /// A batch in a lane's queue. The queue can be unbounded, because each batch holds permits of the byte limit.
 #[derive(Debug)]
@@ -29,6 +31,8 @@ pub(crate) struct QueuedBatch {
     pub(crate) batch: Batch,
     pub(crate) waits: Vec<(u32, u64)>,
     pub(crate) bytes: usize,
+    /// Set for a part whose mark belongs in the row of another lane. That lane is idle until the part has committed.
+    pub(crate) mark_lane: Option<u32>,
 }
 
 /// A connection that writes batches serially, fenced by its own lane row.
@@ -67,25 +71,11 @@ impl Lane {
 
     /// Waits for the batch's dependencies, then commits its rows and their progress record in one fenced
     /// transaction.
-    async fn apply(&mut self, shared: &Shared, work: QueuedBatch) -> Result<(), TargetError> {
-        for &(lane, number) in &work.waits {
-            let Some(acked) = shared.lane_acked.get(lane as usize) else { continue };
-            let mut acked = acked.subscribe();
-            // The other lane's timeouts bound this wait. It can exceed this connection's `wait_timeout`,
-            // hence the pings.
-            loop {
-                let reached = tokio::select! {
-                    biased;
-                    reached = acked.wait_for(|n| *n > number) => Some(reached.map(drop)),
-                    () = tokio::time::sleep(shared.spec.limits.ping) => None,
-                };
-                match reached {
-                    Some(reached) => break reached.map_err(|_| TargetError::Closed)?,
-                    None => self.link.ping(shared.spec.limits.statement).await?,
-                }
-            }
+    async fn apply(&mut self, shared: &Shared, mut work: QueuedBatch) -> Result<(), TargetError> {
+        if work.batch.independent_statements.is_none() {
+            self.wait_for_dependencies(shared, &work, std::future::pending::<()>()).await?;
         }
-        let (low, done) = self.progress_after(shared, &work.batch).await?;
+        let (low, done) = self.progress_after(shared, &work).await?;
         let done_text = done.text();
         let mut swap = Swap {
             lane: i32::try_from(self.index).unwrap_or(i32::MAX),
@@ -99,15 +89,7 @@ impl Lane {
             self.seq += 1;
             swap.seq = self.seq;
         }
-        let mut request = Request::begin(&shared.spec, &shared.names, swap);
-        if let Some(marker) =
-            origins_marker_sql(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins)
-        {
-            request.record(&marker);
-        }
-        request.add_batch(&work.batch, &shared.spec);
-        shared.record_chunks(&mut request, &work.batch);
-        let request = request.commit();
+
         hold(Failpoint::BeforeSend);
         if work.batch.part.is_some() {
             hold(Failpoint::BeforePart);
@@ -115,9 +97,9 @@ impl Lane {
         if work.batch.chunk.is_some() {
             hold(Failpoint::BeforeChunk);
         }
-        let started = Instant::now();
-        let results = match shared.send(&mut self.link, &request).await {
-            Ok(results) => results,
+        let started = tokio::time::Instant::now();
+        let (request, results) = match self.commit(shared, &mut work, swap).await {
+            Ok(committed) => committed,
             Err(error) => {
                 if error.is_statement_error() {
                     let part = work.batch.part.iter().map(|p| &p.txn);
@@ -127,9 +109,8 @@ impl Lane {
                 return Err(error.with_batch_context(&work.batch));
             }
         };
-        let elapsed = started.elapsed();
-        shared.state().times.add_rows(elapsed);
-        shared.throughput.record(work.batch.rows, elapsed);
+        shared.state().times.add_rows(started.elapsed());
+        record_times(shared, &work.batch, &request, &results);
         hold(Failpoint::AfterSend);
         if work.batch.part.is_some() {
             hold(Failpoint::AfterPart);
@@ -142,7 +123,43 @@ impl Lane {
         if missed > 0 {
             self.report_misses(shared, &work.batch, request.missed_statements(&results), missed);
         }
+        let warnings = warnings.saturating_sub(work.batch.harmless_warnings);
         self.acknowledge(shared, work, done, missed, warnings)
+    }
+
+    /// Commits a batch in the fastest way that succeeds. Returns the request that has committed, and its results.
+    async fn commit(
+        &mut self,
+        shared: &Shared,
+        work: &mut QueuedBatch,
+        swap: Swap<'_>,
+    ) -> Result<(Request, Vec<StatementResult>), TargetError> {
+        let request = begin_request(shared, &work.batch, swap);
+        let early_results = self.start_early(shared, work, &request).await?;
+        let mut request = finish_request(shared, request, work);
+        if let Some((mut results, (_, rest))) = early_results.zip(request.halves())
+            && let Some(more) = self.try_send(shared, &request, rest).await?
+        {
+            results.extend(more);
+            request.check_complete(&results)?;
+
+            return Ok((request, results));
+        }
+        if work.batch.fallback.is_some() {
+            self.link.tolerates_errors = true;
+            let outcome = shared.send(&mut self.link, &request).await;
+            self.link.tolerates_errors = false;
+            match outcome {
+                Err(error) if may_need_fallback(&error) => {
+                    tracing::info!(source = %shared.spec.source_id, %error, "repeating a batch with a statement for each row");
+                    work.batch.use_fallback();
+                    request = finish_request(shared, begin_request(shared, &work.batch, swap), work);
+                }
+                outcome => return Ok((request, outcome?)),
+            }
+        }
+        let results = shared.send(&mut self.link, &request).await?;
+        Ok((request, results))
     }
 
     /// Counts the missed rows by table, calls the observers of their statements, and logs their tables and keys.
@@ -180,8 +197,10 @@ impl Lane {
     async fn progress_after(
         &self,
         shared: &Shared,
-        batch: &Batch,
+        work: &QueuedBatch,
     ) -> Result<(String, LaneProgress), TargetError> {
+        let batch = &work.batch;
+        let own_part = if work.mark_lane.is_none() { &batch.part } else { &None };
         loop {
             {
                 let state = shared.state();
@@ -194,7 +213,7 @@ impl Lane {
                 for txn in &batch.txns {
                     done.set.insert(txn)?;
                 }
-                done.part = match (&batch.part, done.part.take()) {
+                done.part = match (own_part, done.part.take()) {
                     (Some(part), _) => Some(part.clone()),
                     // A mark stays until its transaction is complete.
                     (None, Some(old))
@@ -228,6 +247,9 @@ impl Lane {
         if let Some(slot) = state.lane_done.get_mut(self.index as usize) {
             *slot = done;
         }
+        if let Some(lane) = work.mark_lane {
+            state.lane_done[lane as usize].part.clone_from(&work.batch.part);
+        }
         state.stats.requests += 1;
         state.stats.transactions += transactions;
         state.stats.rows += work.batch.rows;
@@ -248,5 +270,52 @@ impl Lane {
             acked.send_replace(work.number + 1);
         }
         Ok(())
+    }
+}
+
+/// Builds a request up to the batch's last row statement.
+fn begin_request(shared: &Shared, batch: &Batch, swap: Swap<'_>) -> Request {
+    let mut request = Request::begin_divisible(&shared.spec, &shared.names, swap);
+    if let Some(marker) =
+        origins_marker_sql(&shared.spec, &shared.names, (swap.lane, swap.seq), &batch.origins)
+    {
+        request.record(&marker);
+    }
+    request.add_batch(batch, &shared.spec);
+    request
+}
+
+/// Adds the progress records and COMMIT. The batch's dependencies must have committed.
+fn finish_request(shared: &Shared, mut request: Request, work: &QueuedBatch) -> Request {
+    shared.record_chunks(&mut request, &work.batch);
+    if let Some(lane) = work.mark_lane {
+        let done =
+            LaneProgress { part: work.batch.part.clone(), ..shared.state().lane_done[lane as usize].clone() };
+        let row = owned_lane_condition(&shared.spec, lane.cast_signed(), shared.attempt);
+        request.add_fence(
+            &format!("UPDATE {} SET `done` = {} WHERE {row}", shared.names.lane, text_literal(&done.text())),
+            1,
+        );
+    }
+    request.commit()
+}
+
+/// Returns whether the form of a batch's statements may have caused an error.
+fn may_need_fallback(error: &TargetError) -> bool {
+    match error {
+        TargetError::RowsMissed { .. } | TargetError::Warned { .. } => true,
+        TargetError::Sql { code, .. } => *code != DUPLICATE_KEY && error.recovery() == Recovery::Manual,
+        _ => false,
+    }
+}
+
+/// Records the time that the target has spent on a batch, and on each of its tables.
+fn record_times(shared: &Shared, batch: &Batch, request: &Request, results: &[StatementResult]) {
+    let elapsed = results.iter().map(|result| result.elapsed).sum();
+    shared.throughput.record(batch.rows, elapsed);
+    let mut statements = request.statement_times(results);
+    let times = &mut shared.state().times;
+    for (first, cost) in batch.costs.iter().rev() {
+        times.add_statement(cost, statements.drain(first..).sum());
     }
 }

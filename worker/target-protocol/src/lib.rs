@@ -37,6 +37,7 @@ mod load_plan;
 mod meta;
 mod meta_rows;
 mod names;
+mod overlap;
 mod owner;
 mod probe;
 mod profile;
@@ -88,5 +89,5 @@ pub use session::{WRITER_VARIABLE, session_statements, writer_mark};
 pub use spec::{
     LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
 };
-pub use times::ExecutionTimes;
+pub use times::{ExecutionTimes, TableCost};
 pub use txn::{TxnId, TxnIdMode};

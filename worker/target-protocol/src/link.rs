@@ -24,6 +24,8 @@ const INFILE_PACKET_BYTES: usize = 128 << 10;
 pub(crate) struct StatementResult {
     pub(crate) affected: u64,
     pub(crate) warnings: u64,
+    /// The time since the response to the previous statement.
+    pub(crate) elapsed: Duration,
 }
 
 /// The error of a multi-statement request.
@@ -40,7 +42,7 @@ pub(crate) struct Link {
     conn: Option<Transport>,
     pub(crate) role: ConnectionRole,
     /// Whether the connection stays open after any server error.
-    tolerates_errors: bool,
+    pub(crate) tolerates_errors: bool,
     /// The shortest query time so far, which approximates a round trip.
     pub(crate) fastest_query: Duration,
     activity: Arc<ConnectionActivity>,
@@ -384,16 +386,23 @@ async fn read_results(
         Transport::Simulated(session) => {
             let reply = timeout(time_limit, session.query(sql)).await.map_err(|_| None)?;
             let reply = reply.map_err(|e| Some(e.into()))?;
-            results.extend(
-                reply.answers.iter().map(|&(affected, warnings)| StatementResult { affected, warnings }),
-            );
+            results.extend(reply.answers.iter().map(|&(affected, warnings)| StatementResult {
+                affected,
+                warnings,
+                elapsed: Duration::ZERO,
+            }));
             return reply.server_error().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
         }
     };
+    let mut previous = Instant::now();
     let mut result = timeout(time_limit, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
     loop {
-        let counts =
-            StatementResult { affected: result.affected_rows(), warnings: u64::from(result.warnings()) };
+        let elapsed = std::mem::replace(&mut previous, Instant::now()).elapsed();
+        let counts = StatementResult {
+            affected: result.affected_rows(),
+            elapsed,
+            warnings: u64::from(result.warnings()),
+        };
         let more = !result.is_empty();
         while timeout(time_limit, result.next()).await.map_err(|_| None)?.map_err(Some)?.is_some() {}
         results.push(counts);

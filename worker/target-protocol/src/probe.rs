@@ -169,12 +169,14 @@ impl Probe {
         let queries = [
             &show,
             "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS",
+            "SELECT @dm := 0",
+            "SELECT @@warning_count = 1",
             "SELECT 0 /*M! + 1 */",
             "SELECT HEX(CONVERT(_latin1 X'E9' USING utf8mb4)) = 'C3A9'",
             "SELECT _utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'",
             &self.no_scratch_row_query(),
         ];
-        let [variables, defaults, mariadb, converts, collates, table] =
+        let [variables, defaults, _assignment, warned, mariadb, converts, collates, table] =
             query_each(&mut self.link, queries).await?;
         let variables: BTreeMap<String, String> = convert_rows(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
@@ -191,6 +193,7 @@ impl Probe {
             server: ServerIdentity::from_variables(value),
             has_binlog: !tidb && matches!(value("log_bin"), "ON" | "1"),
             mariadb: is_true(mariadb)?,
+            warns_of_assignments: is_true(warned)?,
             settings: settings.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect(),
             converts_text: is_true(converts)?,
             applies_collations: is_true(collates)?,

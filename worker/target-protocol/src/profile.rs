@@ -127,6 +127,8 @@ pub struct Profile {
     pub tablespaces: Vec<String>,
     /// The server has the VECTOR type.
     pub vectors: bool,
+    /// The server raises a deprecation warning for each assignment to a user variable within an expression.
+    pub warns_of_assignments: bool,
 }
 
 impl Profile {
@@ -165,6 +167,7 @@ impl Default for Profile {
             implicit_timestamps: false,
             tablespaces: Vec::new(),
             vectors: false,
+            warns_of_assignments: false,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Builds a multi-statement request: the fence, the row statements and COMMIT.
 
 use bytes::Bytes;
+use std::time::Duration;
 
 use crate::batch::{Batch, Expected, FOREIGN_KEY_CHECKS_OFF, FOREIGN_KEY_CHECKS_ON};
 use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
@@ -59,6 +60,12 @@ pub(crate) struct Request {
     pub(crate) infile_data: Bytes,
     roles: Vec<StatementRole>,
     guard: Guard,
+    /// The timeout of each statement.
+    pub(crate) time_limit: Duration,
+    /// The offset in `text` of the statements that must wait for other batches.
+    dependent_start: Option<usize>,
+    /// A statement that matches a row only within the transaction that has passed the fence.
+    confirmation: String,
 }
 
 impl Request {
@@ -71,15 +78,9 @@ impl Request {
         literal::text(out, swap.low);
         out.extend_from_slice(b", `done` = ");
         literal::text(out, swap.done);
-        out.extend_from_slice(b" WHERE `source_id` = ");
-        literal::text(out, &spec.source_id);
-        let stream = stream_of(spec, swap.lane);
-        out.extend_from_slice(format!(" AND `stream` = {stream} AND `lane` = {}", swap.lane).as_bytes());
-        if !spec.breaks_epoch() {
-            out.extend_from_slice(
-                format!(" AND `epoch` = {} AND `attempt` = {}", spec.epoch, swap.attempt).as_bytes(),
-            );
-        }
+        out.extend_from_slice(
+            format!(" WHERE {}", owned_lane_condition(spec, swap.lane, swap.attempt)).as_bytes(),
+        );
         if !spec.breaks_seq() {
             out.extend_from_slice(format!(" AND `seq` = {}", swap.seq).as_bytes());
         }
@@ -89,6 +90,29 @@ impl Request {
         request
     }
 
+    /// Starts a request like [`Self::begin`], for a batch that may be sent in [`Self::halves`].
+    pub(crate) fn begin_divisible(spec: &TargetSpec, names: &MetaNames, swap: Swap<'_>) -> Self {
+        let row = owned_lane_condition(spec, swap.lane, swap.attempt);
+        let confirmation =
+            format!("UPDATE {} SET `seq` = `seq` WHERE {row} AND `seq` = {}", names.lane, swap.seq + 1);
+        Self { confirmation, ..Self::begin(spec, names, swap) }
+    }
+
+    /// Returns the text of the statements that can start at once, and of the others.
+    pub(crate) fn halves(&self) -> Option<(&[u8], &[u8])> {
+        self.dependent_start.map(|start| (&self.text[..start - 1], &self.text[start..]))
+    }
+
+    /// Ends the first half before the batch's statement with this index, if it is the first dependent statement.
+    fn divide_before(&mut self, statement: usize, batch: &Batch) {
+        if batch.independent_statements == Some(statement) {
+            self.dependent_start = Some(self.text.len());
+            // If the transaction were lost between the halves, each further statement would commit by itself.
+            let confirmation = std::mem::take(&mut self.confirmation);
+            self.add_fence(&confirmation, 1);
+        }
+    }
+
     /// Starts a request with `ROLLBACK; BEGIN;`. The caller must add a fence before any write.
     pub(crate) fn begin_unfenced(spec: &TargetSpec) -> Self {
         let mut request = Self {
@@ -96,6 +120,9 @@ impl Request {
             infile_data: Bytes::new(),
             roles: Vec::with_capacity(8),
             guard: spec.profile.guard,
+            time_limit: spec.limits.statement,
+            dependent_start: None,
+            confirmation: String::new(),
         };
         if !spec.breaks_rollback() {
             request.add(StatementRole::Frame, b"ROLLBACK");
@@ -138,7 +165,9 @@ impl Request {
         }
         self.text.reserve(batch.sql.len() + batch.statement_count() * 80);
         self.infile_data = batch.infile_data.clone();
+        self.time_limit *= 1 + batch.extra_timeouts;
         for (n, (sql, statement)) in batch.iter_statements().enumerate() {
+            self.divide_before(n, batch);
             let Expected { rows, strict, warnings, non_strict } = statement.expected;
             if is_non_strict != non_strict {
                 self.add(StatementRole::Frame, &mode(non_strict));
@@ -159,6 +188,7 @@ impl Request {
                 );
             }
         }
+        self.divide_before(batch.statement_count(), batch);
         if is_non_strict {
             self.add(StatementRole::Frame, &mode(false));
         }
@@ -185,10 +215,6 @@ impl Request {
         self
     }
 
-    pub(crate) fn statement_count(&self) -> usize {
-        self.roles.len()
-    }
-
     /// Returns the total deviation from the expected row counts, and the total warnings, of the row
     /// statements.
     pub(crate) fn count_misses_and_warnings(&self, results: &[crate::link::StatementResult]) -> (u64, u64) {
@@ -201,6 +227,23 @@ impl Request {
             }
         }
         (missed, warnings)
+    }
+
+    /// Returns the time of each of the batch's statements.
+    pub(crate) fn statement_times(&self, results: &[crate::link::StatementResult]) -> Vec<Duration> {
+        let rows =
+            self.roles.iter().zip(results).filter(|(role, _)| matches!(role, StatementRole::Row { .. }));
+        rows.map(|(_, result)| result.elapsed).collect()
+    }
+
+    /// Fails unless the target has responded to every statement.
+    pub(crate) fn check_complete(&self, results: &[crate::link::StatementResult]) -> Result<(), TargetError> {
+        if results.len() == self.roles.len() {
+            return Ok(());
+        }
+        Err(TargetError::FenceNotHeld {
+            what: format!("it returned {} results for {} statements", results.len(), self.roles.len()),
+        })
     }
 
     /// Returns the statements with an unexpected row count.
@@ -259,6 +302,17 @@ impl Request {
         };
         let &StatementRole::Row { start, end, .. } = role else { return None };
         first_quoted_name(self.text.get(start..end)?)
+    }
+}
+
+/// Returns the condition that matches a lane row while `attempt` owns it.
+pub(crate) fn owned_lane_condition(spec: &TargetSpec, lane: i32, attempt: u64) -> String {
+    let source = literal::text_literal(&spec.source_id);
+    let row = format!("`source_id` = {source} AND `stream` = {} AND `lane` = {lane}", stream_of(spec, lane));
+    if spec.breaks_epoch() {
+        row
+    } else {
+        format!("{row} AND `epoch` = {} AND `attempt` = {attempt}", spec.epoch)
     }
 }
 

@@ -134,6 +134,7 @@ pub struct TargetStats {
     pub rows_missed: u64,
     /// The same count by quoted table name, for a limited number of tables.
     pub rows_missed_by_table: std::collections::BTreeMap<String, u64>,
+
     /// Warnings of row statements.
     pub warnings: u64,
     /// Requests retried after a deadlock or lock wait timeout.

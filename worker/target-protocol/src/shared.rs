@@ -40,6 +40,16 @@ pub(crate) struct OpenChunk {
     pub(crate) last: VecDeque<u64>,
 }
 
+/// The large transaction that is being applied in parts.
+#[derive(Debug)]
+pub(crate) struct SplitTransaction {
+    pub(crate) txn: TxnId,
+    /// The lane whose row holds the mark.
+    pub(crate) lane: u32,
+    /// The lane and the number of the latest part.
+    pub(crate) latest: (u32, u64),
+}
+
 /// The mutable state of an attachment. None of it survives a failure.
 #[derive(Debug)]
 pub(crate) struct State {
@@ -57,8 +67,7 @@ pub(crate) struct State {
     pub(crate) ddl_done: Vec<(TxnId, String)>,
     /// The next checkpoint must delete the lane rows beyond the current lane count.
     pub(crate) has_surplus_lanes: bool,
-    /// Lane of the large transaction that is being applied in parts.
-    pub(crate) part_lane: Option<(TxnId, u32)>,
+    pub(crate) split_transaction: Option<SplitTransaction>,
     /// The load chunks in progress, by id.
     pub(crate) open_chunks: HashMap<u64, OpenChunk>,
     /// The tables of the running concurrent DDL.
@@ -113,6 +122,8 @@ pub(crate) struct Shared {
     pub(crate) queue_bytes: usize,
     pub(crate) round_trip_time: RoundTripTime,
     pub(crate) throughput: Throughput,
+    /// The time of the latest lock conflict.
+    pub(crate) last_conflict: watch::Sender<Option<Instant>>,
     /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
@@ -145,6 +156,7 @@ impl Shared {
             queue_bytes,
             round_trip_time,
             throughput: Throughput::default(),
+            last_conflict: watch::Sender::new(None),
             names,
             attempt,
             max_packet,
@@ -248,24 +260,15 @@ impl Shared {
         let mut pause = Duration::from_millis(5);
         let mut warned = false;
         loop {
-            match link.send_request(&request.text, &request.infile_data, self.spec.limits.statement).await {
-                Ok(results) if results.len() == request.statement_count() => return Ok(results),
-                Ok(results) => {
-                    return Err(TargetError::FenceNotHeld {
-                        what: format!(
-                            "it returned {} results for {} statements",
-                            results.len(),
-                            request.statement_count()
-                        ),
-                    });
-                }
+            match link.send_request(&request.text, &request.infile_data, request.time_limit).await {
+                Ok(results) => return request.check_complete(&results).map(|()| results),
                 Err(e)
                     if e.error.is_conflict()
                         // A trigger or view on the target may use the table of a concurrent DDL, so retry
                         // until that DDL ends.
                         && (started.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
                 {
-                    self.state().stats.retries += 1;
+                    self.record_conflict();
                     tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
                     // Brief deadlocks are normal, and the status already shows the task's own DDL.
                     if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !*self.ddl_open.borrow() {

@@ -280,6 +280,11 @@ impl WorkerFixture {
         Ok(std::fs::write(self.hold_file(failpoint)?, "")?)
     }
 
+    /// Blocks the next task that reaches this failpoint, while the worker's other tasks continue.
+    pub fn hold_task(&self, failpoint: &str) -> Result<()> {
+        Ok(std::fs::write(self.hold_file(failpoint)?, "task")?)
+    }
+
     /// Blocks every thread that reaches this failpoint, so nothing after it runs before the worker is killed.
     pub fn hold_all(&self, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_file(failpoint)?, "everybody")?)

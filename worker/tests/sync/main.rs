@@ -7,6 +7,7 @@ mod atomicity_checker;
 mod barrier;
 mod barrier_operators;
 mod barrier_source_lost;
+mod batching;
 mod binlog_over_4gib;
 mod binlog_stream;
 mod column_mismatches;

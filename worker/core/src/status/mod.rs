@@ -12,6 +12,7 @@ mod rate;
 mod registry;
 mod relay;
 mod replica_lag;
+mod slow_tables;
 mod subtask;
 mod sync;
 mod verification;

@@ -9,7 +9,7 @@ pub struct ObjectChanges {
     read: AtomicU64,
     applied: AtomicU64,
     changed: Notify,
-    /// Held while objects are updated, and while the stream applies DDL that needs one of their names.
+    /// Held while objects are written, and while the stream applies DDL that needs one of their names.
     pub names: Mutex<()>,
 }
 

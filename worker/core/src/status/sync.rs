@@ -1,4 +1,7 @@
 //! Progress of one sync unit.
+use super::slow_tables::SlowTables;
+use dm_target::TableCost;
+use std::{collections::HashMap, time::Duration};
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{
@@ -19,6 +22,8 @@ use super::{ReplicaLag, rate::Rate};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
+/// From this lag on, the status names the tables that take the most time.
+const SLOW_TABLES_LAG_SECONDS: u64 = 10;
 
 /// A submitted batch or concurrent DDL that is not acknowledged yet.
 #[derive(Debug)]
@@ -57,6 +62,7 @@ struct State {
     rows_missed: u64,
     rows_missed_by_table: BTreeMap<String, u64>,
     rows_filtered: u64,
+    slow_tables: SlowTables,
     /// Transactions committed in this attachment.
     transactions: u64,
     received_timestamp: u32,
@@ -189,6 +195,11 @@ impl SyncStats {
     /// Replaces the counts of missed rows by target table.
     pub fn set_rows_missed_by_table(&self, counts: &BTreeMap<String, u64>) {
         self.lock().rows_missed_by_table.clone_from(counts);
+    }
+
+    /// Records the time that the target has spent on each table since the last call.
+    pub fn record_table_times(&self, times: HashMap<TableCost, Duration>) {
+        self.lock().slow_tables.add(times);
     }
 
     /// Records that everything up to `position` is applied. An empty position is ignored.
@@ -384,6 +395,11 @@ impl SyncStats {
                 seconds_since(s.received_timestamp)
             },
             rows_missed: s.rows_missed,
+            slow_tables: if s.apply_lag() >= SLOW_TABLES_LAG_SECONDS {
+                s.slow_tables.describe()
+            } else {
+                Vec::new()
+            },
             rows_filtered: s.rows_filtered,
             transactions: s.transactions,
             blocking_ddl: s.blocking_ddl.clone(),

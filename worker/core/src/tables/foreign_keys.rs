@@ -16,6 +16,9 @@ use crate::{
     target_server::TargetCatalog,
 };
 
+/// A parent with more descendants does not merge its deletions, because reading their definitions would delay its rows.
+const MAX_DESCENDANTS: usize = 20;
+
 /// A lazily loaded cache of the target's foreign keys.
 pub struct ForeignKeys {
     /// `None` until a table needs the keys.
@@ -29,10 +32,14 @@ pub struct ForeignKeys {
 }
 
 struct ForeignKeyGraph {
+    /// The child and the parent of each key, and whether it has a cascading action.
+    keys: Vec<(TableName, TableName, bool)>,
     /// The conflict token of each table's group.
     groups: HashMap<TableName, u64>,
     /// The child and parent table of each key with a cascading action.
     cascading: Vec<(TableName, TableName)>,
+    /// The children of each table (in lower case), and whether their key has a cascading action.
+    children: HashMap<TableName, Vec<(TableName, bool)>>,
 }
 
 impl ForeignKeyGraph {
@@ -40,8 +47,13 @@ impl ForeignKeyGraph {
     /// only if `all` is true.
     fn new(keys: Vec<(TableName, TableName, bool)>, all: bool) -> Self {
         let groups = group_tokens(&keys, all);
-        let cascading = keys.into_iter().filter(|k| k.2).map(|(child, parent, _)| (child, parent)).collect();
-        Self { groups, cascading }
+        let mut children: HashMap<_, Vec<_>> = HashMap::new();
+        for (child, parent, cascades) in &keys {
+            children.entry(lowercase_name(parent)).or_default().push((child.clone(), *cascades));
+        }
+        let cascading =
+            keys.iter().filter(|k| k.2).map(|(child, parent, _)| (child.clone(), parent.clone())).collect();
+        Self { keys, groups, cascading, children }
     }
 }
 
@@ -49,6 +61,29 @@ impl ForeignKeys {
     /// Creates an empty cache. `checked` is whether the target sessions have `foreign_key_checks` on.
     pub fn new(logs_cascades: bool, checked: bool) -> Self {
         Self { graph: None, risky: None, logs_cascades, checked }
+    }
+
+    async fn graph(&mut self, definitions: &mut TargetCatalog) -> Result<&ForeignKeyGraph, Failure> {
+        Ok(match &mut self.graph {
+            Some(graph) => graph,
+            read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
+        })
+    }
+
+    /// Returns whether a cached key refers to one of `targets`, which are in lower case.
+    pub fn has_children(&self, targets: &[TableName]) -> bool {
+        self.graph
+            .as_ref()
+            .is_some_and(|graph| targets.iter().any(|target| graph.children.contains_key(target)))
+    }
+
+    /// Works like [`connected_tables`] with the cached keys.
+    pub async fn connected_tables(
+        &mut self,
+        targets: &[TableName],
+        definitions: &mut TargetCatalog,
+    ) -> Result<Vec<TableName>, Failure> {
+        Ok(connected_tables(targets, &self.graph(definitions).await?.keys))
     }
 
     /// Clears the cache, because DDL may have changed the keys.
@@ -65,10 +100,7 @@ impl ForeignKeys {
         definitions: &mut TargetCatalog,
     ) -> Result<&RiskyChanges, Failure> {
         if self.risky.is_none() && !self.logs_cascades {
-            let keys = match &mut self.graph {
-                Some(keys) => keys,
-                read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
-            };
+            let keys = self.graph(definitions).await?;
             let finding = find_risky_changes(&keys.cascading, context, rules);
             self.risky = Some(
                 with_guard_timeout(Scope::Upstream, "cannot read the foreign keys of the source", finding)
@@ -90,11 +122,37 @@ impl ForeignKeys {
         if self.logs_cascades && !self.checked {
             return Ok(None);
         }
-        let keys = match &mut self.graph {
-            Some(keys) => keys,
-            read => read.insert(ForeignKeyGraph::new(definitions.foreign_keys().await?, self.checked)),
-        };
-        Ok(keys.groups.get(&lowercase_name(target)).copied())
+        Ok(self.graph(definitions).await?.groups.get(&lowercase_name(target)).copied())
+    }
+
+    /// Reads the definitions of the tables that a deletion in `target` can change or has to check. Returns `None` if they
+    /// are too many or unreadable, which only costs speed. Call [`Self::group_token`] first.
+    pub async fn read_descendants(
+        &self,
+        target: &TableName,
+        definitions: &mut TargetCatalog,
+    ) -> Option<Vec<TableModel>> {
+        let graph = self.graph.as_ref()?;
+        let mut names = Vec::new();
+        let mut parents = vec![target];
+        while let Some(parent) = parents.pop() {
+            for (child, cascades) in graph.children.get(&lowercase_name(parent)).into_iter().flatten() {
+                if names.len() == MAX_DESCENDANTS || names.contains(&child) {
+                    return None;
+                }
+                names.push(child);
+                parents.extend(cascades.then_some(child));
+            }
+        }
+        let mut models = Vec::new();
+        for name in names {
+            let read = definitions.read_model(name).await;
+            models.push(
+                read.inspect_err(|error| tracing::debug!(%target, %error, "not merging cascading deletions"))
+                    .ok()??,
+            );
+        }
+        Some(models)
     }
 
     /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`

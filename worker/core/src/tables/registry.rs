@@ -1,4 +1,5 @@
 //! Resolves row events to their table, its definition and its row writer.
+use dm_target::{DdlTracking, Profile};
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, TableMap};
@@ -18,7 +19,7 @@ use super::{
         check_replicable, logs_charsets, unlogged_charset_advice, unwritable_event_error,
         unwritable_table_error,
     },
-    foreign_keys::{ForeignKeys, connected_tables},
+    foreign_keys::ForeignKeys,
     live_catalogs::LiveCatalogs,
     names::table_number,
     row_definition::DefinitionResolver,
@@ -48,6 +49,7 @@ pub struct TableRegistry {
     /// The privileges of the source account, once a statement-format write has needed them.
     pub source_grants: Option<Grants>,
     task: String,
+    profile: Arc<Profile>,
     status: Arc<SubtaskStatus>,
     /// The time zone in which target-only columns get the current time: as configured, and as resolved on the
     /// target.
@@ -71,6 +73,7 @@ impl TableRegistry {
             servers: LiveCatalogs::new(context),
             source_grants: None,
             task: context.task.clone(),
+            profile: Arc::clone(&context.profile),
             status: Arc::clone(&context.status),
             time_zone: (context.subtask.timezone.clone(), None),
             foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
@@ -215,7 +218,12 @@ impl TableRegistry {
         }
         let group = self.foreign_keys.group_token(&target, &mut self.servers.target).await?;
         if group.is_some() {
-            writer.use_table_token(TableTokenReason::Requested("foreign keys"), group);
+            writer.use_table_token(TableTokenReason::ForeignKeys, group);
+            let descendants = self.foreign_keys.read_descendants(&target, &mut self.servers.target).await;
+            writer.order_by_foreign_keys(&model, &target_model, descendants.as_deref());
+        }
+        if model.sequence || (group.is_some() && self.foreign_keys.checks_enabled()) {
+            writer.keep_source_order();
         }
         if model.sequence {
             // The last value of a sequence must be applied last.
@@ -273,6 +281,10 @@ impl TableRegistry {
             writer.set_unreliable_columns(&merge.loose);
             writer.exclude_other_shards(target_model, &merge.left);
         }
+        // TiDB evaluates an expression for many rows at once.
+        if self.profile.ddl != DdlTracking::Jobs {
+            writer.enable_scans(target_model, self.profile.warns_of_assignments);
+        }
         #[cfg(feature = "test-switches")]
         crate::test_switches::inject_writer_faults(&mut writer);
         Ok(writer)
@@ -292,7 +304,7 @@ impl TableRegistry {
     /// key columns.
     pub fn switch_to_table_token(&mut self, table: &ReplicatedTable) {
         let mut writer = table.writer.clone();
-        writer.use_table_token(TableTokenReason::Requested("row images"), None);
+        writer.use_table_token(TableTokenReason::PartialImages, None);
         let target = writer.target().clone();
         self.writers.unify_token_modes(&target, &mut writer);
     }
@@ -314,7 +326,7 @@ impl TableRegistry {
     /// tables cached.
     pub fn apply_ddl_to_tables(&mut self, targets: &[TableName], pending: PendingDdl) {
         self.writers.invalidate_tables(targets, &pending);
-        if targets.len() > 1 {
+        if targets.len() > 1 || self.foreign_keys.has_children(targets) {
             // The DDL may have changed the foreign keys that connect the tables.
             self.foreign_keys.invalidate();
         }
@@ -323,7 +335,11 @@ impl TableRegistry {
 
     /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.
     pub async fn connected_tables(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
-        Ok(connected_tables(targets, &self.servers.target.foreign_keys().await?))
+        if !self.tracker.others.is_empty() {
+            // Another source may have added a key.
+            self.foreign_keys.invalidate();
+        }
+        self.foreign_keys.connected_tables(targets, &mut self.servers.target).await
     }
 
     /// Registers DDL that runs in the background while rows of other tables are applied. Rows of `targets`

@@ -1,4 +1,6 @@
 //! Reads table definitions and foreign keys from the target.
+use parking_lot::Mutex;
+use std::sync::Weak;
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -23,6 +25,8 @@ const LIST_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120)
 /// How long a prefetched definition stays valid.
 const MAX_PREFETCH_AGE: Duration = Duration::from_secs(10);
 
+type ReusedDefinitions = Mutex<HashMap<TableName, Option<String>>>;
+
 /// Runs catalog queries on the target, with timeouts, over the attempt's shared connection.
 pub struct TargetCatalog {
     pub(super) connection: SharedConnection,
@@ -32,6 +36,8 @@ pub struct TargetCatalog {
     /// The child and the parent of each foreign key with a referential action, as [`Self::foreign_keys`] last
     /// read them from TiDB.
     cascading: Vec<(TableName, TableName)>,
+    /// The definitions that have been read since [`Self::reuse_definitions`], while its result exists.
+    reused: Weak<ReusedDefinitions>,
 }
 
 impl TargetCatalog {
@@ -41,6 +47,7 @@ impl TargetCatalog {
             profile: Arc::clone(&context.profile),
             prefetched: HashMap::new(),
             cascading: Vec::new(),
+            reused: Weak::new(),
         }
     }
 
@@ -63,6 +70,17 @@ impl TargetCatalog {
             }
         }
         model
+    }
+
+    /// Reads each definition only once, until the result is dropped or [`Self::stop_reuse`] is called.
+    pub fn reuse_definitions(&mut self) -> Arc<impl Send + Sync + use<>> {
+        let definitions = Arc::new(ReusedDefinitions::default());
+        self.reused = Arc::downgrade(&definitions);
+        definitions
+    }
+
+    pub fn stop_reuse(&mut self) {
+        self.reused = Weak::new();
     }
 
     /// Reads the definitions of these tables in one batch for later calls. Does nothing if the first table is
@@ -104,6 +122,10 @@ impl TargetCatalog {
         name: &TableName,
         set_time_zone: Option<&str>,
     ) -> Result<Option<String>, Failure> {
+        let reused = if set_time_zone.is_none() { self.reused.upgrade() } else { None };
+        if let Some(known) = reused.as_ref().and_then(|reused| reused.lock().get(name).cloned()) {
+            return Ok(known);
+        }
         let statements = match set_time_zone {
             None => vec![show_create_table_sql(name)],
             Some(set_time_zone) => vec![
@@ -114,7 +136,12 @@ impl TargetCatalog {
         };
         let message = format!("cannot read the definition of table {name} on the target");
         let results = QUERY_TIMEOUT.query(&message, self.connection.query_batch(&statements)).await?;
-        Ok(results.into_iter().nth(usize::from(set_time_zone.is_some())).and_then(definition_from_result))
+        let definition =
+            results.into_iter().nth(usize::from(set_time_zone.is_some())).and_then(definition_from_result);
+        if let Some(reused) = reused {
+            reused.lock().insert(name.clone(), definition.clone());
+        }
+        Ok(definition)
     }
 
     /// Runs the queries on the target and returns all their rows in one list. A query on a missing table

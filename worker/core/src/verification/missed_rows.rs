@@ -63,6 +63,9 @@ pub fn miss_observer(
 fn key_conditions(sql: &str, key_columns: &[String]) -> Option<String> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let clause = &tokens[tokens.iter().position(|token| token.is_word("WHERE"))? + 1..];
+    // In a statement for many rows, the keys precede these functions.
+    let clause = clause.split(|token| token.is_word("ELT") || token.is_word("CRC32")).next()?;
+    let clause = if clause.last()?.is_word("AND") { &clause[..clause.len() - 1] } else { clause };
     let is_on_key = |condition: &&[Token<'_>]| {
         let column = condition.iter().find(|token| token.kind == TokenKind::QuotedIdent);
         column.and_then(Token::identifier).is_some_and(|name| key_columns.contains(&name.to_lowercase()))
@@ -98,6 +101,14 @@ mod tests {
         assert_eq!(
             keys("DELETE FROM t WHERE (`id`=1 AND `v`='a') OR (`id`=2 AND `v`='`id`')"),
             "`id`=1 OR `id`=2"
+        );
+        assert_eq!(
+            keys("UPDATE t SET `v`=1 WHERE `id` BETWEEN 1 AND 2 AND ELT(`id`-1+1,`v`='a',`v`='b')"),
+            "`id` BETWEEN 1 AND 2"
+        );
+        assert_eq!(
+            keys("DELETE FROM t WHERE (`id`) IN (('a'),('b')) AND CRC32(`id`) IN (1,2)"),
+            "(`id`) IN (('a'),('b'))"
         );
         assert!(keys(&format!("DELETE FROM t WHERE `id`='{}'", "é".repeat(9000))).ends_with("é..."));
     }

@@ -16,7 +16,7 @@ const MAX_DEPTH: usize = 15;
 const MAX_PATHS: usize = 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ReferentialAction {
+pub(super) enum ReferentialAction {
     Restrict,
     Cascade,
     SetNull,
@@ -24,12 +24,12 @@ enum ReferentialAction {
 
 /// One foreign key. Names are quoted, and column names are in lower case.
 #[derive(Debug, Clone)]
-struct ForeignKeyLink {
+pub(super) struct ForeignKeyLink {
     parent: String,
-    child: String,
-    referenced: Vec<String>,
-    columns: Vec<String>,
-    on_delete: ReferentialAction,
+    pub child: String,
+    pub referenced: Vec<String>,
+    pub columns: Vec<String>,
+    pub on_delete: ReferentialAction,
     on_update: ReferentialAction,
     /// The child's `ON UPDATE CURRENT_TIMESTAMP` columns.
     timestamps: Vec<String>,
@@ -41,7 +41,7 @@ struct ForeignKeyLink {
 
 impl ForeignKeyLink {
     /// Parses the referenced columns and the actions of a foreign key of `child`.
-    fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
+    pub fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {
         let quoted = |name: &str| quote_identifier(&name.to_lowercase());
         let tokens = tokenize(&key.reference_tail.0, SqlMode::default()).ok()?;
         let list = tokens.iter().take_while(|token| !token.is_punct(')'));
@@ -70,7 +70,7 @@ impl ForeignKeyLink {
         })
     }
 
-    fn refers_to(&self, table: &str) -> bool {
+    pub fn refers_to(&self, table: &str) -> bool {
         self.parent.to_lowercase() == table.to_lowercase()
     }
 }

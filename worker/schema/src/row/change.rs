@@ -26,3 +26,14 @@ pub enum RowChange<'r, 'v> {
         before: RowImage<'r, 'v>,
     },
 }
+
+impl<'r, 'v> RowChange<'r, 'v> {
+    /// Returns the before image and the after image.
+    pub(super) fn images(self) -> (Option<RowImage<'r, 'v>>, Option<RowImage<'r, 'v>>) {
+        match self {
+            Self::Insert { after } => (None, Some(after)),
+            Self::Update { before, after } => (Some(before), Some(after)),
+            Self::Delete { before } => (Some(before), None),
+        }
+    }
+}

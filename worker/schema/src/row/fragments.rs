@@ -5,7 +5,7 @@ use dm_binlog::Value;
 use super::strict_mode::StrictModeNeeds;
 
 /// The kind of a row change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RowKind {
     /// An inserted row.
     Insert,
@@ -32,6 +32,12 @@ pub struct EncodedChange {
     pub(super) key: usize,
     /// The condition on the other columns. It is empty if the key is sufficient.
     pub(super) extra_condition: usize,
+    /// The number by which a statement for many rows finds the row: its integer key, or a checksum.
+    pub(super) number: Option<i128>,
+    /// The first of the other fragments that such a statement needs to find the row.
+    pub(super) lookup: usize,
+    /// Whether an UPDATE changes a value of a unique index.
+    pub(super) changes_unique_key: bool,
     /// The written values, in column order.
     pub(super) values: usize,
     /// The bitmap of the columns that have a value.
@@ -132,6 +138,7 @@ impl EncodedChange {
     #[must_use]
     pub fn shifted(mut self, by: usize) -> Self {
         self.key += by;
+        self.lookup += by;
         self.extra_condition += by;
         self.included += by;
         self.changed += by;
@@ -153,10 +160,14 @@ impl EncodedChange {
         self.is_replay
     }
 
-    /// Returns whether the change may be part of a multi-row statement: it finds its row by a key that it
-    /// does not change, and affects no other row.
+    /// Returns whether the change may be part of a multi-row statement.
     pub fn may_merge(&self) -> bool {
         !self.standalone
+    }
+
+    /// Returns whether the row's stored generated columns are verified after the change.
+    pub fn has_check(&self) -> bool {
+        self.check.is_some()
     }
 
     /// Returns whether two changes of the same table can be written in one statement.
@@ -178,6 +189,8 @@ impl EncodedChange {
         if self.standalone
             || next.standalone
             || self.is_replay
+            || self.changes_unique_key
+            || next.changes_unique_key
             || next.is_replay
             || fragments.get(self.key) != fragments.get(next.key)
         {

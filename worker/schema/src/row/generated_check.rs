@@ -9,9 +9,11 @@ use std::sync::Arc;
 use dm_binlog::{DecodeError, Value};
 
 use super::change::RowImage;
+use super::key_list::KeyList;
 use super::literal::{push_selected, shift_timestamp_literal};
 use super::plan::ColumnPlan;
 use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
+use super::sorted_rows::{SortedRows, parse_integer};
 use crate::model::{Column, Generated, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
@@ -36,6 +38,7 @@ pub(super) struct GeneratedCheck {
     head: Vec<u8>,
     /// The positions of the key's columns in the source's rows.
     pub key: Vec<usize>,
+    is_primary: bool,
     /// The positions of the verified columns in the source's rows.
     pub stored: Vec<usize>,
     finding: Arc<str>,
@@ -82,7 +85,14 @@ impl GeneratedCheck {
             verified.iter().map(ordinary).collect::<Vec<_>>().join(", ")
         );
         let head = format!("UPDATE {table}{hint} SET {first}=DEFAULT WHERE ").into_bytes();
-        Some(Self { head, key, stored, finding: finding.into(), remedy: remedy.into() })
+        Some(Self {
+            head,
+            key,
+            is_primary: index == "PRIMARY",
+            stored,
+            finding: finding.into(),
+            remedy: remedy.into(),
+        })
     }
 
     /// Returns the conditions on the key and the stored generated columns of a binlog row, or `None` if its
@@ -104,6 +114,35 @@ impl GeneratedCheck {
             }
         }
         Ok(Some(row))
+    }
+
+    /// Works like [`Self::statement`], but compares each row only with its own values. `texts` returns the literals of a
+    /// row's key, and its condition on the values.
+    pub fn sorted_statement<'t, T>(
+        &self,
+        key: &KeyList,
+        sorted: &SortedRows<'_, T>,
+        texts: impl Fn(&T) -> (&'t [u8], &'t [u8]),
+    ) -> CheckStatement {
+        let mut sql = self.head.clone();
+        key.push_condition(&mut sql, sorted, true, |row| texts(row).0);
+        sql.extend_from_slice(b" AND ");
+        sorted.push_conditions(&mut sql, |row| texts(row).1);
+        sql.extend_from_slice(b" IS NOT TRUE");
+        CheckStatement { sql, finding: Arc::clone(&self.finding), remedy: Arc::clone(&self.remedy) }
+    }
+
+    /// Returns the check for rows of a load. `key` is the first column of the key.
+    pub fn loaded_statement(&self, key: &ColumnPlan, rows: &[CheckedRow]) -> CheckStatement {
+        let rows: Vec<_> = rows.iter().map(|row| (row.key.as_slice(), row.values.as_slice())).collect();
+        if let Some(list) = KeyList::new(std::slice::from_ref(key), &[0], self.is_primary)
+&& let Some(column) = list.integer_column()
+// The condition on a longer key has more text after the number.
+&& let Some(sorted) = list.sort(&rows, |(key, _)| parse_integer(key.get(column.len() + 1..)?))
+        {
+            return self.sorted_statement(&list, &sorted, |row| *row);
+        }
+        self.statement(rows.iter().copied())
     }
 
     /// Returns a statement that matches the written rows whose generated values differ from the source's.

@@ -1,9 +1,11 @@
 //! Numbers in JSON documents.
 //!
 //! MySQL's JSON parser does not round correctly: it reads some numbers of 16 or more digits as a neighbouring DOUBLE, and
-//! every DECIMAL as a DOUBLE. Its SQL parser is exact. A document with such a number is therefore written with
-//! `JSON_ARRAY` and `JSON_OBJECT` instead of as text.
+//! every DECIMAL as a DOUBLE. Its SQL parser is exact. Most such numbers have another spelling that the JSON parser
+//! reads exactly. A document with any other is written with `JSON_ARRAY` and `JSON_OBJECT`, which is much slower.
 
+use super::sorted_rows::push_integer;
+use dm_binlog::push_json_double;
 use std::{borrow::Cow, ops::Range};
 
 use serde_json::Value as Json;
@@ -25,6 +27,55 @@ const MAX_DEPTH: usize = 100;
 pub(super) fn needs_expression(document: &[u8]) -> bool {
     json_tokens(document)
         .any(|token| as_number(&document[token]).is_some_and(|number| !is_parsed_exactly(number)))
+}
+
+/// Returns a text of the document that the JSON parser reads exactly, or `None` if a number has no such spelling.
+pub(super) fn exact_json_text(document: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let mut text = Vec::new();
+    let mut copied = 0;
+    for token in json_tokens(document) {
+        let Some(number) = as_number(&document[token.clone()]).filter(|number| !is_parsed_exactly(number))
+        else {
+            continue;
+        };
+        let value = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
+        text.reserve(document.len() - copied + 64);
+        text.extend_from_slice(&document[copied..token.start]);
+        // A number that is not the usual text of its DOUBLE may be a DECIMAL.
+        let start = text.len();
+        push_json_double(&mut text, value);
+        (text[start..] == *number.as_bytes()).then_some(())?;
+        text.truncate(start);
+        let (digits, power) = exact_quotient(value)?;
+        push_integer(&mut text, digits.into());
+        text.extend_from_slice(b"e-");
+        push_integer(&mut text, power.into());
+        copied = token.end;
+    }
+    if copied == 0 {
+        return Some(document.into());
+    }
+    text.extend_from_slice(&document[copied..]);
+    Some(text.into())
+}
+
+/// Returns an integer and a power of ten whose quotient rounds to `value`. Both are exact as a DOUBLE, so the parser's
+/// single division has the same result as a correctly rounding parser.
+fn exact_quotient(value: f64) -> Option<(i64, u64)> {
+    let mut scale = 1.0;
+    for power in 1..=EXACT_POWER {
+        scale *= 10.0;
+        let product = value * scale;
+        // The parser accumulates a longer integer inexactly.
+        if !(1e14..9e18).contains(&product.abs()) {
+            continue;
+        }
+        let digits = product.round();
+        if (digits / scale).to_bits() == value.to_bits() {
+            return Some((digits as i64, power));
+        }
+    }
+    None
 }
 
 /// Returns an SQL expression for a UTF-8 document that [`needs_expression`]. Returns `None` for every other document,
@@ -64,7 +115,10 @@ pub(super) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
     let as_earlier_releases = |number: &str| {
         let value = number.parse::<f64>().ok().filter(|_| !is_integer(number))?;
         let has_changed = (1e-15..1e-4).contains(&value.abs()) || (1e15..1e16).contains(&value.abs());
-        has_changed.then(|| format!("{value:?}"))
+        let earlier = format!("{value:?}");
+        // Earlier releases have also rounded a tie in the last digit up.
+        let is_tie = earlier.len() == number.len() && earlier != number;
+        (has_changed || is_tie).then_some(earlier)
     };
     [rewrite_numbers(document, as_mysql_57), rewrite_numbers(document, as_earlier_releases)]
         .into_iter()
@@ -238,7 +292,9 @@ impl Decimal {
 
     /// Returns the shortest decimal number that identifies the DOUBLE, as the servers print it.
     fn from_double(value: f64) -> Option<Self> {
-        Self::parse(&format!("{value:e}"))
+        let mut text = Vec::new();
+        value.is_finite().then(|| push_json_double(&mut text, value))?;
+        Self::parse(std::str::from_utf8(&text).ok()?)
     }
 }
 
@@ -323,6 +379,18 @@ mod tests {
 
     fn expression_text(document: &str) -> Option<String> {
         exact_json_expression(document.as_bytes()).map(|sql| String::from_utf8(sql).unwrap())
+    }
+
+    #[test]
+    fn long_doubles_get_an_exact_spelling() {
+        let text = |document: &str| exact_json_text(document.as_bytes()).map(|text| text.to_vec());
+        let respelled =
+            String::from_utf8(text(r#"["0.12345678901234568", -25.529404008730594]"#).unwrap()).unwrap();
+        let number = respelled.strip_prefix(r#"["0.12345678901234568", "#).unwrap().trim_end_matches(']');
+        assert!(!number.contains('.') && number.parse() == Ok(-25.529_404_008_730_594), "{number}");
+        for needs_expression in ["0.12345678901234567890", "1e300", "-0", "01.2345678901234567"] {
+            assert_eq!(text(needs_expression), None, "{needs_expression}");
+        }
     }
 
     #[test]

@@ -92,8 +92,15 @@ pub(super) fn push_member_number(out: &mut Vec<u8>, plan: &ColumnPlan, value: &V
 
 /// Appends UTF-8 text, or the expression that a JSON column needs to store it exactly.
 fn push_utf8(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
-    let is_json = plan.target_kind == TypeKind::Json;
-    match is_json.then(|| json_numbers::exact_json_expression(text)).flatten() {
+    if plan.target_kind != TypeKind::Json {
+        return push_utf8_literal(out, text);
+    }
+    if plan.respells_numbers
+        && let Some(exact) = json_numbers::exact_json_text(text)
+    {
+        return push_utf8_literal(out, &exact);
+    }
+    match json_numbers::exact_json_expression(text) {
         Some(expression) => out.extend_from_slice(&expression),
         None => push_utf8_literal(out, text),
     }

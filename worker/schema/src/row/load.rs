@@ -241,8 +241,9 @@ impl LoadWriter {
     /// Returns the statement that verifies the stored generated columns of these rows, if there are any. It
     /// must follow their INSERT and match no row.
     pub fn generated_check(&self, rows: &[CheckedRow]) -> Option<CheckStatement> {
-        let check = &self.generated_check.as_ref().filter(|_| !rows.is_empty())?.check;
-        Some(check.statement(rows.iter().map(|row| (row.key.as_slice(), row.values.as_slice()))))
+        let found = self.generated_check.as_ref()?;
+        let (key, _) = found.key.first()?;
+        (!rows.is_empty()).then(|| found.check.loaded_statement(key, rows))
     }
 
     /// Removes the last value from a row and returns it as the UTC offset, in minutes, in which the row must

@@ -76,6 +76,8 @@ pub(super) struct ColumnPlan {
     /// Whether the value on the target may differ. Such a column is not used to match rows, and every change
     /// sets it.
     pub unreliable: bool,
+    /// Whether JSON numbers may be written with other digits that denote the same DOUBLE. A dump file keeps the source's.
+    pub respells_numbers: bool,
 }
 
 /// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
@@ -227,6 +229,7 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
         omitted_value: OmittedValue::for_column(column, other).for_target(target),
         on_update_now: other.on_update_now,
         unreliable: false,
+        respells_numbers: false,
     })
 }
 

@@ -171,7 +171,7 @@ fn charset_validator(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
 }
 
 /// Returns whether the bytes are known to be valid in the character set of the target column.
-fn is_valid_text(plan: &ColumnPlan, bytes: &[u8]) -> bool {
+pub(super) fn is_valid_text(plan: &ColumnPlan, bytes: &[u8]) -> bool {
     let charset = plan.target_charset.as_deref();
     match charset_validator(charset) {
         Some(is_valid) => is_valid(bytes),

@@ -18,6 +18,10 @@ pub enum TableTokenReason {
     /// A unique key has a column that is missing or has a different type on the source. The fields name the
     /// key and the column.
     ColumnDiffers(String, String),
+    /// Foreign keys connect the table to others, which share its token.
+    ForeignKeys,
+    /// The row images lack a column of a unique key.
+    PartialImages,
     /// The caller has requested it for the given reason.
     Requested(&'static str),
 }
@@ -57,7 +61,8 @@ pub(super) struct KeyTokens {
 #[derive(Debug, Clone)]
 pub(super) struct ConflictTokens {
     mode: TokenMode,
-    table: u64,
+    pub(super) table: u64,
+    /// Empty if the tokens of some unique key cannot be computed.
     pub(super) keys: Vec<KeyTokens>,
 }
 
@@ -84,7 +89,6 @@ impl ConflictTokens {
     /// Switches to one token for all changes: `shared`, or else the table's own.
     pub fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
         self.mode = TokenMode::Table { token: shared.unwrap_or(self.table), reason };
-        self.keys.clear();
     }
 
     /// Deliberately breaks the guarantee that equal keys share a token.
@@ -100,7 +104,7 @@ impl ConflictTokens {
 
     /// Returns whether `has` is true for the source position of every key column.
     pub fn all_key_columns(&self, has: impl Fn(usize) -> bool) -> bool {
-        self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
+        self.mode != TokenMode::Keys || self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
     }
 }
 

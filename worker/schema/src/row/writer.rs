@@ -1,5 +1,6 @@
 //! Converts row changes to SQL statements.
 
+use super::{foreign_key_order::ForeignKeyOrder, key_list::KeyList, keyless_scan::KeylessScan};
 use std::sync::Arc;
 
 use dm_binlog::Value;
@@ -56,6 +57,7 @@ pub struct RowWriterOptions {
 #[derive(Debug, Clone)]
 pub struct RowWriter {
     name: TableName,
+    shared_name: Arc<str>,
     /// The quoted table name.
     pub(super) table: Vec<u8>,
     pub(super) columns: Vec<ColumnPlan>,
@@ -63,6 +65,11 @@ pub struct RowWriter {
     pub(super) identity: Option<Vec<usize>>,
     /// The quoted name of the identity key.
     pub(super) index: Option<Vec<u8>>,
+    /// Set if the identity key allows statements for hundreds of rows.
+    pub(super) key_list: Option<KeyList>,
+    pub(super) scan: Option<KeylessScan>,
+    pub(super) foreign_key_order: ForeignKeyOrder,
+    pub(super) keeps_source_order: bool,
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
     pub(super) unique_keys: Vec<UniqueKey>,
@@ -105,7 +112,8 @@ impl RowWriter {
     ) -> Result<Self, WriteError> {
         let (source, extracted_values) = append_extracted_columns(source, target, extracted)?;
         let source = &source;
-        let columns = plan_columns(source, target)?;
+        let mut columns = plan_columns(source, target)?;
+        columns.iter_mut().for_each(|plan| plan.respells_numbers = true);
         let in_source = |i: usize| source.column_index(&target.columns[i].name);
         let identity = target.unique_keys().find_map(|key| {
             let columns = target.full_key_columns(key)?.into_iter();
@@ -116,17 +124,27 @@ impl RowWriter {
         let key_columns = parts.filter_map(|part| source.column_index(part.column.as_deref()?)).collect();
         let index = identity.as_ref().filter(|(key, _)| !key.name.is_empty());
         let index = index.map(|(key, _)| quote_identifier(&key.name).into_bytes());
+        let zone_search = ZoneSearch::for_table(source, target, target, &columns).map(Arc::new);
+        let key_list =
+            identity.as_ref().and_then(|(key, positions)| KeyList::new(&columns, positions, key.primary));
+        // The checksum of a TIMESTAMP depends on the session's time zone.
+        let key_list = key_list.filter(|key| zone_search.is_none() || key.integer_column().is_some());
         let identity = identity.map(|(_, columns)| columns);
         Ok(RowWriter {
             strict_mode: StrictModePolicy::for_table(source, target, &columns),
             coarse_keys: CoarseKeys::detect(source, target, &columns),
             unique_keys: UniqueKey::for_table(source, target),
             cascades: None,
-            zone_search: ZoneSearch::for_table(source, target, target, &columns).map(Arc::new),
+            zone_search,
+            key_list,
+            scan: None,
+            foreign_key_order: ForeignKeyOrder::default(),
+            keeps_source_order: false,
             generated_check: GeneratedCheck::for_table(source, target),
             offset: 0,
             safe: SafeModeKeys::for_table(source, target),
             name: target.name.clone(),
+            shared_name: target.name.quoted().into(),
             table: target.name.quoted().into_bytes(),
             columns,
             matches_full_row: options.merged || identity.is_none(),
@@ -224,6 +242,11 @@ impl RowWriter {
     /// Returns the name of the target table.
     pub fn target(&self) -> &TableName {
         &self.name
+    }
+
+    /// Returns the quoted name of the target table, which is cheap to keep with each statement.
+    pub fn shared_name(&self) -> Arc<str> {
+        Arc::clone(&self.shared_name)
     }
 
     /// Returns whether the table has no key that identifies its rows.

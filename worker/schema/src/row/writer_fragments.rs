@@ -6,13 +6,11 @@ use super::{
     change::{RowChange, RowImage},
     error::WriteError,
     fragments::{EncodedChange, RowKind, SqlFragments, is_unchanged, push_bitmap},
-    json_numbers::is_json_expression,
     literal::push_value,
     omitted_value::OmittedValue,
     plan::ColumnPlan,
     predicate::{push_exact_condition, push_json_value_condition, push_key_condition},
-    strict_mode::StrictModeNeeds,
-    tokens::TokenMode,
+    strict_mode::{StrictModeNeeds, is_valid_text},
     writer::RowWriter,
 };
 use crate::quote::quote_identifier;
@@ -102,6 +100,8 @@ impl RowWriter {
             self.push_full_row_condition(&mut out.text, before)?;
         }
         out.end_fragment();
+        let lookup = out.next_index();
+        let number = self.push_lookup(out, before, after)?;
         // An INSERT writes the source's defaults for the columns that its image omits.
         let filled = |i: usize| {
             (kind == RowKind::Insert || resets) && self.columns[i].omitted_value != OmittedValue::Generated
@@ -125,7 +125,7 @@ impl RowWriter {
         let changed_count = push_bitmap(&mut out.text, self.columns.len(), differs);
         out.end_fragment();
         let values = out.next_index();
-        let (mut needs, mut has_expression) = (StrictModeNeeds::default(), false);
+        let mut needs = StrictModeNeeds::default();
         for (i, (plan, value)) in self.columns.iter().zip(after.unwrap_or_default()).enumerate() {
             if !written(i) {
                 continue;
@@ -134,9 +134,7 @@ impl RowWriter {
                 (Some(value), _) => {
                     plan.check_value(value).map_err(|error| error.with_row_key(out.get(key)))?;
                     needs += self.strict_mode.needs_of_value(plan, value);
-                    let start = out.text.len();
                     push_value(&mut out.text, plan, value)?;
-                    has_expression |= is_json_expression(&out.text[start..]);
                 }
                 (None, OmittedValue::Null) => out.text.extend_from_slice(b"NULL"),
                 (None, OmittedValue::Default(text)) => out.text.extend_from_slice(text),
@@ -169,15 +167,20 @@ impl RowWriter {
             out.text.extend_from_slice(fragment);
             out.end_fragment();
         }
-        // A multi-row UPDATE sets values with CASE, which warns differently and can turn a JSON value into text.
-        let needs_plain_update =
-            kind == RowKind::Update && (resets || needs.has_enum_zeros() || has_expression);
-        // A multi-row UPDATE repeats `WHEN key THEN` for each column.
-        let repeated = if kind == RowKind::Update { values_written * (key_bytes + 12) } else { 0 };
+        // A multi-row UPDATE sets values with CASE, which warns differently.
+        let needs_plain_update = kind == RowKind::Update && (resets || needs.has_enum_zeros());
+        // A multi-row UPDATE repeats `WHEN key THEN` for each column, or a checksum and a share of its expression.
+        let selection_bytes =
+            self.key_list.as_ref().map_or(0, |key| key.operand().len() / 2) + key_bytes + 16;
+        let repeated = if kind == RowKind::Update { values_written * selection_bytes } else { 0 };
+        let is_changed = |&i: &usize| !is_unchanged(column_value(before, i), column_value(after, i));
         Ok(EncodedChange {
             kind,
             key,
             extra_condition,
+            number,
+            lookup,
+            changes_unique_key: kind == RowKind::Update && self.key_columns.iter().any(is_changed),
             values,
             included,
             changed,
@@ -196,6 +199,24 @@ impl RowWriter {
                 + checked.map_or(0, |row| row.bytes())
                 + 32,
         })
+    }
+
+    /// Appends the fragments by which a statement for many rows finds the changed row, and returns the row's number.
+    fn push_lookup(
+        &self,
+        out: &mut SqlFragments,
+        before: Option<RowImage<'_, '_>>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> Result<Option<i128>, WriteError> {
+        if let Some((scan, before)) = self.scan.as_ref().zip(before) {
+            return Ok(Some(scan.encode(out, &self.columns, before)?.into()));
+        }
+        // Only the check of generated columns has to find an inserted row.
+        let image = if self.generated_check.is_some() { before.or(after) } else { before };
+        let Some((key, image)) = self.key_list.as_ref().zip(image) else { return Ok(None) };
+        let number = key.encode(&mut out.text, &self.columns, image)?;
+        out.end_fragment();
+        Ok(number)
     }
 
     /// Returns the foreign key actions that the worker performs for an UPDATE or DELETE of the row with `conditions`.
@@ -238,7 +259,7 @@ impl RowWriter {
         if kind == RowKind::Insert {
             return false;
         }
-        if *self.token_mode() != TokenMode::Keys {
+        if self.is_keyless() && self.scan.is_none() {
             return true;
         }
         let changes = |i: usize| !is_unchanged(column_value(before, i), column_value(after, i));
@@ -246,7 +267,7 @@ impl RowWriter {
         let recomputes = || {
             self.needs_offsets() && (0..self.columns.len()).any(|i| self.columns[i].generated && changes(i))
         };
-        kind == RowKind::Update && (self.key_columns.iter().any(|&i| changes(i)) || recomputes())
+        kind == RowKind::Update && (self.identity.iter().flatten().any(|&i| changes(i)) || recomputes())
     }
 
     /// Appends the condition on the identity key, from the before image or, for an INSERT, the after image.
@@ -303,6 +324,14 @@ impl RowWriter {
                 out.extend_from_slice(b" AND ");
             }
             and = true;
+            // No index supports the exact comparison of text. Invalid text could make the other comparison fail.
+            if plan.target_kind.is_text()
+                && self.scan.as_ref().is_some_and(|scan| scan.is_indexed(i))
+                && matches!(value, Value::Bytes(text) if is_valid_text(plan, text))
+            {
+                push_key_condition(out, plan, value)?;
+                out.extend_from_slice(b" AND ");
+            }
             if !push_json_value_condition(out, plan, value)? {
                 push_exact_condition(out, plan, value)?;
             } else if self.is_keyless() {
@@ -322,7 +351,7 @@ impl RowWriter {
             and = true;
             out.extend_from_slice(condition.as_bytes());
         }
-        // Prefer the row with the same JSON text among rows with equal values. Such a change is never merged.
+        // Prefer the row with the same JSON text among rows with equal values.
         out.extend_from_slice(&preferred);
         Ok(())
     }

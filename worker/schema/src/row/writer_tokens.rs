@@ -29,8 +29,12 @@ impl RowWriter {
 
     /// Appends the conflict tokens of a change: two changes that touch an equal unique key share at least one.
     pub fn conflict_tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
+        if let TokenMode::Table { token, .. } = self.tokens.mode() {
+            push_unless_recent(out, *token, 1);
+            return Ok(());
+        }
         let start = out.len();
-        let found = self.push_tokens(change, out);
+        let found = self.push_key_tokens(change, out);
         if found.is_err() {
             out.truncate(start);
         }
@@ -38,7 +42,11 @@ impl RowWriter {
     }
 
     /// Appends the tokens of each image of a change. On an error, `out` may contain some of them.
-    fn push_tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
+    pub(super) fn push_key_tokens(
+        &self,
+        change: RowChange<'_, '_>,
+        out: &mut Vec<u64>,
+    ) -> Result<(), WriteError> {
         match change {
             RowChange::Insert { after } => {
                 self.check_column_count(after)?;
@@ -72,10 +80,6 @@ impl RowWriter {
         is_null: impl Fn(usize) -> bool,
         out: &mut Vec<u64>,
     ) -> Result<(), WriteError> {
-        if let TokenMode::Table { token, .. } = self.tokens.mode() {
-            push_unless_recent(out, *token, 1);
-            return Ok(());
-        }
         let mut bytes = Vec::with_capacity(64);
         for key in &self.tokens.keys {
             bytes.clear();

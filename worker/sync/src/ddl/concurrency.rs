@@ -21,6 +21,24 @@ pub async fn affected_tables(
     if !is_single_table {
         return Ok(None);
     }
+    tables_of_plan(tables, plan).await
+}
+
+/// Returns the target tables whose cached definitions are outdated after a CREATE TABLE without foreign keys. Returns
+/// `None` for any other plan, which outdates all.
+pub async fn tables_outdated_by_creation(
+    tables: &mut TableRegistry,
+    plan: &Plan,
+) -> Result<Option<Vec<TableName>>, Failure> {
+    let [step] = plan.steps.as_slice() else { return Ok(None) };
+    let sql = String::from_utf8_lossy(&step.sql).to_ascii_uppercase();
+    if !sql.starts_with("CREATE TABLE") || sql.contains("REFERENCES") || step.objects.is_empty() {
+        return Ok(None);
+    }
+    Ok(tables_of_plan(tables, plan).await?.filter(|connected| connected.len() == 1))
+}
+
+async fn tables_of_plan(tables: &mut TableRegistry, plan: &Plan) -> Result<Option<Vec<TableName>>, Failure> {
     let mut targets = Vec::new();
     for object in plan.steps.iter().flat_map(|s| &s.objects) {
         let Some(table) = &object.table else { return Ok(None) };

@@ -1,4 +1,5 @@
 //! The path of a DDL event from the binlog to the target. Read it from [`DdlExecutor::apply_ddl`] downwards.
+use super::concurrency::tables_outdated_by_creation;
 use dm_proto::config::ObjectGroup;
 use dm_schema::{
     TableName,
@@ -133,6 +134,11 @@ impl<'a> DdlExecutor<'a> {
         let names_lock = release_names(self.context, &state.catalog().rules, statement).await?;
         let removals = row_removals(state.catalog(), &statement.statements)?;
         let heals = injected.is_empty() && self.prepare_healing(state.catalog(), statement).await?;
+        // Only other shards, earlier DDL and the preparation of a swap change the target before the statement runs.
+        let is_alone = state.catalog().others.is_empty()
+            && !state.catalog().merges_shards
+            && !state.has_concurrent_ddl();
+        let reuse = is_alone.then(|| state.tables_mut().servers.target.reuse_definitions());
         let mut plan = self.plan(state, event, heals).await?;
 
         // 2. Coordinate with the other shards of a merged table.
@@ -150,6 +156,7 @@ impl<'a> DdlExecutor<'a> {
         }
 
         if let Some(swap) = Swap::from_plan(state.catalog(), &plan, event) {
+            drop(reuse);
             Box::pin(self.prepare_swap(state, swap, &mut plan, event)).await?;
         }
 
@@ -260,6 +267,8 @@ impl<'a> DdlExecutor<'a> {
             return self.start_concurrent_ddl(state, plan, tables, txn, transaction).await;
         }
 
+        let outdated = tables_outdated_by_creation(state.tables_mut(), &plan).await?;
+
         // 5. Record the intent.
         target.drain().await?;
         list_untracked_tables(&mut state.tables_mut().tracker, &plan.pending, transaction);
@@ -279,7 +288,10 @@ impl<'a> DdlExecutor<'a> {
             // No step was left that could add the transaction to the executed set.
             target.skip_transaction(txn).await?;
         }
-        state.tables_mut().apply_ddl(plan.pending);
+        match outdated {
+            Some(targets) => state.tables_mut().apply_ddl_to_tables(&targets, plan.pending),
+            None => state.tables_mut().apply_ddl(plan.pending),
+        }
         if let Some(rows) = rows {
             rows.apply_rows(state, txn, transaction).await?;
             state.drain().await?;
@@ -332,6 +344,7 @@ impl<'a> DdlExecutor<'a> {
             events.retain(|event| !matches!(event, TableEvent::Risk(..)));
             events.extend_from_slice(&plan.suspicions);
         }
+        state.tables_mut().servers.target.stop_reuse();
         state.begin_table_events(&events).await
     }
 

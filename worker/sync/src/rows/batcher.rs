@@ -25,8 +25,8 @@ const COLLECT_BYTES: usize = 2 << 20;
 /// The full batches per lane that may be in flight. In a longer queue, more batches conflict with each other, and
 /// their conflict tokens no longer fit into the CPU's cache.
 const BATCHES_PER_LANE: u64 = 4;
-/// The parts of a large transaction that may be in flight: one executing and one queued.
-const PARTS_IN_FLIGHT: u64 = 2;
+/// The parts of a large transaction that may be in flight.
+const PARTS_IN_FLIGHT: u64 = 3;
 
 /// How many transactions are sent individually after the target has rejected a batch. It covers that batch
 /// and all others in flight.
@@ -112,9 +112,10 @@ impl<'a> Batcher<'a> {
     }
 
     /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
-    /// the transaction `is_split`, because each part is held in several copies.
+    /// the transaction `is_split`, because each part is held in several copies, unless each part costs a table scan.
     pub fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
-        changes.sql_bytes() > if is_split { self.max_bytes.min(COLLECT_BYTES) } else { self.max_bytes }
+        changes.sql_bytes()
+            > if is_split && !changes.has_scans { self.max_bytes.min(COLLECT_BYTES) } else { self.max_bytes }
     }
 
     /// Fails if the changes exceed the target's `max_allowed_packet`. The target would otherwise close the
@@ -150,10 +151,8 @@ impl<'a> Batcher<'a> {
         batch.part =
             Some(PartMark { txn: txn.clone(), ordinal: changes.ordinal, checksum: changes.checksum });
         batch.origins = OriginMarker { origins: changes.origins.clone(), ..OriginMarker::default() }.encode();
-        let mut merger = Merger::default();
-        merger.add_changes(changes, 0);
-        merger.move_into(&mut batch, self.strict);
-        self.target.submit(batch).await
+        self.merger.add_changes(changes, 0);
+        self.submit(batch).await
     }
 
     /// Makes a transaction, such as an XA PREPARE, enter the executed set atomically with the next added
@@ -206,6 +205,14 @@ impl<'a> Batcher<'a> {
         batch.txns = std::mem::take(&mut self.txns);
         batch.txns.first().into_iter().for_each(|txn| self.stats.record_batch_submitted(txn));
         batch.origins = std::mem::take(&mut self.marker).encode();
+        self.submit(batch).await
+    }
+
+    /// Moves the merged changes into `batch`, and queues it on a lane.
+    async fn submit(&mut self, mut batch: Batch) -> Result<(), Failure> {
+        if let Some(in_flight) = self.target.tokens_in_flight(self.merger.tokens()) {
+            self.merger.find_independent_changes(in_flight, batch.part.is_some());
+        }
         self.merger.move_into(&mut batch, self.strict);
         self.target.submit(batch).await
     }

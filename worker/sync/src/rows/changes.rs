@@ -1,9 +1,9 @@
 //! Converts the row images of one transaction to SQL fragments and conflict tokens.
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use dm_binlog::{DecodeError, RowsEvent, RowsKind, TableMap};
 use dm_proto::error::Code;
-use dm_schema::{EncodedChange, RowChange, RowImage, RowKind, SqlFragments, WriteError};
+use dm_schema::{EncodedChange, OrderRule, RowChange, RowImage, RowKind, SqlFragments, WriteError};
 use dm_target::Batch;
 use dm_worker_core::{
     checkpoint::reload_advice::reload_table_steps,
@@ -21,9 +21,9 @@ use super::{merge::Merger, replay::ReplayMode};
 pub struct TableChange {
     pub table: Arc<ReplicatedTable>,
     pub change: EncodedChange,
-    /// The number of this change's conflict tokens, which follow those of the previous changes in the shared
-    /// list.
-    pub token_count: usize,
+    /// Indices into [`TransactionChanges::tokens`] and [`TransactionChanges::rules`].
+    pub tokens: Range<usize>,
+    pub rules: Range<usize>,
     /// Whether the source may have run foreign key actions for this change without logging them.
     pub cascades: bool,
 }
@@ -34,6 +34,9 @@ pub struct TransactionChanges {
     pub fragments: SqlFragments,
     pub encoded: Vec<TableChange>,
     pub tokens: Vec<u64>,
+    pub rules: Vec<OrderRule>,
+    /// Whether a change has to search a table without a key.
+    pub has_scans: bool,
     /// The conflict tokens of the change that is being encoded.
     current_tokens: Vec<u64>,
     /// Conflict tokens that apply to all of the changes.
@@ -77,8 +80,11 @@ impl TransactionChanges {
         self.bytes
     }
 
-    /// Resets the byte and row counts after the changes have been moved into a batch.
-    pub fn reset_size(&mut self) {
+    /// Resets the tokens, the rules and the counts after the changes have been moved into a batch.
+    pub fn reset_after_move(&mut self) {
+        self.tokens.clear();
+        self.rules.clear();
+        self.has_scans = false;
         self.bytes = 0;
         self.rows = 0;
     }
@@ -241,7 +247,7 @@ impl TransactionChanges {
             let conflicts = table.writer.key_conflicts(change, self.resets_omitted)?;
             table.writer.overwrite_conflicts(&mut self.fragments, &mut encoded, &conflicts);
         }
-        self.push(table, encoded, cascades);
+        self.push(table, change, encoded, cascades);
         Ok(())
     }
 
@@ -271,24 +277,42 @@ impl TransactionChanges {
         if let Some(before) = deleted {
             let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before })?;
             // Foreign key actions must not run if a new row replaces the deleted one.
-            self.push(table, encoded, cascades && row.is_none());
+            self.push(table, change, encoded, cascades && row.is_none());
         }
         if let Some(after) = row {
             let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Insert { after })?;
-            self.push(table, encoded, false);
+            self.push(table, change, encoded, false);
         }
         Ok(())
     }
 
     /// Appends an encoded change with the current conflict tokens.
-    pub fn push(&mut self, table: &Arc<ReplicatedTable>, change: EncodedChange, cascades: bool) {
+    fn push(
+        &mut self,
+        table: &Arc<ReplicatedTable>,
+        row: RowChange<'_, '_>,
+        mut change: EncodedChange,
+        cascades: bool,
+    ) {
+        let cascades = cascades && change.kind != RowKind::Insert;
+        let first_token = self.tokens.len();
+        let first_rule = self.rules.len();
+        table.writer.order_within_batch(
+            &self.fragments,
+            (row, &mut change),
+            cascades,
+            &mut self.current_tokens,
+            &mut self.rules,
+        );
         self.tokens.extend_from_slice(&self.current_tokens);
         self.bytes += change.bytes() + STATEMENT_OVERHEAD_BYTES;
+        self.has_scans |= table.writer.is_keyless() && change.kind != RowKind::Insert;
         self.encoded.push(TableChange {
             table: Arc::clone(table),
             change,
-            token_count: self.current_tokens.len(),
-            cascades: cascades && change.kind != RowKind::Insert,
+            tokens: first_token..self.tokens.len(),
+            rules: first_rule..self.rules.len(),
+            cascades,
         });
     }
 

@@ -1,17 +1,24 @@
 //! Merges the row changes of a batch into as few statements as possible without changing the result.
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
-use dm_schema::{EncodedChange, ExecutionMode, RowKind, SqlFragments};
-use dm_target::{Batch, Expected};
+use dm_schema::{EncodedChange, OrderRule, RowKind, SqlFragments, TokenMode};
+use dm_target::Batch;
 use dm_worker_core::tables::table::ReplicatedTable;
-use nohash_hasher::IntMap;
+use nohash_hasher::{IntMap, IntSet};
 
-use super::changes::TransactionChanges;
+use super::{
+    changes::{TableChange, TransactionChanges},
+    statements::StatementWriter,
+};
 
-/// The approximate maximum size of a statement. An INSERT can exceed it by its last row.
+/// The approximate maximum size of a statement, unless it scans a table without a key.
 const MAX_STATEMENT_BYTES: usize = 256 << 10;
 /// The approximate size of a statement's keywords and row count check.
 const STATEMENT_OVERHEAD_BYTES: usize = 200;
+/// Each cascading DELETE may reach many rows, and extends the statement's timeout.
+const MAX_CASCADING_ROWS: usize = 32;
+/// Fewer independent changes are not worth a second request.
+const MIN_INDEPENDENT_CHANGES: usize = 100;
 
 /// The group and the change that last used a conflict token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,36 +27,58 @@ struct TokenUse {
     change: usize,
 }
 
-/// Changes that become one statement.
-struct StatementGroup {
-    table: Arc<ReplicatedTable>,
+/// Changes that can share a statement.
+pub struct StatementGroup {
+    pub table: Arc<ReplicatedTable>,
     /// Whether the target must run foreign key actions, as the source has.
-    cascades: bool,
+    pub cascades: bool,
+    /// The indexes of the group's first and last transaction in the batch.
+    pub txns: (usize, usize),
+    first: EncodedChange,
     /// Indices into [`Merger::changes`].
     changes: Vec<usize>,
     bytes: usize,
-    /// The indexes of the group's first and last transaction in the batch.
-    txns: (usize, usize),
+}
+
+impl StatementGroup {
+    fn has_room_for(&self, change: &EncodedChange) -> bool {
+        let writer = &self.table.writer;
+        let max_rows = if self.cascades { MAX_CASCADING_ROWS } else { writer.max_rows_per_statement(change) };
+        let is_scan = writer.is_keyless() && change.kind != RowKind::Insert;
+        self.changes.len() < max_rows && (is_scan || self.bytes + change.bytes() <= MAX_STATEMENT_BYTES)
+    }
+}
+
+struct MergedChange {
+    /// `None` if the change was combined into a later change.
+    encoded: Option<EncodedChange>,
+    /// Indices into [`Merger::change_tokens`].
+    tokens: Range<usize>,
+    /// Whether the change can start before the batches in flight have committed.
+    is_independent: bool,
 }
 
 /// Collects the changes of a batch in source order, and groups them into statements.
 ///
-/// A change joins an earlier group of the same table and kind if no later group shares a conflict token with
-/// it, because it then affects the same rows as in its original position. Several changes of one row are
-/// combined if no other change has touched any of its keys. A batch commits atomically, so readers of the
-/// target cannot observe the reordering.
+/// A change joins the first group of the same table and kind that its conflict tokens and its [`OrderRule`]s allow,
+/// because it then affects the same rows as in its original position. Several changes of one row are combined if no other
+/// change has touched any of its keys. A batch commits atomically, so readers of the target cannot observe the reordering.
 #[derive(Default)]
 pub struct Merger {
     fragments: SqlFragments,
-    /// The changes; `None` for one that was combined into a later change.
-    changes: Vec<Option<EncodedChange>>,
+    changes: Vec<MergedChange>,
+    change_tokens: Vec<u64>,
     groups: Vec<StatementGroup>,
     last_use: IntMap<u64, TokenUse>,
+    /// The last group with each mark of an [`OrderRule`].
+    marks: IntMap<u64, usize>,
     /// Tokens of the whole batch.
-    tokens: Vec<u64>,
-    /// The latest group for each table and kind. A table is identified by its address, which its groups keep
-    /// valid.
-    latest_group: HashMap<(usize, RowKind), usize>,
+    batch_tokens: Vec<u64>,
+    /// The groups that can take more changes, in ascending order, for each table and kind. A table is identified by its
+    /// address, which its groups keep valid.
+    open_groups: BTreeMap<(usize, RowKind), Vec<usize>>,
+    /// Whether [`Self::find_independent_changes`] has found enough of them.
+    starts_early: bool,
     bytes: usize,
     rows: u64,
 }
@@ -66,180 +95,223 @@ impl Merger {
         self.rows
     }
 
-    /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the
-    /// batch.
+    /// Returns the conflict tokens of the changed rows.
+    pub fn tokens(&self) -> impl Iterator<Item = u64> {
+        self.last_use.keys().copied()
+    }
+
+    /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the batch.
     pub fn add_changes(&mut self, changes: &mut TransactionChanges, txn: usize) {
         let by = self.fragments.append(&mut changes.fragments);
         self.rows += changes.rows;
-        let mut tokens = changes.tokens.as_slice();
-        for written in changes.encoded.drain(..) {
-            let (own, rest) = tokens.split_at_checked(written.token_count).unwrap_or_default();
-            tokens = rest;
-            let table = &written.table;
-            self.add_change(table, written.change.shifted(by), own, written.cascades, txn);
+        self.last_use.reserve(changes.tokens.len());
+        for mut added in changes.encoded.drain(..) {
+            added.change = added.change.shifted(by);
+            self.add_change(
+                &added,
+                &changes.tokens[added.tokens.clone()],
+                &changes.rules[added.rules.clone()],
+                txn,
+            );
         }
-        changes.tokens.clear();
-        changes.reset_size();
-        self.tokens.append(&mut changes.extra_tokens);
+        changes.reset_after_move();
+        self.batch_tokens.append(&mut changes.extra_tokens);
     }
 
-    /// Combines a change with the previous change of the same row if possible, and assigns it to a group.
-    fn add_change(
-        &mut self,
-        table: &Arc<ReplicatedTable>,
-        mut change: EncodedChange,
-        tokens: &[u64],
-        cascades: bool,
-        txn: usize,
-    ) {
-        let touched = tokens.iter().filter_map(|token| self.last_use.get(token).copied());
-        let conflict = touched.clone().map(|t| t.group).max();
-        // Find the single change that was the last to touch each of this change's keys.
-        let mut all = tokens.iter().map(|token| self.last_use.get(token).copied());
-        let before = all.next().flatten().filter(|first| all.all(|other| other == Some(*first)));
-        if let Some(before) = before.filter(|_| !cascades)
-            && let Some(previous) = self.changes.get(before.change).copied().flatten()
-            && let Some(group) = self.groups.get_mut(before.group)
-            && Arc::ptr_eq(&group.table, table)
-            && let Some(combined) = previous.compact_with(&change, &mut self.fragments)
-        {
-            if combined.kind == previous.kind {
-                group.txns.1 = txn;
-                self.bytes += combined.bytes().saturating_sub(previous.bytes());
-                self.changes[before.change] = Some(combined);
-                return;
+    /// Assigns a change to a group, and records its marks.
+    fn add_change(&mut self, added: &TableChange, tokens: &[u64], rules: &[OrderRule], txn: usize) {
+        let limits = rules.iter().filter_map(|rule| match rule {
+            OrderRule::After(mark) => Some(self.marks.get(mark)? + 1),
+            OrderRule::NotBefore(mark) => self.marks.get(mark).copied(),
+            OrderRule::Mark(_) => None,
+        });
+        let earliest = limits.max().unwrap_or(0);
+        let group = match self.take_previous(added, tokens, earliest) {
+            Some((previous, combined)) if combined.kind == self.groups[previous.group].first.kind => {
+                self.changes[previous.change].encoded = Some(combined);
+                previous.group
             }
-            self.changes[before.change] = None;
-            change = combined;
+            Some((_, combined)) => self.append(added, combined, tokens, earliest),
+            None => self.append(added, added.change, tokens, earliest),
+        };
+        let txns = &mut self.groups[group].txns;
+        *txns = (txns.0.min(txn), txn);
+        for rule in rules {
+            if let OrderRule::Mark(mark) = rule {
+                let last = self.marks.entry(*mark).or_default();
+                *last = group.max(*last);
+            }
         }
-        let group = self.find_or_create_group(table, &change, conflict, cascades);
+    }
+
+    /// Removes the previous change of the same row if it can be combined with `added`, and returns their combination.
+    fn take_previous(
+        &mut self,
+        added: &TableChange,
+        tokens: &[u64],
+        earliest: usize,
+    ) -> Option<(TokenUse, EncodedChange)> {
+        // A single change must have been the last to touch each of the keys.
+        let mut uses = tokens.iter().map(|token| self.last_use.get(token).copied());
+        let last = uses.next()??;
+        if uses.any(|other| other != Some(last))
+            || added.cascades
+            || last.group < earliest
+            || !Arc::ptr_eq(&self.groups[last.group].table, &added.table)
+        {
+            return None;
+        }
+        let previous = self.changes[last.change].encoded?;
+        let combined = previous.compact_with(&added.change, &mut self.fragments)?;
+        self.changes[last.change].encoded = None;
+        self.bytes += combined.bytes().saturating_sub(previous.bytes());
+        Some((last, combined))
+    }
+
+    /// Adds a change to a group that does not precede `earliest`, and returns the group's index.
+    fn append(
+        &mut self,
+        added: &TableChange,
+        change: EncodedChange,
+        tokens: &[u64],
+        earliest: usize,
+    ) -> usize {
+        // The rows of an INSERT keep their order, and the order of deletions does not matter.
+        let distance = usize::from(change.kind == RowKind::Update);
+        let conflicts = tokens.iter().filter_map(|token| Some(self.last_use.get(token)?.group + distance));
+        let group = self.find_or_create_group(added, &change, conflicts.fold(earliest, usize::max));
         let number = self.changes.len();
+        let first_token = self.change_tokens.len();
+        self.change_tokens.extend_from_slice(tokens);
+        self.changes.push(MergedChange {
+            encoded: Some(change),
+            tokens: first_token..self.change_tokens.len(),
+            is_independent: false,
+        });
         self.bytes += change.bytes();
-        self.changes.push(Some(change));
-        if let Some(group) = self.groups.get_mut(group) {
-            group.bytes += change.bytes();
-            group.txns = if group.changes.is_empty() { (txn, txn) } else { (group.txns.0, txn) };
-            group.changes.push(number);
-        }
+        self.groups[group].bytes += change.bytes();
+        self.groups[group].changes.push(number);
         for token in tokens {
             self.last_use.insert(*token, TokenUse { group, change: number });
         }
+        group
     }
 
-    /// Returns the index of the group that a change joins. `conflict` is the last group that shares a token
-    /// with the change.
     fn find_or_create_group(
         &mut self,
-        table: &Arc<ReplicatedTable>,
+        added: &TableChange,
         change: &EncodedChange,
-        conflict: Option<usize>,
-        cascades: bool,
+        earliest: usize,
     ) -> usize {
-        let key = (Arc::as_ptr(table) as usize, change.kind);
-        if let Some(&latest) = self.latest_group.get(&key)
-            && let Some(group) = self.groups.get(latest)
+        let TableChange { table, cascades, .. } = added;
+        let open = self.open_groups.entry((Arc::as_ptr(table) as usize, change.kind)).or_default();
+        let mut next = open.partition_point(|group| *group < earliest);
+        while change.may_merge()
+            && let Some(&number) = open.get(next)
         {
-            // The rows of an INSERT keep their order, and the order of deletions does not matter.
-            let after = |conflict| match change.kind {
-                RowKind::Insert | RowKind::Delete => conflict <= latest,
-                RowKind::Update => conflict < latest,
-            };
-            let first = group.changes.first().and_then(|&n| self.change_at(n));
-            if conflict.is_none_or(after)
-                && !cascades
-                && !group.cascades
-                && let Some(first) = first
-                && change.merges_with(&first, &self.fragments)
-                && (group.changes.len() < table.writer.max_rows_per_statement(change)
-                    || table.writer.extends_range(&self.fragments, &first, group.changes.len(), change))
-                && group.bytes + change.bytes() <= MAX_STATEMENT_BYTES
-            {
-                return latest;
+            let group = &self.groups[number];
+            if !group.has_room_for(change) {
+                open.remove(next);
+            } else if group.cascades == *cascades && change.merges_with(&group.first, &self.fragments) {
+                return number;
+            } else {
+                next += 1;
             }
         }
+        if change.kind == RowKind::Insert {
+            // The order of insertion decides the order of a table without a key, and the values that the target generates.
+            open.clear();
+        }
         let number = self.groups.len();
+        open.extend(change.may_merge().then_some(number));
         self.bytes +=
             STATEMENT_OVERHEAD_BYTES + table.writer.target().schema.len() + table.writer.target().table.len();
         self.groups.push(StatementGroup {
             table: Arc::clone(table),
-            cascades,
+            cascades: *cascades,
+            txns: (usize::MAX, 0),
+            first: *change,
             changes: Vec::new(),
             bytes: 0,
-            txns: (0, 0),
         });
-        self.latest_group.insert(key, number);
         number
     }
 
-    /// Returns the change with this index, unless it was combined into a later one.
-    fn change_at(&self, change: usize) -> Option<EncodedChange> {
-        self.changes.get(change).copied().flatten()
-    }
-
-    /// Writes one statement for each group into `batch`, and resets the merger. With `strict`, any change
-    /// that matches no row fails the batch.
-    pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
-        let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);
-        let (mut checks, mut offset) = (default_checks, 0);
-        let mut changes = Vec::new();
-        for group in self.groups.drain(..) {
-            changes.clear();
-            changes.extend(group.changes.iter().filter_map(|&n| self.changes.get(n).copied().flatten()));
-            if changes.is_empty() {
+    /// Finds the changes that depend on none of the tokens `in_flight`, so that their statements come first. `is_part`
+    /// means that the batch has to wait for another one even without a conflict.
+    pub fn find_independent_changes(&mut self, in_flight: Vec<u64>, is_part: bool) {
+        // The tokens do not cover the rows that a REPLACE deletes.
+        if !self.batch_tokens.is_empty() || self.groups.iter().any(|group| group.first.is_replay()) {
+            return;
+        }
+        let mut has_to_wait = is_part || !in_flight.is_empty();
+        let mut blocked = IntSet::from_iter(in_flight);
+        let mut count = 0;
+        for group in &self.groups {
+            if *group.table.writer.token_mode() != TokenMode::Keys {
+                has_to_wait = true;
                 continue;
             }
-            if !batch.tables.contains(&group.table.number) {
-                batch.tables.push(group.table.number);
-            }
-            if offset != group.table.writer.offset() {
-                offset = group.table.writer.offset();
-                batch.set_time_zone(offset);
-            }
-            // A replayed row replaces itself, which must not cascade to its children. Foreign key actions
-            // that ran on the source must run on the target.
-            let is_replayed = changes.first().is_some_and(EncodedChange::is_replay);
-            let wanted = group.cascades || (default_checks && !is_replayed);
-            for sql in changes
-                .iter()
-                .flat_map(|c| group.table.writer.preparations(&self.fragments, c, group.cascades))
-            {
-                if std::mem::take(&mut checks) {
-                    batch.check_foreign_keys(false);
+            for &number in &group.changes {
+                let change = &mut self.changes[number];
+                let Some(encoded) = &change.encoded else { continue };
+                let tokens = &self.change_tokens[change.tokens.clone()];
+                change.is_independent = group.table.writer.locks_only_its_row(encoded)
+                    && !tokens.iter().any(|token| blocked.contains(token));
+                match change.is_independent {
+                    true => count += 1,
+                    false => blocked.extend(tokens),
                 }
-                batch.write_statement(group.txns, |out| {
-                    out.extend_from_slice(sql);
-                    Expected::default()
-                });
-            }
-            if checks != wanted {
-                batch.check_foreign_keys(wanted);
-                checks = wanted;
-            }
-            batch.write_statement(group.txns, |sql| {
-                let expect = group.table.writer.push_statement(sql, &self.fragments, &changes);
-                // In a table without a key, a missing row means that the target has diverged, so the task
-                // always stops.
-                let rows = (!expect.any_row_count).then_some(expect.rows);
-                let strict = rows.is_some() && (expect.keyless || strict);
-                let ExecutionMode { non_strict, warnings } = expect.mode;
-                Expected { rows, strict, warnings, non_strict }
-            });
-            if let Some(observer) = &group.table.miss_observer {
-                batch.observe_misses(observer);
-            }
-            if let Some(check) = group.table.writer.generated_check(&self.fragments, &changes) {
-                batch.push_check(&check.sql, check.finding, check.remedy);
             }
         }
-        if offset != 0 {
-            batch.set_time_zone(0);
+        self.starts_early = has_to_wait && count >= MIN_INDEPENDENT_CHANGES;
+    }
+
+    /// Writes the statements into `batch`, and resets the merger. With `strict`, any change that matches no row fails the batch.
+    pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
+        let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);
+        let mut writer = StatementWriter::new(batch, &self.fragments, strict, default_checks);
+        if self.starts_early {
+            self.write_groups(&mut writer, |change| change.is_independent);
+            writer.batch.independent_statements = Some(writer.batch.statement_count());
         }
-        if checks != default_checks {
-            batch.check_foreign_keys(default_checks);
+        self.write_groups(&mut writer, |change| !(self.starts_early && change.is_independent));
+        if writer.finish() {
+            let mut writer = StatementWriter::new(
+                batch.fallback.get_or_insert_default(),
+                &self.fragments,
+                strict,
+                default_checks,
+            );
+            writer.allows_scans = false;
+            self.write_groups(&mut writer, |_| true);
+            writer.finish();
         }
-        batch.tokens.append(&mut self.tokens);
-        batch.tokens.extend(self.last_use.drain().map(|(token, _)| token));
+        batch.tokens.append(&mut self.batch_tokens);
+        for group in &self.groups {
+            match group.table.writer.token_mode() {
+                TokenMode::Table { token, .. } => batch.tokens.push(*token),
+                TokenMode::Keys => {
+                    batch.tokens.extend(
+                        group
+                            .changes
+                            .iter()
+                            .flat_map(|&n| &self.change_tokens[self.changes[n].tokens.clone()]),
+                    );
+                }
+            }
+        }
         batch.rows += self.rows;
         *self = Self::default();
+    }
+
+    fn write_groups(&self, writer: &mut StatementWriter<'_>, is_wanted: impl Fn(&MergedChange) -> bool) {
+        let mut changes = Vec::new();
+        for group in &self.groups {
+            let wanted = group.changes.iter().map(|&n| &self.changes[n]).filter(|change| is_wanted(change));
+            changes.clear();
+            changes.extend(wanted.filter_map(|change| change.encoded));
+            writer.write(group, &changes);
+        }
     }
 }

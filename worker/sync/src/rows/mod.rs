@@ -14,3 +14,4 @@ pub(super) mod overwrite;
 pub(super) mod replay;
 pub(super) mod safe_mode;
 pub(super) mod side_effects;
+mod statements;

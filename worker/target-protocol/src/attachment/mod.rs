@@ -20,7 +20,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, remember_lane};
+use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, place_batch};
 use crate::{
     batch::{Batch, FOREIGN_KEY_CHECKS_OFF},
     ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep},
@@ -115,18 +115,23 @@ impl Attachment {
             state.stats.transactions += count;
             return Ok(());
         }
-        let forced = forced_lane(&state, &batch);
-        let bytes = batch.sql_bytes();
-        let placement = state.detector.place(number, (&batch.tokens, &batch.tables), bytes, forced);
-        remember_lane(&mut state, &batch, placement.lane, number);
+        let (lane, work) = place_batch(&mut state, &shared.spec, batch, number);
         let in_flight = state.in_flight + 1;
         shared.set_in_flight(&mut state, in_flight);
-        let work = QueuedBatch { number, batch, waits: placement.waits, bytes };
         let lanes = self.lanes.lock();
         // Sending under the state lock keeps each lane's queue in source order.
-        let sent =
-            lanes.as_ref().and_then(|l| l.get(placement.lane as usize)).is_some_and(|l| l.send(work).is_ok());
+        let sent = lanes.as_ref().and_then(|l| l.get(lane as usize)).is_some_and(|l| l.send(work).is_ok());
         if sent { Ok(()) } else { Err(shared.failure_reason()) }
+    }
+
+    /// Returns those of `tokens` that a batch in flight has, for [`Batch::independent_statements`]. Returns `None` if
+    /// batches may not overlap.
+    pub fn tokens_in_flight(&self, tokens: impl Iterator<Item = u64>) -> Option<Vec<u64>> {
+        if !self.shared.allows_overlap() {
+            return None;
+        }
+        let state = self.shared.state();
+        Some(tokens.filter(|token| state.detector.holds_token(*token)).collect())
     }
 
     /// Waits until fewer batches are in flight than there are lanes, or the attachment has failed. A batch
@@ -136,7 +141,7 @@ impl Attachment {
     }
 
     /// Waits until fewer than `batches` are in flight, or the attachment has failed. The parts of a
-    /// transaction run serially, so queueing many of them only costs memory.
+    /// transaction commit in order, so queueing many of them only costs memory.
     pub async fn wait_for_in_flight_below(&self, batches: u64) {
         let mut in_flight = self.shared.in_flight.subscribe();
         tokio::select! {

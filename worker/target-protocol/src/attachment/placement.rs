@@ -1,15 +1,56 @@
-//! Pins the batches of a split transaction or a load chunk to one lane.
+//! Assigns each batch to a lane.
 
 use std::collections::VecDeque;
 
-use crate::batch::Batch;
-use crate::shared::{OpenChunk, State};
+use crate::batch::{Batch, ChunkMark};
+use crate::shared::{OpenChunk, SplitTransaction, State};
 use crate::txn::TxnId;
+use crate::{lane::QueuedBatch, spec::TargetSpec};
 
 pub(super) const MAX_IN_FLIGHT_PER_CHUNK: usize = 3;
 
-/// Returns the lane that `batch` must use, or `None` if any lane will do. The parts of a transaction and the
-/// batches of a chunk run serially on one lane.
+/// Registers the batch with the number `number`, and returns its lane and its queue entry.
+pub(super) fn place_batch(
+    state: &mut State,
+    spec: &TargetSpec,
+    mut batch: Batch,
+    number: u64,
+) -> (u32, QueuedBatch) {
+    let mut lane = forced_lane(state, &batch);
+    let mut mark_lane = None;
+    let split = state.split_transaction.as_ref().filter(|split| concerns(&batch, &split.txn));
+    let previous_part = split.map(|split| split.latest);
+    match (split, batch.independent_statements) {
+        // A load could write its chunks on the mark's lane, and would overwrite the mark.
+        (Some(split), Some(_)) if batch.part.is_some() && spec.lanes > 2 && !spec.loads => {
+            lane = state.detector.cheapest_lane(|lane| usize::from(lane == split.lane));
+            mark_lane = Some(split.lane);
+        }
+        // An early start would lock the row to which the previous part has yet to write its mark.
+        (Some(_), _) => batch.independent_statements = None,
+        (None, Some(_)) => lane = lane.or_else(|| Some(state.detector.least_loaded())),
+        (None, None) => {}
+    }
+    let bytes = batch.sql_bytes();
+    let mut placement = state.detector.place(number, (&batch.tokens, &batch.tables), bytes, lane);
+    placement.waits.extend(previous_part);
+    match &batch.chunk {
+        Some(mark) => remember_chunk(state, mark, placement.lane, number),
+        None => {
+            let lane = mark_lane.unwrap_or(placement.lane);
+            let latest = (placement.lane, number);
+            state.split_transaction =
+                batch.part.as_ref().map(|part| SplitTransaction { txn: part.txn.clone(), lane, latest });
+        }
+    }
+    (placement.lane, QueuedBatch { number, batch, waits: placement.waits, bytes, mark_lane })
+}
+
+fn concerns(batch: &Batch, txn: &TxnId) -> bool {
+    batch.part.as_ref().is_some_and(|part| part.txn == *txn) || batch.txns.contains(txn)
+}
+
+/// Returns the lane of a batch's load chunk or split transaction, or `None` if any lane will do.
 pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     if let Some(mark) = &batch.chunk {
         let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
@@ -17,15 +58,14 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
         let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
         return open.or_else(|| state.detector.cheapest_lane(others));
     }
-    let concerns =
-        |txn: &TxnId| batch.part.as_ref().is_some_and(|p| p.txn == *txn) || batch.txns.contains(txn);
-    if let Some((open, lane)) = &state.part_lane
-        && concerns(open)
+    if let Some(split) = &state.split_transaction
+        && concerns(batch, &split.txn)
     {
-        return Some(*lane);
+        return Some(split.lane);
     }
     // If an earlier attachment applied a part, use the lane that holds its mark.
-    let marked = state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(&p.txn)));
+    let marked =
+        state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(batch, &p.txn)));
     // A new large transaction must not overwrite the mark that an earlier attachment left for another one:
     // after a source switchover they can arrive in a different order. A takeover opens one lane more than
     // there are marks.
@@ -37,20 +77,16 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     u32::try_from(lane?).ok()
 }
 
-/// Records `lane` for later batches of the same transaction or chunk.
-pub(super) fn remember_lane(state: &mut State, batch: &Batch, lane: u32, number: u64) {
-    if let Some(mark) = &batch.chunk {
-        if mark.last {
-            state.open_chunks.remove(&mark.chunk);
-        } else {
-            let open = state.open_chunks.entry(mark.chunk);
-            let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
-            open.last.push_back(number);
-            if open.last.len() > MAX_IN_FLIGHT_PER_CHUNK {
-                open.last.pop_front();
-            }
-        }
+/// Records `lane` for later batches of the same chunk.
+fn remember_chunk(state: &mut State, mark: &ChunkMark, lane: u32, number: u64) {
+    if mark.last {
+        state.open_chunks.remove(&mark.chunk);
     } else {
-        state.part_lane = batch.part.as_ref().map(|p| (p.txn.clone(), lane));
+        let open = state.open_chunks.entry(mark.chunk);
+        let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
+        open.last.push_back(number);
+        if open.last.len() > MAX_IN_FLIGHT_PER_CHUNK {
+            open.last.pop_front();
+        }
     }
 }

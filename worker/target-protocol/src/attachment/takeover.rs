@@ -151,7 +151,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         windows: checkpoint.as_ref().map(|c| c.windows.clone()).unwrap_or_default(),
         ddl_done: done_ddl.iter().filter_map(|r| Some((r.txn.clone()?, r.txn_text.clone()))).collect(),
         has_surplus_lanes: spec.stream == MAIN_STREAM && in_stream > spec.lanes as usize,
-        part_lane: None,
+        split_transaction: None,
         open_chunks: std::collections::HashMap::new(),
         ddl_tables: Vec::new(),
         ddl_origins: std::collections::HashMap::new(),

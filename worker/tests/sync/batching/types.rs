@@ -1,0 +1,117 @@
+//! Every column type as a value and as a key, in every form of statement for many rows.
+use anyhow::Result;
+use dm_tests::Pair;
+
+use super::{assert_applied_at_once, counter, on_pairs, start_strict};
+use crate::{
+    column_type_tables::supported_tables,
+    column_types::{assert_all_columns_equal, run_non_strict},
+    fixture::{WorkerFixture, assert_same_rows},
+};
+
+const ROWS: usize = 30;
+
+/// A table prefix, the first columns, and the `id` of row `@n`.
+const FORMS: [(&str, &str, &str); 5] = [
+    ("range_", "id INT PRIMARY KEY", "@n"),
+    ("gaps_", "id BIGINT UNSIGNED PRIMARY KEY", "9223372036854775800 + CAST(2 * @n AS UNSIGNED)"),
+    ("checksum_", "id VARCHAR(9), part INT NOT NULL DEFAULT 1, PRIMARY KEY (part, id)", "CONCAT('é', @n)"),
+    ("scan_", "id INT", "@n"),
+    ("index_", "id VARCHAR(9), KEY (id)", "CONCAT('é', @n)"),
+];
+
+/// A key's type, and its value in row `i`.
+const KEYS: [(&str, &str); 16] = [
+    ("BIGINT", "-9223372036854775807 + i * 3"),
+    ("BIGINT UNSIGNED", "18446744073709551615 - i * 2"),
+    ("INT(8) ZEROFILL", "i * 5"),
+    ("DECIMAL(65,30)", "(i - 9) * 0.000000000000000000000000000001"),
+    ("DECIMAL(9,2) ZEROFILL", "i / 4"),
+    ("DATE", "IF(i, '2024-02-20' + INTERVAL i DAY, '0000-00-00')"),
+    ("TIME(3)", "SEC_TO_TIME((i - 9) * 40000.25)"),
+    ("DATETIME(6)", "'2024-02-29' + INTERVAL i MICROSECOND"),
+    ("TIMESTAMP(2) DEFAULT '2001-01-01'", "'2024-03-31' + INTERVAL i * 10 MINUTE"),
+    ("CHAR(9) CHARACTER SET latin1", "CONCAT('É\\\\''', i, ' ')"),
+    ("VARCHAR(9) COLLATE utf8mb4_bin", "CONCAT(IF(i % 2, 'a', 'A'), i DIV 2, '😀 ')"),
+    ("VARCHAR(9) CHARACTER SET utf8", "CONCAT('€', i)"),
+    ("VARCHAR(9) CHARACTER SET utf16", "CONCAT('é', i)"),
+    ("BINARY(4)", "CHAR(i * 8)"),
+    ("VARBINARY(40)", "REPEAT(X'00', i)"),
+    ("DOUBLE", "i / 7e0"),
+];
+
+async fn every_type_in_every_form(pair: Pair) -> Result<()> {
+    let (fixture, _leader) = start_strict(pair).await?;
+    let mut setup = vec!["CREATE DATABASE fid CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci".to_owned()];
+    let mut updates = Vec::new();
+    let mut deletes = Vec::new();
+    for (prefix, key, id) in FORMS {
+        for (name, columns, values) in supported_tables(pair) {
+            let table = format!("fid.{prefix}{name}");
+            let id = |n: usize| id.replace("@n", &n.to_string());
+            let transaction = |statement: &dyn Fn(usize) -> String| {
+                format!("BEGIN; {} COMMIT", (0..ROWS).map(statement).collect::<String>())
+            };
+            // Values of many kilobytes would leave too few rows in a statement.
+            let values = |n: usize| values[n % values.len()].replace("0000)", ")").replace("5000)", "5)");
+            setup.push(format!("CREATE TABLE {table} ({key}, {columns})"));
+            setup.push(transaction(&|n| format!("INSERT INTO {table} SET id = {}, {};", id(n), values(n))));
+            updates.push(transaction(&|n| {
+                format!("UPDATE {table} SET {} WHERE id = {};", values(n + 1), id(n))
+            }));
+            deletes.push(format!("DELETE FROM {table} ORDER BY id LIMIT 20"));
+        }
+    }
+    for (n, (column, value)) in KEYS.iter().enumerate() {
+        for (form, key) in ["PRIMARY KEY (k)", "PRIMARY KEY (part, k)", "KEY (part, k)"].iter().enumerate() {
+            let table = format!("fid.key_{n}_{form}");
+            let columns =
+                format!("id INT, part INT, k {column} NOT NULL, d DOUBLE, twice INT AS (id * 2) STORED");
+            setup.push(format!("CREATE TABLE {table} ({columns}, {key})"));
+            setup.push(format!(
+                "INSERT INTO {table} (id, part, k) SELECT i, 1, {value} FROM tools.numbers WHERE i < {ROWS}"
+            ));
+            updates.push(format!(
+                "UPDATE {table} SET id = id * 7 + 1, d = IF(id < 150, NULL, id / 3e0) WHERE id <> 5"
+            ));
+            deletes.push(format!("DELETE FROM {table} WHERE id % 2 = 1"));
+        }
+    }
+    run_non_strict(&fixture.source, &setup).await?;
+    let before = counter(&fixture, "Com_update").await?;
+    run_non_strict(&fixture.source, &updates).await?;
+    let statements = counter(&fixture, "Com_update").await? - before;
+    assert!(statements < (updates.len() * ROWS / 5) as u64, "{statements} statements");
+    assert_all_columns_equal(&fixture, "updated").await?;
+    run_non_strict(&fixture.source, &deletes).await?;
+    assert_applied_at_once(&fixture, "fid").await?;
+    check_json_numbers(&fixture).await
+}
+
+/// Mixes respelled numbers, documents that need an expression, strings and NULLs in the same statements.
+async fn check_json_numbers(fixture: &WorkerFixture) -> Result<()> {
+    for (table, key) in [("shop.listed", "PRIMARY KEY"), ("shop.scanned", "")] {
+        let number = "(RAND(7) - 0.5) * POW(10, id % 40 - 15)";
+        let document = format!(
+            "CASE id % 50 WHEN 0 THEN NULL WHEN 1 THEN JSON_EXTRACT('\"[1]\"', '$') ELSE JSON_ARRAY({number}) END"
+        );
+        let create = format!("CREATE TABLE {table} (id INT {key}, doc JSON)");
+        fixture
+            .source
+            .run(&[&create, &format!("INSERT INTO {table} SELECT i, '1' FROM tools.numbers WHERE i < 10000")])
+            .await?;
+        for rows in ["id >= 5", "id < 5"] {
+            fixture.wait_caught_up().await?;
+            fixture.source.run(&[&format!("UPDATE {table} SET doc = {document} WHERE {rows}")]).await?;
+        }
+        assert_applied_at_once(fixture, "shop").await?;
+        let query = format!("SELECT id, JSON_TYPE(doc) FROM {table}");
+        assert_same_rows(fixture, &query, &query).await?;
+    }
+    Ok(())
+}
+
+on_pairs!(every_type_in_every_form:
+    from_57_to_80 = MYSQL_57_TO_80, from_80_to_84 = MYSQL_80_TO_84, from_57_to_84 = MYSQL_57_TO_84,
+    from_mariadb_to_80 = MARIADB_TO_80, from_84_to_80 = MYSQL_84_TO_80, from_80_to_57 = MYSQL_80_TO_57,
+    from_80_to_mariadb = MYSQL_80_TO_MARIADB, from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
