@@ -179,8 +179,12 @@ enum Command {
         #[arg(long, default_value_t = 250_000)]
         rows: u32,
     },
-    /// Measures MariaDB's CPU time per updated row for several forms of statement.
-    BenchUpdates,
+    /// Measures a server's CPU time per updated row for several forms of statement.
+    BenchUpdates {
+        /// The server, named as for `bench-sync`.
+        #[arg(long, default_value = "mariadb", value_parser = dm_tests::Server::parse_target)]
+        target: dm_tests::Server,
+    },
     /// Measures how many bytes a DDL and a checkpoint add to the target's binlog, depending on the number of
     /// tables.
     BenchDdl {
@@ -289,7 +293,7 @@ async fn main() -> ExitCode {
         Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
         Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
         Command::BenchDiff(options) => bench::diff::run(&options).await.map(|()| true),
-        Command::BenchUpdates => bench::updates::run().await.map(|()| true),
+        Command::BenchUpdates { target } => bench::updates::run(target).await.map(|()| true),
         Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchWorkloads(options) => bench::applications::run(&options).await.map(|()| true),
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),

@@ -1,5 +1,6 @@
 //! Compares sync with the target's own replication: catching up on several kinds of backlog, and the lag at a steady
 //! write rate.
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -19,7 +20,7 @@ use super::{
 use crate::deployment::{Deployment, SOURCE, TASK};
 
 const TIMEOUT: Duration = Duration::from_secs(1800);
-const POLL_INTERVAL: Duration = Duration::from_millis(25);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The write rate while the lag is measured.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
@@ -223,21 +224,21 @@ pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database
 
     let worker = ProcessUsage::for_pid(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
     let target = ProcessUsage::for_pid(deployment.target.pid()?);
-    let packets = format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE stream = 0 AND lane >= 0");
-    let packets = async || deployment.query_target::<u64>(&packets).await;
-    let packets_before = packets().await?;
+    let mut commits = CommitWatch::start(&deployment.target).await?;
     worker.reset_peak_memory()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
 
     let began = Instant::now();
-    let starting = async {
-        wait_until(TIMEOUT, "the first rows", async || Ok(packets().await? > packets_before)).await?;
-        anyhow::Ok(began.elapsed())
+    let is_applied = AtomicBool::new(false);
+    let applying = async {
+        deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+        wait_applied(deployment, binlog_end).await?;
+        is_applied.store(true, Ordering::Relaxed);
+        Ok(())
     };
-    let (resumed, start) = tokio::try_join!(deployment.cluster.dmctl(&["resume-task", TASK]), starting)?;
-    resumed.success()?;
-    wait_applied(deployment, binlog_end).await?;
-    let ours = began.elapsed();
+    let ((), [first, last]) = tokio::try_join!(applying, commits.first_and_last(&is_applied))?;
+    let start = first - began;
+    let ours = last - began;
     let (worker_cpu, target_cpu) = (worker.cpu()? - worker_before, target.cpu()? - target_before);
     let peak_mib = worker.peak_mib()?;
 
@@ -256,6 +257,41 @@ pub(super) async fn time_backlog(deployment: &Deployment, replicas: &[(&Database
         conn.query_drop("STOP REPLICA").await?;
     }
     Ok(CatchUp { start, ours, native, peak_mib, worker_cpu, target_cpu, native_cpu })
+}
+
+/// Watches the lane rows on the target. The worker's metrics can show a commit a tenth of a second late.
+struct CommitWatch {
+    conn: Conn,
+    commits: Option<u64>,
+}
+
+impl CommitWatch {
+    async fn start(target: &Database) -> Result<Self> {
+        let mut watch = Self { conn: target.conn().await?, commits: None };
+        watch.has_advanced().await?;
+        Ok(watch)
+    }
+
+    async fn has_advanced(&mut self) -> Result<bool> {
+        let sql = format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE stream = 0 AND lane >= 0");
+        let commits = within(TIMEOUT, "read the lane rows", self.conn.query_first(sql)).await?;
+        Ok(std::mem::replace(&mut self.commits, commits) < commits)
+    }
+
+    /// Returns when the first and the last batch of rows were seen, once `is_applied` is set.
+    async fn first_and_last(&mut self, is_applied: &AtomicBool) -> Result<[Instant; 2]> {
+        let mut seen = None;
+        loop {
+            let is_last_poll = is_applied.load(Ordering::Relaxed);
+            if self.has_advanced().await? {
+                seen.get_or_insert([Instant::now(); 2])[1] = Instant::now();
+            }
+            if is_last_poll {
+                return seen.context("the backlog has no rows");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 impl BacklogResults {
@@ -349,16 +385,9 @@ pub(super) async fn wait_applied(deployment: &Deployment, end: (f64, f64)) -> Re
     let name = deployment.worker().await?;
     let worker = deployment.cluster.member(&name)?;
     let label = "node=\"syncer\"";
-    // `wait_until` backs off, which would add a fifth to a short measurement.
-    let polling = async {
-        let has_value =
-            async |name, value| worker.metric(name, label).await.is_ok_and(|found| found == value);
-        while !(has_value("dm_syncer_binlog_pos", end.1).await
-            && has_value("dm_syncer_binlog_file", end.0).await)
-        {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        anyhow::Ok(())
-    };
-    within(TIMEOUT, "the backlog to be applied", polling).await
+    wait_until(TIMEOUT, "the backlog to be applied", || async {
+        let file = worker.metric("dm_syncer_binlog_file", label).await?;
+        Ok((file, worker.metric("dm_syncer_binlog_pos", label).await?) == end)
+    })
+    .await
 }

@@ -1,184 +1,278 @@
-//! Measures MariaDB's CPU time per updated row for several forms of statement.
+//! Measures a server's CPU time per updated row for several forms of statement.
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
-use bytes::Bytes;
-use dm_tests::{Database, Flavor, within};
-use futures::{StreamExt as _, stream};
+use anyhow::{Context, Result, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use dm_tests::{Database, Flavor, Server, within};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{
-    percentile, server_options,
-    usage::ProcessUsage,
-    workload::{self, SCHEMA},
-};
+use super::{percentile, server_options, sync::binlog_end, usage::ProcessUsage};
 
 const TIMEOUT: Duration = Duration::from_secs(600);
-const ROWS_PER_TRANSACTION: u32 = 1000;
+const ROWS_PER_TRANSACTION: usize = 1000;
 const ROWS: u32 = 50_000;
 /// Each round runs every form once. The median is reported.
-const ROUNDS: u32 = 5;
-const JOIN: &str = "UPDATE n STRAIGHT_JOIN t0 ON t0.id = n.id SET t0.k = n.k, t0.pad = n.pad";
+const ROUNDS: u32 = 3;
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// `SET c = CASE id WHEN .. WHERE id IN (..)`, 100 rows to a statement.
+    /// `SET c = CASE WHEN key = .. END`, 32 rows to a statement.
     Case,
-    /// raft-dm's form: a CASE for every ten rows, nested in a CASE that selects the group.
-    CaseOfCases,
-    /// Nested CASEs with `WHERE id BETWEEN`.
-    CaseOfCasesRange,
-    /// raft-dm's form for consecutive ids: `SET c = ELT(id - first + 1, ..)`, 500 rows to a statement.
-    EltRange,
+    /// raft-dm's form: `SET c = ELT(INTERVAL(number, ..), ..)`, 500 rows to a statement.
+    Interval,
+    /// A join with a derived table of values.
+    DerivedJoin,
     /// A multi-row INSERT into a temporary table, and a join.
-    InsertAndJoin,
-    /// The same with LOAD DATA.
-    LoadDataAndJoin,
-    /// A join with a list of values.
-    ValuesJoin,
-    /// A prepared UPDATE, executed once with arrays.
-    PreparedArrays,
-    /// `INSERT .. ON DUPLICATE KEY UPDATE` of full rows, which does not detect a missing row.
+    TemporaryJoin,
+    /// A prepared UPDATE of one row. MariaDB executes it once, with arrays.
+    Prepared,
+    /// `INSERT .. ON DUPLICATE KEY UPDATE`, which does not detect a missing row.
     Upsert,
-    /// One UPDATE of a range without values to parse, which shows the cost of the row changes alone.
-    NoValues,
+    /// `BINLOG '..'` with row events.
+    Binlog,
 }
 
-/// Id, and the two columns that change.
-type Change = (u32, u32, String);
+const FORMS: [Form; 7] = [
+    Form::Case,
+    Form::Interval,
+    Form::DerivedJoin,
+    Form::TemporaryJoin,
+    Form::Prepared,
+    Form::Upsert,
+    Form::Binlog,
+];
 
-impl Form {
-    const ALL: [Self; 10] = [
-        Self::Case,
-        Self::CaseOfCases,
-        Self::CaseOfCasesRange,
-        Self::EltRange,
-        Self::InsertAndJoin,
-        Self::LoadDataAndJoin,
-        Self::ValuesJoin,
-        Self::PreparedArrays,
-        Self::Upsert,
-        Self::NoValues,
-    ];
+/// A row of the table, whose primary key is `a` or `(a, b)`.
+struct Row {
+    a: u32,
+    b: String,
+    /// The value of [`Bench::number`].
+    number: u32,
+}
 
-    fn case_statement(self, rows: &[Change]) -> String {
-        let last = |rows: &[Change]| rows.last().map_or(0, |(id, ..)| *id);
-        let value = |when: fn(&Change) -> String| {
-            let case = |rows| format!("CASE id {} END", join_changes(rows, " ", when));
-            let group = |rows| format!("WHEN id<={} THEN {}", last(rows), case(rows));
-            match self {
-                Self::Case => case(rows),
-                _ => format!("CASE {} END", rows.chunks(10).map(group).collect::<Vec<_>>().join(" ")),
-            }
-        };
-        let k = value(|(id, k, _)| format!("WHEN {id} THEN {k}"));
-        let pad = value(|(id, _, pad)| format!("WHEN {id} THEN '{pad}'"));
-        let ids = match self {
-            Self::CaseOfCasesRange => format!("BETWEEN {} AND {}", last(&rows[..1]), last(rows)),
-            _ => format!("IN ({})", join_changes(rows, ",", |(id, ..)| id.to_string())),
-        };
-        format!("UPDATE t0 FORCE INDEX (PRIMARY) SET k={k},pad={pad} WHERE id {ids}")
+struct Bench {
+    conn: Conn,
+    flavor: Flavor,
+    is_composite: bool,
+    /// A different number for each pass over the table, from which the new values are derived.
+    pass: u32,
+}
+
+fn join(rows: &[Row], separator: &str, text: impl Fn(&Row) -> String) -> String {
+    rows.iter().map(text).collect::<Vec<_>>().join(separator)
+}
+
+impl Bench {
+    /// Returns the expression by which [`Form::Interval`] finds a row's values.
+    fn number(&self) -> &'static str {
+        if self.is_composite { "CRC32(CONCAT_WS(',', a, CRC32(b)))" } else { "a" }
     }
 
-    async fn write(self, conn: &mut Conn, changes: &[Change]) -> Result<()> {
-        let values = || join_changes(changes, ",", |(id, k, pad)| format!("({id},{k},'{pad}')"));
-        let sql = match self {
-            Self::Case | Self::CaseOfCases | Self::CaseOfCasesRange => {
-                changes.chunks(100).map(|rows| self.case_statement(rows)).collect::<Vec<_>>().join(";")
-            }
-            Self::EltRange => changes.chunks(500).map(elt_statement).collect::<Vec<_>>().join(";"),
-            Self::InsertAndJoin => format!("DELETE FROM n;INSERT INTO n VALUES {};{JOIN}", values()),
-            Self::LoadDataAndJoin => {
-                let lines =
-                    Bytes::from(join_changes(changes, "", |(id, k, pad)| format!("{id}\t{k}\t{pad}\n")));
-                conn.set_infile_handler(async { Ok(stream::iter([Ok(lines)]).boxed()) });
-                format!("DELETE FROM n;LOAD DATA LOCAL INFILE 'rows' INTO TABLE n;{JOIN}")
-            }
-            Self::ValuesJoin => {
-                let rows = format!("(WITH v (id, k, pad) AS (VALUES {}) SELECT * FROM v) n ", values());
-                JOIN.replacen("n ", &rows, 1)
-            }
-            Self::PreparedArrays => {
-                let rows = changes.iter().map(|(id, k, pad)| (k, pad, id));
-                return Ok(conn.exec_batch("UPDATE t0 SET k = ?, pad = ? WHERE id = ?", rows).await?);
-            }
-            Self::Upsert => {
-                let rows = join_changes(changes, ",", |(id, k, pad)| {
-                    format!("({id},{k},'{}','{pad}')", pad.repeat(3))
+    /// Creates the table, and returns its rows by ascending number, which scatters a composite key.
+    async fn create_table(&mut self) -> Result<Vec<Row>> {
+        let columns = "a INT, b CHAR(32), k INT, note VARCHAR(100)";
+        let key = if self.is_composite { "a, b" } else { "a" };
+        let values: Vec<_> = (0..ROWS)
+            .map(|n| format!("({}, MD5({n}), 0, '')", if self.is_composite { n % 100 } else { n * 7 }))
+            .collect();
+        let create = format!(
+            "DROP TABLE IF EXISTS t, n; CREATE TABLE t ({columns}, PRIMARY KEY ({key})); \
+             CREATE TEMPORARY TABLE n ({columns}) ENGINE=MEMORY; INSERT INTO t VALUES {}",
+            values.join(",")
+        );
+        self.conn.query_drop(create).await?;
+        let query = format!("SELECT a, b, {} FROM t ORDER BY 3", self.number());
+        let mut rows = self.conn.query_map(query, |(a, b, number)| Row { a, b, number }).await?;
+        rows.dedup_by_key(|row| row.number);
+        Ok(rows)
+    }
+
+    fn note(&self, row: &Row) -> String {
+        format!("{:016x}{:016x}", row.number, self.pass)
+    }
+
+    /// Returns the SET list, in which `select` chooses among the rows' literals.
+    fn assignments(&self, select: impl Fn(&dyn Fn(&Row) -> String) -> String) -> String {
+        format!(
+            "k = {}, note = {}",
+            select(&|row| (row.a + self.pass).to_string()),
+            select(&|row| format!("'{}'", self.note(row)))
+        )
+    }
+
+    fn key_condition(&self, a: &str, b: &str) -> String {
+        if self.is_composite { format!("t.a = {a} AND t.b = {b}") } else { format!("t.a = {a}") }
+    }
+
+    fn statement(&self, form: Form, rows: &[Row]) -> String {
+        let values = |prefix| {
+            join(rows, ",", |row| {
+                format!("{prefix}({},'{}',{},'{}')", row.a, row.b, row.a + self.pass, self.note(row))
+            })
+        };
+        let joined = |from: &str| {
+            format!(
+                "UPDATE {from} STRAIGHT_JOIN t ON {} SET t.k = n.k, t.note = n.note",
+                self.key_condition("n.a", "n.b")
+            )
+        };
+        match form {
+            Form::Case => {
+                let key = |row: &Row| self.key_condition(&row.a.to_string(), &format!("'{}'", row.b));
+                let set = self.assignments(|value| {
+                    format!(
+                        "CASE {} END",
+                        join(rows, " ", |row| format!("WHEN {} THEN {}", key(row), value(row)))
+                    )
                 });
-                format!(
-                    "INSERT INTO t0 VALUES {rows} ON DUPLICATE KEY UPDATE k = VALUES(k), pad = VALUES(pad)"
-                )
+                format!("UPDATE t FORCE INDEX (PRIMARY) SET {set} WHERE {}", join(rows, " OR ", key))
             }
-            Self::NoValues => {
-                let Some((first, k, pad)) = changes.first() else { return Ok(()) };
-                let (more, end) = (k - initial_k(*first), first + ROWS_PER_TRANSACTION);
-                format!(
-                    "UPDATE t0 SET k = id * 7 % 100003 + {more}, pad = '{pad}' WHERE id >= {first} AND id < {end}"
-                )
+            Form::Interval => {
+                let number = self.number();
+                let numbers = join(rows, ",", |row| row.number.to_string());
+                let set = self.assignments(|value| {
+                    format!("ELT(INTERVAL({number},{numbers}),{})", join(rows, ",", value))
+                });
+                let keys =
+                    format!("(a, b) IN ({}) AND", join(rows, ",", |row| format!("({},'{}')", row.a, row.b)));
+                let keys = if self.is_composite { keys.as_str() } else { "" };
+                format!("UPDATE t FORCE INDEX (PRIMARY) SET {set} WHERE {keys} {number} IN ({numbers})")
             }
-        };
-        Ok(conn.query_drop(sql).await?)
-    }
-}
-
-fn elt_statement(rows: &[Change]) -> String {
-    let [first, last] = [rows.first(), rows.last()].map(|row| row.map_or(0, |(id, ..)| *id));
-    let k = join_changes(rows, ",", |(_, k, _)| k.to_string());
-    let pad = join_changes(rows, ",", |(.., pad)| format!("'{pad}'"));
-    format!(
-        "UPDATE t0 FORCE INDEX (PRIMARY) SET k=ELT(id-{first}+1,{k}),pad=ELT(id-{first}+1,{pad}) \
-         WHERE id BETWEEN {first} AND {last}"
-    )
-}
-
-fn join_changes(changes: &[Change], separator: &str, text: fn(&Change) -> String) -> String {
-    changes.iter().map(text).collect::<Vec<_>>().join(separator)
-}
-
-/// Returns the value of column `k` with which row `id` is created.
-fn initial_k(id: u32) -> u32 {
-    id * 7 % 100_003
-}
-
-/// Prints the server's CPU time for a row of the table of `bench-sync`, in each form.
-pub async fn run() -> Result<()> {
-    let target = Database::start(Flavor::MariaDb, server_options()).await?;
-    within(TIMEOUT, "fill the table", workload::create(&target)).await?;
-    let mut conn = target.conn().await?;
-    let session = format!(
-        "USE {SCHEMA};SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;\
-         CREATE TEMPORARY TABLE n (id INT NOT NULL, k INT NOT NULL, pad CHAR(60) NOT NULL) ENGINE=MEMORY DEFAULT CHARSET=latin1"
-    );
-    conn.query_drop(session).await?;
-    let usage = ProcessUsage::for_pid(target.pid()?);
-    let mut times = Form::ALL.map(|_| Vec::new());
-    let mut pass = 0;
-    for _ in 0..ROUNDS {
-        for (form, times) in Form::ALL.into_iter().zip(&mut times) {
-            pass += 1;
-            let before = usage.cpu()?;
-            within(TIMEOUT, "update the table", update_all(&mut conn, form, pass)).await?;
-            times.push(usage.cpu()? - before);
-            let count = format!("SELECT COUNT(*) FROM t0 WHERE k = id * 7 % 100003 + {pass}");
-            ensure!(conn.query_first(count).await? == Some(ROWS), "{form:?} has not changed every row");
+            Form::DerivedJoin if self.flavor == Flavor::MySql => {
+                joined(&format!("(VALUES {}) n (a, b, k, note)", values("ROW")))
+            }
+            Form::DerivedJoin => {
+                joined(&format!("(WITH v (a, b, k, note) AS (VALUES {}) SELECT * FROM v) n", values("")))
+            }
+            Form::TemporaryJoin => {
+                format!("DELETE FROM n; INSERT INTO n VALUES {}; {}", values(""), joined("n"))
+            }
+            Form::Prepared => format!("UPDATE t SET k = ?, note = ? WHERE {}", self.key_condition("?", "?")),
+            Form::Upsert | Form::Binlog => format!(
+                "INSERT INTO t VALUES {} ON DUPLICATE KEY UPDATE k = VALUES(k), note = VALUES(note)",
+                values("")
+            ),
         }
     }
-    println!("microseconds of the server's CPU time per row");
-    for (form, times) in Form::ALL.into_iter().zip(times) {
-        let median = percentile(&times, 50).unwrap_or_default();
-        println!("{:<16} {:>5.1}", format!("{form:?}"), median.as_secs_f64() * 1e6 / f64::from(ROWS));
+
+    async fn update_all(&mut self, form: Form, rows: &[Row]) -> Result<()> {
+        for batch in rows.chunks(ROWS_PER_TRANSACTION) {
+            self.conn.query_drop("BEGIN").await?;
+            if form == Form::Prepared {
+                let parameters = |row: &Row| -> Vec<mysql_async::Value> {
+                    let values = [(row.a + self.pass).into(), self.note(row).into(), row.a.into()];
+                    values.into_iter().chain(self.is_composite.then(|| row.b.as_str().into())).collect()
+                };
+                let parameters: Vec<_> = batch.iter().map(parameters).collect();
+                self.conn.exec_batch(self.statement(form, batch), parameters).await?;
+            } else {
+                let statements = batch
+                    .chunks(if form == Form::Case { 32 } else { 500 })
+                    .map(|rows| self.statement(form, rows));
+                self.conn.query_drop(Vec::from_iter(statements).join(";")).await?;
+            }
+            self.conn.query_drop("COMMIT").await?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// Performs this pass with SQL and undoes it. Returns BINLOG statements with the row events that the server has logged.
+    async fn record_events(&mut self, rows: &[Row]) -> Result<Vec<String>> {
+        self.conn.query_drop("FLUSH BINARY LOGS").await?;
+        self.update_all(Form::Binlog, rows).await?;
+        let base: String =
+            self.conn.query_first("SELECT @@log_bin_basename").await?.context("the binlog is off")?;
+        let binlog = std::fs::read(format!("{base}.{:06}", binlog_end(&mut self.conn).await?.0))?;
+        self.pass -= 1;
+        self.update_all(Form::Binlog, rows).await?;
+        self.pass += 1;
+        binlog_statements(&binlog)
+    }
+
+    async fn measure(&mut self, usage: &ProcessUsage, form: Form, rows: &[Row]) -> Result<Duration> {
+        self.pass += 1;
+        let events = if form == Form::Binlog { self.record_events(rows).await? } else { Vec::new() };
+        let before = usage.cpu()?;
+        for sql in events {
+            self.conn.query_drop(sql).await?;
+        }
+        if form != Form::Binlog {
+            self.update_all(form, rows).await?;
+        }
+        let time = usage.cpu()? - before;
+        let count = format!("SELECT COUNT(*) FROM t WHERE k = a + {}", self.pass);
+        ensure!(
+            self.conn.query_first(count).await? == Some(rows.len()),
+            "{form:?} has not changed every row"
+        );
+        Ok(time)
+    }
 }
 
-async fn update_all(conn: &mut Conn, form: Form, pass: u32) -> Result<()> {
-    let changes: Vec<Change> =
-        (1..=ROWS).map(|id| (id, initial_k(id) + pass, format!("{:032x}", id + pass))).collect();
-    for batch in changes.chunks(ROWS_PER_TRANSACTION as usize) {
-        conn.query_drop("BEGIN").await?;
-        form.write(conn, batch).await?;
-        conn.query_drop("COMMIT").await?;
+/// Converts a binlog file to one request for its format description, and one for each transaction of updates.
+fn binlog_statements(binlog: &[u8]) -> Result<Vec<String>> {
+    const FORMAT_DESCRIPTION: u8 = 15;
+    const XID: u8 = 16;
+    const TABLE_MAP: u8 = 19;
+    const UPDATE_ROWS_V1: u8 = 24;
+    const UPDATE_ROWS: u8 = 31;
+    let statement = |events: &[u8]| format!("BINLOG '{}'", BASE64_STANDARD.encode(events));
+    let mut requests = Vec::new();
+    let mut updates: Vec<Vec<u8>> = Vec::new();
+    let mut rest = &binlog[4..];
+    while let Some(length) = rest.get(9..13) {
+        let event =
+            rest.split_off(..u32::from_le_bytes(length.try_into()?) as usize).context("a truncated event")?;
+        match event[4] {
+            FORMAT_DESCRIPTION => requests.push(statement(event)),
+            TABLE_MAP => updates.push(event.to_vec()),
+            UPDATE_ROWS_V1 | UPDATE_ROWS => updates.last_mut().context("no table map")?.extend(event),
+            XID => requests.push(format!(
+                "BEGIN; {} COMMIT",
+                String::from_iter(updates.drain(..).map(|events| statement(&events) + ";"))
+            )),
+            _ => {}
+        }
+    }
+    Ok(requests)
+}
+
+/// Prints a Markdown table with the server's CPU time per row, in each form and with two kinds of key.
+pub async fn run(server: Server) -> Result<()> {
+    ensure!(server != Server::MySql57, "MySQL 5.7 has no derived table of values");
+    let target = Database::start(server, server_options()).await?;
+    let usage = ProcessUsage::for_pid(target.pid()?);
+    target.run(&["CREATE DATABASE bench CHARACTER SET utf8mb4"]).await?;
+    println!(
+        "| µs of CPU per row | {} |\n|{}",
+        FORMS.map(|form| format!("{form:?}")).join(" | "),
+        "---|".repeat(FORMS.len() + 1)
+    );
+    for (label, is_composite) in [("integers with gaps", false), ("scattered `(INT, CHAR(32))`", true)] {
+        let mut bench = Bench { conn: target.conn().await?, flavor: server.flavor(), is_composite, pass: 0 };
+        bench
+            .conn
+            .query_drop(
+                "USE bench; SET NAMES utf8mb4; SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
+            )
+            .await?;
+        let rows = within(TIMEOUT, "fill the table", bench.create_table()).await?;
+        let mut times = FORMS.map(|_| Vec::new());
+        for _ in 0..ROUNDS {
+            for (form, times) in FORMS.into_iter().zip(&mut times) {
+                times.push(
+                    within(TIMEOUT, format!("update with {form:?}"), bench.measure(&usage, form, &rows))
+                        .await?,
+                );
+            }
+        }
+        let micros = |times: Vec<Duration>| {
+            percentile(&times, 50).unwrap_or_default().as_secs_f64() * 1e6 / rows.len() as f64
+        };
+        println!(
+            "| {server}, {label} | {} |",
+            times.map(|times| format!("{:.1}", micros(times))).join(" | ")
+        );
     }
     Ok(())
 }

@@ -368,7 +368,7 @@ mod tests {
         batch.push_statement(b"DELETE FROM `d`.`b`", Some(1), true);
         let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "" };
         let mut request = Request::begin(&spec, &MetaNames::new(&spec), swap);
-        let first = request.statement_count();
+        let first = request.roles.len();
         request.add_batch(&batch, &spec);
         let fail = |statement, code| {
             let lane = ConnectionRole::Lane(0);

@@ -152,7 +152,10 @@ impl Application {
     pub(super) fn backlog(self, round: u32, shrink: u32) -> Vec<String> {
         let (rows, steps) = self.size(shrink);
         let mut rng = StdRng::seed_from_u64(round.into());
-        (round * steps..(round + 1) * steps).map(|step| self.step(step, rows, &mut rng)).collect()
+        let numbers = round * steps..(round + 1) * steps;
+        // A backlog is timed until its last row, which therefore has to follow the last DDL statement.
+        let last_row = (self == Self::Ddl).then(|| format!("DELETE FROM t{} WHERE id = 1", numbers.end - 1));
+        numbers.map(|step| self.step(step, rows, &mut rng)).chain(last_row).collect()
     }
 
     fn step(self, step: u32, rows: u32, rng: &mut StdRng) -> String {

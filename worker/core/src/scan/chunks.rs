@@ -75,9 +75,10 @@ impl ChunkPlan {
     }
 }
 
-/// Returns whether about two thirds of the keys in `span` are in use. With more gaps, computed chunks would be small.
+/// Returns whether about a third of the keys in `span` are in use. With more gaps, computed chunks would be small.
+/// InnoDB's estimate misses one row per page, which is half of very long rows.
 fn is_dense(span: &RangeInclusive<i128>, estimated_rows: u64) -> bool {
-    (span.end() - span.start()) * 2 <= i128::from(estimated_rows) * 3
+    span.end() - span.start() <= i128::from(estimated_rows) * 3
 }
 
 /// Reads single keys of a source table.

@@ -22,6 +22,8 @@ const MAX_STATEMENT_BYTES: usize = 256 << 10;
 /// The SQL size of one batch. It is below half of the smallest `max_allowed_packet` in common use, and each
 /// lane holds copies of several batches.
 const INSERT_BATCH_BYTES: usize = 256 << 10;
+/// Batches of long rows are larger, because a few dozen rows do not pay for a durable commit.
+const LONG_ROW_GROWTH: usize = 4;
 /// The size of one `LOAD DATA` batch, which is held in memory only once.
 const LOAD_DATA_BATCH_BYTES: usize = 1 << 20;
 /// The space that the fence and the chunk record need in a request.
@@ -99,7 +101,9 @@ impl<'a> BatchBuilder<'a> {
                 .load_data
                 .as_ref()
                 .filter(|_| !replace && !writers.inserting.checks_generated_columns()),
-            insert_batch_bytes: (INSERT_BATCH_BYTES * growth).min(max_packet / 4),
+            insert_batch_bytes: (INSERT_BATCH_BYTES
+                * growth.max(if table.has_long_rows() { LONG_ROW_GROWTH } else { 1 }))
+            .min(max_packet / 4),
             load_data_batch_bytes: LOAD_DATA_BATCH_BYTES * growth,
             small: false,
             max_packet,

@@ -41,6 +41,7 @@ impl RowFormat {
         check_replicable(table.model(), &target)?;
         let mut writer = LoadWriter::with_extracted(table.model(), &target, &table.extracted)
             .map_err(|e| table_write_error(table, &e))?;
+        writer.respell_numbers();
         if writer.has_auto_datetimes() {
             let wanted = context.subtask.timezone.as_deref();
             writer = writer.with_time_zone(&definitions.resolve_time_zone(wanted).await?);

@@ -36,6 +36,8 @@ pub struct EncodedChange {
     pub(super) number: Option<i128>,
     /// The first of the other fragments that such a statement needs to find the row.
     pub(super) lookup: usize,
+    /// Whether an UPDATE by key has a JSON expression, which would make all documents of its statement slower.
+    pub(super) has_expression: bool,
     /// Whether an UPDATE changes a value of a unique index.
     pub(super) changes_unique_key: bool,
     /// The written values, in column order.
@@ -172,7 +174,9 @@ impl EncodedChange {
 
     /// Returns whether two changes of the same table can be written in one statement.
     pub fn merges_with(&self, other: &Self, fragments: &SqlFragments) -> bool {
-        let same_kind = self.kind == other.kind && self.is_replay == other.is_replay;
+        let same_kind = self.kind == other.kind
+            && self.is_replay == other.is_replay
+            && self.has_expression == other.has_expression;
         !self.standalone && !other.standalone && same_kind && self.same_columns(other, fragments)
     }
 

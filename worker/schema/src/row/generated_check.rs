@@ -13,7 +13,7 @@ use super::key_list::KeyList;
 use super::literal::{push_selected, shift_timestamp_literal};
 use super::plan::ColumnPlan;
 use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
-use super::sorted_rows::{SortedRows, parse_integer};
+use super::sorted_rows::{SortedRows, parse_integer, push_integer};
 use crate::model::{Column, Generated, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
@@ -39,6 +39,8 @@ pub(super) struct GeneratedCheck {
     /// The positions of the key's columns in the source's rows.
     pub key: Vec<usize>,
     is_primary: bool,
+    /// The quoted name of the only verified column, if it is an integer.
+    integer_column: Option<String>,
     /// The positions of the verified columns in the source's rows.
     pub stored: Vec<usize>,
     finding: Arc<str>,
@@ -84,11 +86,14 @@ impl GeneratedCheck {
              execute \"ALTER TABLE {table} {};\" on the target, then resume the task.",
             verified.iter().map(ordinary).collect::<Vec<_>>().join(", ")
         );
+        let integer_column =
+            matches!(verified[..], [only] if only.ty.kind.is_integer()).then(|| first.clone());
         let head = format!("UPDATE {table}{hint} SET {first}=DEFAULT WHERE ").into_bytes();
         Some(Self {
             head,
             key,
             is_primary: index == "PRIMARY",
+            integer_column,
             stored,
             finding: finding.into(),
             remedy: remedy.into(),
@@ -127,7 +132,22 @@ impl GeneratedCheck {
         let mut sql = self.head.clone();
         key.push_condition(&mut sql, sorted, true, |row| texts(row).0);
         sql.extend_from_slice(b" AND ");
-        sorted.push_conditions(&mut sql, |row| texts(row).1);
+        let integer = |row: &T| {
+            parse_integer(
+                texts(row).1.strip_prefix(self.integer_column.as_ref()?.as_bytes())?.strip_prefix(b"=")?,
+            )
+        };
+        match &self.integer_column {
+            // The server parses a number much faster than a comparison.
+            Some(column) if sorted.rows.iter().all(|(_, row)| integer(row).is_some()) => {
+                sql.extend_from_slice(format!("(CONCAT({column}+0)=").as_bytes());
+                sorted.push_elt(&mut sql, sorted.operand, |out, row| {
+                    push_integer(out, integer(row).unwrap_or_default())
+                });
+                sql.push(b')');
+            }
+            _ => sorted.push_conditions(&mut sql, |row| texts(row).1),
+        }
         sql.extend_from_slice(b" IS NOT TRUE");
         CheckStatement { sql, finding: Arc::clone(&self.finding), remedy: Arc::clone(&self.remedy) }
     }

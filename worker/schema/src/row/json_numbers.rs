@@ -255,7 +255,8 @@ fn is_integer(number: &str) -> bool {
 
 /// Returns the digits before the point, the digits after it, and the power of ten of the last digit.
 fn split_number(number: &str) -> Option<(&str, &str, i64)> {
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let exponent_at = number.bytes().position(|byte| byte.eq_ignore_ascii_case(&b'e'));
+    let (mantissa, exponent) = exponent_at.map_or((number, "0"), |at| (&number[..at], &number[at + 1..]));
     let mantissa = mantissa.trim_start_matches('-');
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     Some((whole, fraction, i64::from(exponent.parse::<i32>().ok()?) - i64::try_from(fraction.len()).ok()?))
@@ -265,7 +266,8 @@ fn split_number(number: &str) -> Option<(&str, &str, i64)> {
 fn is_parsed_exactly(number: &str) -> bool {
     is_integer(number)
         || split_number(number).is_some_and(|(whole, fraction, power)| {
-            let digits = whole.bytes().chain(fraction.bytes()).skip_while(|digit| *digit == b'0').count();
+            let zeros = whole.bytes().chain(fraction.bytes()).take_while(|digit| *digit == b'0').count();
+            let digits = whole.len() + fraction.len() - zeros;
             number != NEGATIVE_ZERO && digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
         })
 }

@@ -12,6 +12,8 @@ use super::{
 
 /// For fewer rows, comparing each row with all keys is as fast.
 const MIN_ROWS: usize = 8;
+/// Reading the rows between integer keys that are this close is cheaper than looking up each key.
+const MAX_AVERAGE_GAP: i128 = 3;
 
 /// A unique key whose values have a number: the value of a single integer, or else a checksum.
 #[derive(Debug, Clone)]
@@ -93,18 +95,28 @@ impl KeyList {
         is_update: bool,
         literals: impl Fn(&T) -> &'l [u8],
     ) {
+        let (first, last) = sorted.bounds();
+        // Only an UPDATE on the primary key does not wait for the other rows that it reads, which another lane may lock.
+        let may_scan = self.is_primary && is_update;
         if self.hash.is_some() {
             push_all(out, &[b"(", &self.names, b") IN (("]);
-            push_list(out, b"),(", &sorted.rows, |out, (_, row)| out.extend_from_slice(literals(row)));
+            // The server sorts the keys twice, which is faster if they are almost in order.
+            let mut keys: Vec<_> = sorted.rows.iter().map(|(_, row)| literals(row)).collect();
+            keys.sort_unstable();
+            push_list(out, b"),(", keys, Vec::extend_from_slice);
             // A key that is equal only by its collation has another checksum, and would get another row's values.
-            out.extend_from_slice(b")) AND ");
-        } else if let Some((first, last)) = sorted.consecutive_range()
-            // Only an UPDATE on the primary key does not wait for the row after the range, which another lane may lock.
-            && self.is_primary && is_update
-        {
-            return push_all(out, &[&self.names, format!(" BETWEEN {first} AND {last}").as_bytes()]);
+            push_all(out, &[b")) AND ", self.operand()]);
+        } else if may_scan && last - first < MAX_AVERAGE_GAP * sorted.rows.len() as i128 {
+            push_all(out, &[&self.names, format!(" BETWEEN {first} AND {last}").as_bytes()]);
+            if sorted.is_consecutive() {
+                return;
+            }
+            // The addition keeps the server from looking each key up.
+            push_all(out, &[b" AND ", &self.names, b"+0"]);
+        } else {
+            out.extend_from_slice(&self.names);
         }
-        push_all(out, &[self.operand(), b" IN ("]);
+        out.extend_from_slice(b" IN (");
         sorted.push_numbers(out);
         out.push(b')');
     }

@@ -213,6 +213,11 @@ impl LoadWriter {
         stored.chain(offset).flat_map(|item| [",".to_owned(), item]).collect()
     }
 
+    /// Writes long JSON numbers in a spelling that the target parses faster. This does not suit a dump file.
+    pub fn respell_numbers(&mut self) {
+        self.columns.iter_mut().for_each(|plan| plan.respells_numbers = true);
+    }
+
     /// Removes the values of the stored generated columns from a row, and returns the row's conditions for
     /// [`Self::generated_check`]. `offset` is the writing session's UTC offset in minutes. Returns `None` if
     /// the table is not checked or a key value is NULL.

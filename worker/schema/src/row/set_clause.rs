@@ -82,7 +82,9 @@ impl RowWriter {
             out.extend_from_slice(b"JSON_EXTRACT(");
         }
         match selector {
-            Some((sorted, operand)) if supports_elt(plan) => sorted.push_elt(out, operand, push_value),
+            Some((sorted, operand)) if supports_elt(plan) && !needs_documents => {
+                sorted.push_elt(out, operand, push_value)
+            }
             Some((sorted, operand)) => {
                 sorted.push_case(
                     out,

@@ -41,9 +41,10 @@ pub(super) fn push_list<T>(
 /// Returns whether a column stores the same value after `ELT` has converted its literal to a string. That is not
 /// true of BIT, ENUM, SET and floating-point numbers, for example.
 pub(super) fn supports_elt(plan: &ColumnPlan) -> bool {
-    use TypeKind::{Date, DateTime, Decimal, Timestamp};
+    use TypeKind::{Date, DateTime, Decimal, Json, Timestamp};
     match (plan.source_kind, plan.target_kind) {
         (Decimal, Decimal) | (Date, Date) | (DateTime, DateTime) | (Timestamp, Timestamp) => plan.offset == 0,
+        (Json, Json) => true,
         (source, target) if source.is_text() && target.is_text() => plan.encoding == StringEncoding::Same,
         (source, target) => source.is_integer() && target.is_integer(),
     }
@@ -103,7 +104,9 @@ impl<'a, T> SortedRows<'a, T> {
     /// Appends `ELT(position,a,b,..)`, which evaluates only the row's own value, and returns it as a string. The
     /// position is a subtraction for consecutive numbers, and otherwise the binary search of `INTERVAL`.
     pub fn push_elt(&self, out: &mut Vec<u8>, operand: &[u8], push_value: impl Fn(&mut Vec<u8>, &T)) {
-        if let Some((first @ 0.., _)) = self.consecutive_range() {
+        if let (first @ 0.., _) = self.bounds()
+            && self.is_consecutive()
+        {
             push_all(out, &[b"ELT(", operand, format!("-{first}+1,").as_bytes()]);
         } else {
             push_all(out, &[b"ELT(INTERVAL(", operand, b","]);
@@ -122,10 +125,13 @@ impl<'a, T> SortedRows<'a, T> {
         });
     }
 
-    /// Returns the first and the last number if all numbers are consecutive.
-    pub fn consecutive_range(&self) -> Option<(i128, i128)> {
-        let first = self.rows.first()?.0;
-        let last = self.rows.last()?.0;
-        (last - first + 1 == self.rows.len() as i128).then_some((first, last))
+    /// Returns the first and the last number.
+    pub fn bounds(&self) -> (i128, i128) {
+        (self.rows[0].0, self.rows[self.rows.len() - 1].0)
+    }
+
+    pub fn is_consecutive(&self) -> bool {
+        let (first, last) = self.bounds();
+        last - first + 1 == self.rows.len() as i128
     }
 }

@@ -6,6 +6,7 @@ use super::{
     change::{RowChange, RowImage},
     error::WriteError,
     fragments::{EncodedChange, RowKind, SqlFragments, is_unchanged, push_bitmap},
+    json_numbers::is_json_expression,
     literal::push_value,
     omitted_value::OmittedValue,
     plan::ColumnPlan,
@@ -180,6 +181,9 @@ impl RowWriter {
             extra_condition,
             number,
             lookup,
+            has_expression: kind == RowKind::Update
+                && !self.is_keyless()
+                && (values..values + values_written).any(|value| is_json_expression(out.get(value))),
             changes_unique_key: kind == RowKind::Update && self.key_columns.iter().any(is_changed),
             values,
             included,

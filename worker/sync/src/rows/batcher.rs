@@ -16,6 +16,8 @@ use crate::target::SyncTarget;
 /// The lowest row limit of a batch, regardless of the task file. Each batch costs a fence check, a commit and
 /// a wake-up on both sides.
 const MIN_ROW_LIMIT: u64 = 1000;
+/// The row limit for a fast target. It does not raise the number of transactions, which a rejection sends one by one.
+const FAST_ROW_LIMIT: u64 = 4000;
 /// The maximum size of a batch regardless of `max_allowed_packet`. It bounds the memory of a lane.
 const MAX_BATCH_BYTES: usize = 8 << 20;
 /// The size at which a batch takes no more transactions. It is small enough for several batches to fit into
@@ -24,7 +26,7 @@ const COLLECT_BYTES: usize = 2 << 20;
 
 /// The full batches per lane that may be in flight. In a longer queue, more batches conflict with each other, and
 /// their conflict tokens no longer fit into the CPU's cache.
-const BATCHES_PER_LANE: u64 = 4;
+const BATCHES_PER_LANE: u64 = 2;
 /// The parts of a large transaction that may be in flight.
 const PARTS_IN_FLIGHT: u64 = 3;
 
@@ -172,7 +174,9 @@ impl<'a> Batcher<'a> {
         let distance = if self.base_size_remaining > 0 { RoundTripTime::default() } else { self.distance };
         self.base_size_remaining = self.base_size_remaining.saturating_sub(1);
         // An overloaded target also has a long round trip, but cannot apply large batches quickly.
-        let max_rows = self.max_rows.max(distance.batch_rows().min(self.target.rows_per_request()));
+        let affordable_rows = self.target.rows_per_request();
+        let max_txns = self.max_rows.max(distance.batch_rows().min(affordable_rows));
+        let max_rows = max_txns.max(FAST_ROW_LIMIT.min(affordable_rows));
         if self.merger.sql_bytes() + changes.sql_bytes()
             > self.max_bytes.min(COLLECT_BYTES * distance.size_factor())
         {
@@ -186,11 +190,11 @@ impl<'a> Batcher<'a> {
         self.stats.add_to_batch(rows);
         let alone = self.unbatched_remaining > 0;
         self.unbatched_remaining = self.unbatched_remaining.saturating_sub(1);
-        let is_full = self.merger.row_count() >= max_rows;
-        if is_full {
+        let is_full = self.merger.row_count() >= max_rows || self.txns.len() as u64 >= max_txns;
+        if is_full && self.merger.row_count() > 0 {
             self.target.wait_for_in_flight_below(self.max_in_flight).await;
         }
-        if alone || large || is_full || self.txns.len() as u64 >= max_rows {
+        if alone || large || is_full {
             self.flush().await?;
         }
         Ok(())

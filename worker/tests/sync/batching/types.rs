@@ -1,12 +1,13 @@
 //! Every column type as a value and as a key, in every form of statement for many rows.
 use anyhow::Result;
+use dm_proto::worker::Stage;
 use dm_tests::Pair;
 
 use super::{assert_applied_at_once, counter, on_pairs, start_strict};
 use crate::{
     column_type_tables::supported_tables,
     column_types::{assert_all_columns_equal, run_non_strict},
-    fixture::{WorkerFixture, assert_same_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
 };
 
 const ROWS: usize = 30;
@@ -91,7 +92,7 @@ async fn every_type_in_every_form(pair: Pair) -> Result<()> {
 /// Mixes respelled numbers, documents that need an expression, strings and NULLs in the same statements.
 async fn check_json_numbers(fixture: &WorkerFixture) -> Result<()> {
     for (table, key) in [("shop.listed", "PRIMARY KEY"), ("shop.scanned", "")] {
-        let number = "(RAND(7) - 0.5) * POW(10, id % 40 - 15)";
+        let number = "(RAND(7) - 0.5) * POW(10, IF(id % 30 > 24, 20, id % 30 - 15))";
         let document = format!(
             "CASE id % 50 WHEN 0 THEN NULL WHEN 1 THEN JSON_EXTRACT('\"[1]\"', '$') ELSE JSON_ARRAY({number}) END"
         );
@@ -115,3 +116,74 @@ on_pairs!(every_type_in_every_form:
     from_57_to_80 = MYSQL_57_TO_80, from_80_to_84 = MYSQL_80_TO_84, from_57_to_84 = MYSQL_57_TO_84,
     from_mariadb_to_80 = MARIADB_TO_80, from_84_to_80 = MYSQL_84_TO_80, from_80_to_57 = MYSQL_80_TO_57,
     from_80_to_mariadb = MYSQL_80_TO_MARIADB, from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
+
+/// The target's expression gives another value in one row of a statement.
+async fn one_wrong_generated_value_stops_the_task(pair: Pair) -> Result<()> {
+    let (fixture, leader) = start_strict(pair).await?;
+    for (table, key, kind, wrong) in
+        [("a", "INT", "BIGINT", "0"), ("b", "CHAR(9)", "BIGINT", "NULL"), ("c", "CHAR(9)", "CHAR(9)", "0")]
+    {
+        let column = |value: &str| format!("g {kind} AS (IF(v = 77, {value}, v)) STORED");
+        fixture
+            .source
+            .run(&[&format!("CREATE TABLE shop.{table} (id {key} PRIMARY KEY, v INT, {})", column("v"))])
+            .await?;
+        fixture.wait_caught_up().await?;
+        fixture.target.run(&[&format!("ALTER TABLE shop.{table} MODIFY {}", column(wrong))]).await?;
+        fixture
+            .source
+            .run(&[&format!("INSERT INTO shop.{table} (id, v) SELECT i, i FROM tools.digits")])
+            .await?;
+        let expected = format!("in a generated column of `shop`.`{table}`");
+        leader
+            .wait_for_subtask(&expected, CATCH_UP_TIMEOUT, |report| {
+                report.stage() == Stage::Paused
+                    && report.errors.iter().any(|error| error.message.contains(&expected))
+            })
+            .await?;
+        fixture.target.run(&[&format!("ALTER TABLE shop.{table} MODIFY {}", column("v"))]).await?;
+        fixture.resume(&leader).await?;
+    }
+    fixture.wait_caught_up().await
+}
+on_pairs!(one_wrong_generated_value_stops_the_task);
+
+/// A route makes each change compare the entire row, and a key that differs in case has another checksum.
+async fn a_row_that_differs_on_the_target_gets_no_other_values(pair: Pair) -> Result<()> {
+    let mut fixture = WorkerFixture::start(pair.0, pair.1, true).await?;
+    fixture.set_rules(
+        "    route-rules: [r]\n",
+        "routes:\n  r: {schema-pattern: shop, table-pattern: old, target-schema: shop, target-table: new}\n",
+    );
+    let leader = fixture.replicate_keyless_table().await?;
+    for (from, to, damage) in [("shop.old", "shop.new", "note = 'other'"), ("shop.t", "shop.t", "id = 'K7'")]
+    {
+        let rows: Vec<_> = (0..ROWS).map(|n| format!("('k{n}', {n}, 'secret')")).collect();
+        let create = format!(
+            "CREATE TABLE {from} (id CHAR(9) PRIMARY KEY, v INT, note TEXT) COLLATE utf8mb4_general_ci"
+        );
+        fixture.source.run(&[&create, &format!("INSERT INTO {from} VALUES {}", rows.join(","))]).await?;
+        fixture.wait_caught_up().await?;
+        fixture.target.run(&[&format!("UPDATE {to} SET {damage} WHERE v = 7")]).await?;
+        fixture
+            .source
+            .run(&[&format!("UPDATE {from} SET v = v + 100"), &format!("DELETE FROM {from} WHERE v > 115")])
+            .await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(
+            &fixture,
+            &format!("SELECT id, IF(v = 107, 7, v) FROM {from}"),
+            &format!("SELECT LOWER(id), v FROM {to}"),
+        )
+        .await?;
+    }
+    leader
+        .wait_for_subtask("two missed rows", CATCH_UP_TIMEOUT, |report| {
+            report.sync.as_ref().is_some_and(|sync| sync.rows_missed == 2)
+        })
+        .await?;
+    let log = std::fs::read_to_string(fixture.log_path())?;
+    assert!(log.contains("'k7'") && !log.contains("secret"), "{log}");
+    Ok(())
+}
+on_pairs!(a_row_that_differs_on_the_target_gets_no_other_values);
