@@ -138,7 +138,7 @@ impl Workers {
     }
 
     async fn kill_during_large_transaction(&mut self) -> Result<()> {
-        let table = "CREATE TABLE work.large (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(9000) CHARACTER SET latin1)";
+        let table = "CREATE TABLE IF NOT EXISTS work.large (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(9000) CHARACTER SET latin1)";
         let write = async |fixture: &ChaosFixture| {
             fixture
                 .deployment
@@ -148,10 +148,11 @@ impl Workers {
         };
         self.kill_at_each(&[BeforePart, AfterPart], write).await?;
         self.wait_recovered().await?;
-        let write = async |fixture: &ChaosFixture| {
-            fixture.deployment.source.run(&[&["BEGIN"], &[LARGE; 8][..], &["COMMIT"]].concat()).await
-        };
+        // A part starts early only while the previous one is in flight.
+        let owner = self.fixture.deployment.worker().await?;
+        self.fixture.arm_for_one_task(&owner, AfterPart.short_name())?;
         self.kill(AfterEarlyStatements, write).await?;
+        self.fixture.disarm(&owner, AfterPart.short_name())?;
         self.wait_recovered().await
     }
 

@@ -16,6 +16,11 @@ impl ChaosFixture {
         Ok(std::fs::write(self.hold_files(worker, failpoint).0, b"")?)
     }
 
+    /// Works like [`Self::arm`], but the worker's other tasks are certain to continue.
+    pub fn arm_for_one_task(&self, worker: &str, failpoint: &str) -> Result<()> {
+        Ok(std::fs::write(self.hold_files(worker, failpoint).0, b"task")?)
+    }
+
     /// Freezes a worker and partitions it from the masters. After a thaw, it acts as the source's owner until
     /// the target fences it.
     pub fn freeze_and_partition(&self, worker: &str) -> Result<()> {

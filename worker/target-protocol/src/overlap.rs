@@ -18,8 +18,10 @@ use crate::{
     shared::Shared,
 };
 
-/// Batches do not overlap for this long after a lock conflict, which an open transaction may have caused.
-const PAUSE_AFTER_CONFLICT: Duration = Duration::from_secs(60);
+/// Batches do not overlap for this long after a lock wait timeout, which an open transaction may have caused.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(60);
+/// MySQL's `ER_LOCK_WAIT_TIMEOUT`.
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
 
 impl Shared {
     /// Returns whether a lane may leave a transaction open while it waits.
@@ -28,13 +30,15 @@ impl Shared {
         self.spec.profile.can_kill
             && self.spec.profile.ddl == DdlTracking::UserLock
             && self.spec.lanes > 1
-            && self.last_conflict.borrow().is_none_or(|at| at.elapsed() > PAUSE_AFTER_CONFLICT)
+            && self.last_lock_timeout.borrow().is_none_or(|at| at.elapsed() > PAUSE_AFTER_TIMEOUT)
     }
 
-    /// Counts a lock conflict, and makes the waiting lanes release their locks.
-    pub(crate) fn record_conflict(&self) {
+    /// Counts a lock conflict. A timeout makes the waiting lanes release their locks.
+    pub(crate) fn record_conflict(&self, error: &TargetError) {
         self.state().stats.retries += 1;
-        self.last_conflict.send_replace(Some(Instant::now()));
+        if matches!(error, TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. }) {
+            self.last_lock_timeout.send_replace(Some(Instant::now()));
+        }
     }
 }
 
@@ -47,7 +51,7 @@ impl Lane {
         work: &QueuedBatch,
         request: &Request,
     ) -> Result<Option<Vec<StatementResult>>, TargetError> {
-        let mut conflicts = shared.last_conflict.subscribe();
+        let mut timeouts = shared.last_lock_timeout.subscribe();
         if let Some((early, _)) = request.halves()
             && shared.allows_overlap()
             && work.waits.iter().any(|&(lane, number)| *shared.lane_acked[lane as usize].borrow() <= number)
@@ -55,7 +59,7 @@ impl Lane {
             if let Some(results) = self.try_send(shared, request, early).await? {
                 hold(Failpoint::AfterEarlyStatements);
                 // The server cannot detect a deadlock with a dependency, because it does not see this wait.
-                if self.wait_for_dependencies(shared, work, conflicts.changed()).await? {
+                if self.wait_for_dependencies(shared, work, timeouts.changed()).await? {
                     return Ok(Some(results));
                 }
             }
@@ -80,7 +84,7 @@ impl Lane {
         let outcome = self.link.send_request(half, &request.infile_data, request.time_limit).await;
         self.link.tolerates_errors = false;
         match outcome.map_err(|failed| failed.error) {
-            Err(error) if error.is_conflict() => shared.record_conflict(),
+            Err(error) if error.is_conflict() => shared.record_conflict(&error),
             Err(error @ TargetError::Sql { .. }) => {
                 tracing::debug!(%error, "repeating a batch as one request")
             }

@@ -122,8 +122,7 @@ pub(crate) struct Shared {
     pub(crate) queue_bytes: usize,
     pub(crate) round_trip_time: RoundTripTime,
     pub(crate) throughput: Throughput,
-    /// The time of the latest lock conflict.
-    pub(crate) last_conflict: watch::Sender<Option<Instant>>,
+    pub(crate) last_lock_timeout: watch::Sender<Option<Instant>>,
     /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
@@ -156,7 +155,7 @@ impl Shared {
             queue_bytes,
             round_trip_time,
             throughput: Throughput::default(),
-            last_conflict: watch::Sender::new(None),
+            last_lock_timeout: watch::Sender::new(None),
             names,
             attempt,
             max_packet,
@@ -268,7 +267,7 @@ impl Shared {
                         // until that DDL ends.
                         && (started.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
                 {
-                    self.record_conflict();
+                    self.record_conflict(&e.error);
                     tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
                     // Brief deadlocks are normal, and the status already shows the task's own DDL.
                     if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !*self.ddl_open.borrow() {

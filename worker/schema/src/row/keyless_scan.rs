@@ -26,6 +26,8 @@ const MIN_ROWS: usize = 4;
 const MAX_INDEX_VALUES: usize = 4000;
 /// Different rows with the same digest are compared one by one, so many of them could make a statement time out.
 const MAX_ROWS_PER_DIGEST: usize = 100;
+/// An UPDATE repeats the conditions, which could push a row that fits beyond `max_allowed_packet`.
+const MAX_LOOKUP_BYTES: usize = 64 << 10;
 const SLOT: &[u8] = b"@dm_slot";
 /// The assignments to user variables in [`Slots::take_sql`].
 const ASSIGNMENTS: u64 = 4;
@@ -65,13 +67,15 @@ impl KeylessScan {
     }
 
     /// Appends the fragments of a before image: its digest, the condition on the other columns, and the literal of each
-    /// index column. Returns its checksum.
+    /// index column. Returns its checksum, or appends nothing if the row is too large for a scan.
     pub fn encode(
         &self,
         out: &mut SqlFragments,
         plans: &[ColumnPlan],
         before: RowImage<'_, '_>,
-    ) -> Result<u32, DecodeError> {
+    ) -> Result<Option<u32>, DecodeError> {
+        let start = out.len();
+        let first = out.next_index();
         let value = |i: usize| before[i].unwrap_or(Value::Null);
         self.hash.push_digest(&mut out.text, plans, before)?;
         out.end_fragment();
@@ -86,7 +90,11 @@ impl KeylessScan {
             push_value(&mut out.text, &plans[i], &value(i))?;
             out.end_fragment();
         }
-        self.hash.checksum(plans, before)
+        if out.len() - start > MAX_LOOKUP_BYTES {
+            out.truncate(start, first);
+            return Ok(None);
+        }
+        self.hash.checksum(plans, before).map(Some)
     }
 
     /// Appends a condition and ` AND ` for each index, so that the server need not read the entire table.

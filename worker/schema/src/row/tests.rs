@@ -97,8 +97,13 @@ fn many_rows_are_found_by_the_order_of_their_keys() {
         )
     };
     let run = update("PRIMARY KEY", (-2..18).rev().collect());
-    let first = "SET `v`=CASE WHEN `id`<=1 THEN CASE `id` WHEN -2 THEN 2 WHEN -1 THEN 1 WHEN 0 THEN 0 WHEN 1 THEN -1 END WHEN `id`<=5 ";
-    assert!(run.contains(first) && run.ends_with("THEN -17 END END WHERE `id` BETWEEN -2 AND 17"), "{run}");
+    let first = "SET `v`=ELT(INTERVAL(`id`,-2,-1,0,";
+    assert!(
+        run.contains(first)
+            && run.contains(",17),2,1,0,-1,")
+            && run.ends_with(",-17) WHERE `id` BETWEEN -2 AND 17"),
+        "{run}"
+    );
     assert!(update("PRIMARY KEY", (0..19).chain([20]).collect()).ends_with(",18,20)"), "a gap");
     assert!(update("UNIQUE KEY u", (0..20).collect()).ends_with(",18,19)"), "another key");
 }
@@ -116,7 +121,7 @@ fn several_rows_in_one_statement() {
             &[RowChange::Update { before: &a1, after: &a2 }, RowChange::Update { before: &b1, after: &b2 }]
         ),
         "UPDATE `x`.`y` FORCE INDEX (`PRIMARY`) SET `a`=CASE `id` WHEN 1 THEN 'y' WHEN 2 THEN 'x' END,\
-         `b`=CASE `id` WHEN 1 THEN 5 WHEN 2 THEN 6 END,`u`=CASE `id` WHEN 1 THEN NULL WHEN 2 THEN NULL END \
+         `b`=CASE `id` WHEN 1 THEN 5 WHEN 2 THEN 6 END,`u`=NULL \
          WHERE `id` IN (1,2)"
     );
     assert_eq!(
@@ -169,13 +174,15 @@ fn key_changes_and_keyless_rows_are_not_merged() {
         let w = writer(sql);
         let mut fragments = SqlFragments::default();
         let change = RowChange::Update { before: &before, after: &after };
-        !w.encode(&mut fragments, change).unwrap().may_merge()
+        let mut encoded = w.encode(&mut fragments, change).unwrap();
+        w.order_within_batch(&fragments, (change, &mut encoded), false, &mut Vec::new(), &mut Vec::new());
+        !encoded.may_merge()
     };
     let two_keys = "CREATE TABLE t (id INT PRIMARY KEY, u INT, c INT, UNIQUE KEY u (u))";
     assert!(!alone(two_keys, [1, 1, 1], [1, 1, 2]));
     assert!(alone(two_keys, [1, 1, 1], [2, 1, 1]), "the identity key changes");
-    assert!(alone(two_keys, [1, 1, 1], [1, 2, 1]), "another key changes");
-    assert!(alone("CREATE TABLE t (id INT, u INT, c INT)", [1, 1, 1], [1, 1, 2]), "no key");
+    assert!(!alone(two_keys, [1, 1, 1], [1, 2, 1]), "the conflict tokens order the values of another key");
+    assert!(alone("CREATE TABLE t (id INT, u INT, c INT)", [1, 1, 1], [1, 1, 2]), "no key, and no scans");
     let part = "CREATE TABLE t (id INT PRIMARY KEY, u INT, c INT, UNIQUE KEY u ((u + c)))";
     assert!(alone(part, [1, 1, 1], [1, 1, 2]), "an expression");
 }

@@ -194,6 +194,7 @@ impl RowWriter {
             check,
             standalone: self.needs_own_statement(kind, before, after)
                 || needs_plain_update
+                || (self.is_keyless() && before.is_some() && number.is_none())
                 || !statements.is_empty(),
             is_replay,
             needs,
@@ -213,7 +214,7 @@ impl RowWriter {
         after: Option<RowImage<'_, '_>>,
     ) -> Result<Option<i128>, WriteError> {
         if let Some((scan, before)) = self.scan.as_ref().zip(before) {
-            return Ok(Some(scan.encode(out, &self.columns, before)?.into()));
+            return Ok(scan.encode(out, &self.columns, before)?.map(i128::from));
         }
         // Only the check of generated columns has to find an inserted row.
         let image = if self.generated_check.is_some() { before.or(after) } else { before };
@@ -263,9 +264,7 @@ impl RowWriter {
         if kind == RowKind::Insert {
             return false;
         }
-        if self.is_keyless() && self.scan.is_none() {
-            return true;
-        }
+
         let changes = |i: usize| !is_unchanged(column_value(before, i), column_value(after, i));
         // A statement for several rows sets only changed columns. A generated column may change with the time zone alone.
         let recomputes = || {

@@ -105,11 +105,11 @@ impl Pipeline<'_> {
         let result = match (&operator, &transaction.ddl) {
             (Some(operator), _) => {
                 let mut executor = OperatorExecutor::new(self.context, state, rows, ddl, operators);
-                executor.apply_operator(operator, &txn, &transaction).await
+                Box::pin(executor.apply_operator(operator, &txn, &transaction)).await
             }
             (None, Some(statement)) => {
                 let event = DdlEvent { txn: &txn, transaction: &transaction, statement };
-                ddl.apply_ddl(state, rows, operators, event, Vec::new()).await
+                Box::pin(ddl.apply_ddl(state, rows, operators, event, Vec::new())).await
             }
             (None, None) => rows.apply_rows(state, &txn, &transaction).await,
         };

@@ -25,10 +25,12 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 const COLLECT_BYTES: usize = 2 << 20;
 
 /// The full batches per lane that may be in flight. In a longer queue, more batches conflict with each other, and
-/// their conflict tokens no longer fit into the CPU's cache.
-const BATCHES_PER_LANE: u64 = 2;
+/// their conflict tokens no longer fit into the CPU's cache. Enlarged batches count twice.
+const BATCHES_PER_LANE: u64 = 4;
 /// The parts of a large transaction that may be in flight.
 const PARTS_IN_FLIGHT: u64 = 3;
+/// The size of each part after the first, for a target with low latency.
+const PART_BYTES: usize = 1 << 20;
 
 /// How many transactions are sent individually after the target has rejected a batch. It covers that batch
 /// and all others in flight.
@@ -116,8 +118,9 @@ impl<'a> Batcher<'a> {
     /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
     /// the transaction `is_split`, because each part is held in several copies, unless each part costs a table scan.
     pub fn exceeds_batch_size(&self, changes: &TransactionChanges, is_split: bool) -> bool {
+        let part_bytes = COLLECT_BYTES.min(PART_BYTES * self.distance.size_factor());
         changes.sql_bytes()
-            > if is_split && !changes.has_scans { self.max_bytes.min(COLLECT_BYTES) } else { self.max_bytes }
+            > if is_split && !changes.has_scans { self.max_bytes.min(part_bytes) } else { self.max_bytes }
     }
 
     /// Fails if the changes exceed the target's `max_allowed_packet`. The target would otherwise close the
@@ -192,7 +195,8 @@ impl<'a> Batcher<'a> {
         self.unbatched_remaining = self.unbatched_remaining.saturating_sub(1);
         let is_full = self.merger.row_count() >= max_rows || self.txns.len() as u64 >= max_txns;
         if is_full && self.merger.row_count() > 0 {
-            self.target.wait_for_in_flight_below(self.max_in_flight).await;
+            let is_enlarged = self.merger.row_count() > max_txns;
+            self.target.wait_for_in_flight_below(self.max_in_flight >> u8::from(is_enlarged)).await;
         }
         if alone || large || is_full {
             self.flush().await?;

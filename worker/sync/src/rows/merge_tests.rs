@@ -224,6 +224,30 @@ proptest! {
     }
 }
 
+/// A change that follows a dependent change of one of its keys must wait too.
+#[test]
+fn only_changes_without_a_path_to_a_batch_in_flight_start_early() {
+    let tables = tables();
+    let update = |id, before: (Option<i64>, i64), after: (Option<i64>, i64)| {
+        (0, Some((id, before.0, before.1)), Some((id, after.0, after.1)))
+    };
+    let in_flight = merge_into_batch(&tables, &[&[update(1, (Some(1), 0), (Some(1), 1))]]).tokens;
+    let mut steps = vec![
+        update(1, (Some(1), 1), (None, 1)),
+        update(2, (None, 0), (Some(1), 0)),
+        update(2, (Some(1), 0), (None, 0)),
+        update(2, (None, 0), (None, 9)),
+    ];
+    steps.extend((3..200).map(|id| update(id, (None, 0), (None, 1))));
+    let mut merger = Merger::default();
+    merger.add_changes(&mut encode_changes(&tables, &steps), 0);
+    merger.find_independent_changes(in_flight, false);
+    let mut batch = Batch::new();
+    merger.move_into(&mut batch, false);
+    assert_eq!((batch.independent_statements, batch.statement_count()), (Some(1), 5));
+    assert!(statements(&batch)[0].ends_with("SET `v`=1 WHERE `id` BETWEEN 3 AND 199"));
+}
+
 /// Many updates of one row become one statement, and so do single updates of many rows.
 #[test]
 fn changes_merge_into_the_fewest_statements() {

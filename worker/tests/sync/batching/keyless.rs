@@ -1,7 +1,7 @@
 //! Tables without a key.
 use anyhow::Result;
 use dm_proto::worker::Stage;
-use dm_tests::{Pair, pairs};
+use dm_tests::{Pair, Server, pairs};
 
 use super::{FALLBACK, assert_applied_at_once, counter, on_pairs, start_strict};
 use crate::fixture::query_rows;
@@ -85,5 +85,14 @@ async fn a_scan_that_misses_a_row_is_repeated_row_by_row() -> Result<()> {
     assert!(fixture.compare(&["shop"]).await?.is_equal());
     let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(log.contains(FALLBACK) && !log.contains("after an error"), "{log}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_oldest_and_newest_servers_scan_alike() -> Result<()> {
+    for server in [Server::MySql97, Server::MariaDb105, Server::MariaDb118] {
+        a_batch_costs_one_scan_and_keeps_identical_rows((server, server)).await?;
+        an_index_replaces_the_scan((server, server)).await?;
+    }
     Ok(())
 }

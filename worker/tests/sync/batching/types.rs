@@ -138,7 +138,7 @@ async fn one_wrong_generated_value_stops_the_task(pair: Pair) -> Result<()> {
         leader
             .wait_for_subtask(&expected, CATCH_UP_TIMEOUT, |report| {
                 report.stage() == Stage::Paused
-                    && report.errors.iter().any(|error| error.message.contains(&expected))
+                    && report.errors.iter().any(|error| error.raw_cause.contains(&expected))
             })
             .await?;
         fixture.target.run(&[&format!("ALTER TABLE shop.{table} MODIFY {}", column("v"))]).await?;
