@@ -209,7 +209,7 @@ impl Bench {
     }
 }
 
-/// Converts a binlog file to one request for its format description, and one for each transaction of updates.
+/// Converts a binlog file of updates to requests. With BINLOG in a multi-statement request, MariaDB breaks the protocol.
 fn binlog_statements(binlog: &[u8]) -> Result<Vec<String>> {
     const FORMAT_DESCRIPTION: u8 = 15;
     const XID: u8 = 16;
@@ -224,13 +224,18 @@ fn binlog_statements(binlog: &[u8]) -> Result<Vec<String>> {
         let event =
             rest.split_off(..u32::from_le_bytes(length.try_into()?) as usize).context("a truncated event")?;
         match event[4] {
-            FORMAT_DESCRIPTION => requests.push(statement(event)),
+            // After a format description, MySQL would expect a GTID event.
+            FORMAT_DESCRIPTION => requests.extend([
+                statement(event),
+                "SET autocommit = 1 /*!80000 , gtid_next = 'AUTOMATIC' */".to_owned(),
+            ]),
             TABLE_MAP => updates.push(event.to_vec()),
             UPDATE_ROWS_V1 | UPDATE_ROWS => updates.last_mut().context("no table map")?.extend(event),
-            XID => requests.push(format!(
-                "BEGIN; {} COMMIT",
-                String::from_iter(updates.drain(..).map(|events| statement(&events) + ";"))
-            )),
+            XID => {
+                requests.push("BEGIN".to_owned());
+                requests.extend(updates.drain(..).map(|events| statement(&events)));
+                requests.push("COMMIT".to_owned());
+            }
             _ => {}
         }
     }

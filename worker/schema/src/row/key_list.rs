@@ -15,6 +15,14 @@ const MIN_ROWS: usize = 8;
 /// Reading the rows between integer keys that are this close is cheaper than looking up each key.
 const MAX_AVERAGE_GAP: i128 = 3;
 
+/// Returns how many values of an index with this many columns one statement may list.
+///
+/// MySQL scans the table if planning needs more than `range_optimizer_max_mem_size`. That memory grows with the square of
+/// the values that share their first column.
+pub(super) fn max_listed_values(columns: usize) -> usize {
+    if columns == 1 { 500 } else { 256 / columns }
+}
+
 /// A unique key whose values have a number: the value of a single integer, or else a checksum.
 #[derive(Debug, Clone)]
 pub(super) struct KeyList {

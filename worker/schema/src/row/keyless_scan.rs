@@ -11,6 +11,7 @@ use dm_binlog::{DecodeError, Value};
 use super::{
     change::RowImage,
     fragments::{EncodedChange, RowKind, SqlFragments},
+    key_list::max_listed_values,
     literal::push_value,
     plan::ColumnPlan,
     predicate::push_exact_condition,
@@ -22,8 +23,7 @@ use crate::model::{TableModel, TypeKind, same_name};
 
 /// Fewer changes are as fast with a statement each, which needs no hashes.
 const MIN_ROWS: usize = 4;
-/// A longer list of index values could exceed MySQL's `range_optimizer_max_mem_size`, which causes a table scan.
-const MAX_INDEX_VALUES: usize = 4000;
+
 /// Different rows with the same digest are compared one by one, so many of them could make a statement time out.
 const MAX_ROWS_PER_DIGEST: usize = 100;
 /// An UPDATE repeats the conditions, which could push a row that fits beyond `max_allowed_packet`.
@@ -59,7 +59,8 @@ pub(super) struct KeylessScan {
 impl KeylessScan {
     /// Returns the row limit of one statement.
     pub fn max_rows(&self) -> usize {
-        MAX_INDEX_VALUES.checked_div(self.indexes.iter().flatten().count()).unwrap_or(usize::MAX)
+        let limit = self.indexes.iter().map(|index| max_listed_values(index.len())).min();
+        limit.map_or(usize::MAX, |limit| limit.div_ceil(self.indexes.len().isqrt()))
     }
 
     pub fn is_indexed(&self, column: usize) -> bool {

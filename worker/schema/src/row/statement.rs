@@ -3,15 +3,14 @@
 use super::{
     fragments::{EncodedChange, RowKind, SqlFragments, has_bit},
     generated_check::CheckStatement,
-    key_list::KeyList,
+    key_list::{KeyList, max_listed_values},
     sorted_rows::{SortedRows, push_all},
     strict_mode::StrictModeNeeds,
     writer::{ExpectedResult, RowWriter},
 };
 
-/// The row limits of one INSERT, and of a statement with a [`KeyList`]. Larger statements are no faster.
+/// The row limit of one INSERT. Larger statements are no faster.
 const MAX_INSERT_ROWS: usize = 200;
-const MAX_LISTED_ROWS: usize = 500;
 /// The limits of a statement that compares each row with about half of its keys, once for each assigned column.
 const MAX_COMPARED_ROWS: usize = 32;
 const MAX_COMPARED_VALUES: usize = 256;
@@ -23,7 +22,7 @@ impl RowWriter {
         match (change.kind, &self.scan, &self.key_list) {
             (RowKind::Insert, ..) => MAX_INSERT_ROWS,
             (_, Some(scan), _) => scan.max_rows(),
-            (_, _, Some(_)) => MAX_LISTED_ROWS,
+            (_, _, Some(key)) => max_listed_values(key.positions.len()),
             _ => (MAX_COMPARED_VALUES / change.changed_count.max(1)).clamp(4, MAX_COMPARED_ROWS),
         }
     }

@@ -187,3 +187,38 @@ async fn a_row_that_differs_on_the_target_gets_no_other_values(pair: Pair) -> Re
     Ok(())
 }
 on_pairs!(a_row_that_differs_on_the_target_gets_no_other_values);
+
+/// Values that share their first column cost MySQL's range optimizer the most memory.
+async fn long_lists_of_keys_use_the_index(pair: Pair) -> Result<()> {
+    let (fixture, _leader) = start_strict(pair).await?;
+    let reads = async || {
+        anyhow::Ok(
+            counter(&fixture, "Handler_read_next").await?
+                + counter(&fixture, "Handler_read_rnd_next").await?,
+        )
+    };
+    for (n, key) in ["PRIMARY KEY (a, b)", "PRIMARY KEY (a, b, c, d)", "KEY (a, b), KEY (a, c, d)", "KEY (b)"]
+        .iter()
+        .enumerate()
+    {
+        let create = format!("CREATE TABLE shop.t{n} (a INT, b VARCHAR(700), c INT, d INT, v INT, {key})");
+        fixture
+            .source
+            .run(&[&create, &format!("INSERT INTO shop.t{n} SELECT 1, i, i, i, 0 FROM tools.numbers")])
+            .await?;
+        fixture.wait_caught_up().await?;
+        fixture.target.run(&[&format!("ANALYZE TABLE shop.t{n}")]).await?;
+        let before = reads().await?;
+        fixture
+            .source
+            .run(&[
+                &format!("UPDATE shop.t{n} SET v = c WHERE c % 20 = 1"),
+                &format!("DELETE FROM shop.t{n} WHERE c % 20 = 2"),
+            ])
+            .await?;
+        let read = reads().await? - before;
+        assert!(read < 40_000, "{key}: {read} rows were read");
+    }
+    assert_applied_at_once(&fixture, "shop").await
+}
+on_pairs!(long_lists_of_keys_use_the_index);
