@@ -141,7 +141,7 @@ pub struct Batch {
     pub fallback: Option<Box<Batch>>,
     /// The number of warnings that are not worth a log line.
     pub harmless_warnings: u64,
-    /// By how many statement timeouts the usual timeout is extended, because a statement replaces several slow ones.
+    /// The number of additional timeout periods for each statement, because a statement replaces several slow ones.
     pub extra_timeouts: u32,
     /// The index of the first of some statements, and the table that their time counts for.
     pub(crate) costs: Vec<(usize, TableCost)>,

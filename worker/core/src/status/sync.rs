@@ -22,7 +22,7 @@ use super::{ReplicaLag, rate::Rate};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
-/// From this lag on, the status names the tables that take the most time.
+/// The lag from which the status names the tables that take the most time.
 const SLOW_TABLES_LAG_SECONDS: u64 = 10;
 
 /// A submitted batch or concurrent DDL that is not acknowledged yet.
