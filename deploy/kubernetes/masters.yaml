@@ -59,7 +59,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
       containers:
         - name: dm-master
-          image: localhost/raft-dm:0.2.0
+          image: localhost/raft-dm:0.3.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

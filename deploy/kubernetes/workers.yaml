@@ -47,7 +47,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
       containers:
         - name: dm-worker
-          image: localhost/raft-dm:0.2.0
+          image: localhost/raft-dm:0.3.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
