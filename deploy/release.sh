@@ -1,6 +1,6 @@
 #!/bin/bash
 # Builds a release: static programs, a tarball, a Debian package and a container image.
-# Needs Debian 12 or later with Rust, gcc and jq. The image is built only if buildah is installed. See docs/install.md.
+# Needs Debian 12 or later with Rust, gcc and jq. The image is built only if buildah is installed. See docs/reference/install.md.
 #
 #   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's target directory), replacing its previous release
 #   deploy/release.sh [--out DIR] --from-build CARGO-COMMAND...

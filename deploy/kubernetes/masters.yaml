@@ -1,4 +1,4 @@
-# Three masters. They need the secrets raft-dm-key and raft-dm-token: see docs/install.md.
+# Three masters. They need the secrets raft-dm-key and raft-dm-token: see docs/reference/install.md.
 apiVersion: v1
 kind: Service
 metadata:

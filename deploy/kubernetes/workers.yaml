@@ -1,5 +1,5 @@
 # Run at least two workers, so that sources can fail over.
-# They need the secret raft-dm-token: see docs/install.md.
+# They need the secret raft-dm-token: see docs/reference/install.md.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-//! The source and target versions over which the core tests are spread. `docs/servers.md` lists them.
+//! The source and target versions over which the core tests are spread. `docs/reference/servers.md` lists them.
 
 use crate::Server::{self, MariaDb, MySql57, MySql80, MySql84};
 

@@ -1,4 +1,4 @@
-//! Runs the benchmarks behind the tables of docs/benchmarks.md.
+//! Runs the benchmarks behind the tables of docs/reference/benchmarks.md.
 use std::time::Duration;
 
 use anyhow::{Context, Result};

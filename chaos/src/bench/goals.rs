@@ -1,4 +1,4 @@
-//! Measures the scale goals of docs/benchmarks.md, each against its baseline.
+//! Measures the scale goals of docs/reference/benchmarks.md, each against its baseline.
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use dm_tests::Server;

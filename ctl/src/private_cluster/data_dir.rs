@@ -1,4 +1,4 @@
-//! The directory with the state of a private cluster. `docs/migrate.md` lists its files.
+//! The directory with the state of a private cluster. `docs/reference/migrate.md` lists its files.
 
 use crate::client::ClusterClient;
 use crate::failure::Failure;

@@ -227,7 +227,7 @@ impl<M: Machine> Bootstrap<M> {
             if let Some(cluster_id) = self.identity.wait_for_misdirected_request(listen).await {
                 return Err(FatalError::Refused(format!(
                     "members of cluster {cluster_id} expect a different data directory at {}. {}. See \
-                     docs/recovery.md if a majority is lost",
+                     docs/reference/recovery.md if a majority is lost",
                     self.identity.node.peer_addr,
                     self.new_directory_hint()
                 )));

@@ -16,7 +16,7 @@ const FORMAT: u32 = 1;
 /// The workaround for a data directory that must not be used.
 pub const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
  it with --join and without --initial-cluster, which gives it a new id. If a majority of the members \
- refuse to start, or this is the only member, see docs/recovery.md.";
+ refuse to start, or this is the only member, see docs/reference/recovery.md.";
 
 /// The content of `member.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

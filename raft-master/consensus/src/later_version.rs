@@ -1,5 +1,5 @@
 //! Data written by a later version. Such data is intact, so it is never reported as damaged and never
-//! skipped. See docs/formats.md.
+//! skipped. See docs/reference/formats.md.
 use std::io;
 
 /// The error for stored data that only a later version can read.

@@ -266,7 +266,7 @@ impl Session {
             return Some(StreamEnd::Lost(format!(
                 "the worker has seen the leader of a later term, {}; if no other master leads, this \
                  master was restored from a backup and needs `dm-master recover --from DIR \
-                 --force-new-cluster` (docs/recovery.md)",
+                 --force-new-cluster` (docs/reference/recovery.md)",
                 seen.term
             )));
         }

@@ -189,10 +189,10 @@ async fn call_empty_rpc(security: &Security, address: &str, path: &str) -> Resul
     Ok(client.unary(Request::new(()), PathAndQuery::try_from(path)?, codec).await.map(drop))
 }
 
-/// The commands and the configuration in docs/tls.md produce a working cluster.
+/// The commands and the configuration in docs/reference/tls.md produce a working cluster.
 #[tokio::test]
 async fn the_manuals_certificates_work() -> Result<()> {
-    let manual = include_str!("../../../docs/tls.md");
+    let manual = include_str!("../../../docs/reference/tls.md");
     let script: String =
         manual.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     let scratch = Scratch::new("manual")?;

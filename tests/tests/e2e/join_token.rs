@@ -1,4 +1,4 @@
-//! Tests adding, rotating and enforcing the join token of a cluster without TLS, as described in docs/tls.md.
+//! Tests adding, rotating and enforcing the join token of a cluster without TLS, as described in docs/reference/tls.md.
 
 use std::time::Duration;
 

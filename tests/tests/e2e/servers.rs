@@ -59,7 +59,7 @@ async fn mariadb_10_5_has_realistic_settings() -> Result<()> {
 
 #[test]
 fn the_accounts_have_the_privileges_of_the_quickstart() {
-    let page = manual_page("quickstart.md");
+    let page = manual_page("guides/high-availability.md");
     let documented: Vec<&str> = page.lines().filter(|line| line.starts_with("GRANT ")).collect();
     let grant = |privileges: &str, object: &str| format!("GRANT {privileges} ON {object} TO dm@'%';");
     let granted = [
@@ -73,11 +73,11 @@ fn the_accounts_have_the_privileges_of_the_quickstart() {
 
 #[test]
 fn the_manual_lists_the_tested_pairs() {
-    let page = manual_page("servers.md");
+    let page = manual_page("reference/servers.md");
     let title =
         |server: Server| server.name().replace("mysql-", "MySQL ").replace("mariadb", "MariaDB 10.11");
     for (source, target) in pairs::ALL {
         let row = format!("| {} | {} |", title(source), title(target));
-        assert!(page.contains(&row), "docs/servers.md lacks {row}");
+        assert!(page.contains(&row), "docs/reference/servers.md lacks {row}");
     }
 }

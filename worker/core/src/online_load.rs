@@ -1,4 +1,4 @@
-//! The interface between a load and the binlog stream that runs during it (docs/decisions/011-load-in-rounds.md).
+//! The interface between a load and the binlog stream that runs during it (docs/internals/decisions/011-load-in-rounds.md).
 //!
 //! The target equals the source at the stream's position, restricted to the key ranges that the load has copied. The
 //! load decides how far the stream advances, and which row changes the stream applies.

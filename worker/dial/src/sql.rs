@@ -1,6 +1,6 @@
 //! Opens SQL connections. The driver's TLS cannot be configured with raft-dm's rules for certificate names,
 //! so the driver connects to a proxy socket in this process, and the proxy connects to the server
-//! (docs/decisions/015-tls-to-databases.md).
+//! (docs/internals/decisions/015-tls-to-databases.md).
 
 use std::io;
 

@@ -3,7 +3,7 @@
 //! Each target table is split into chunks ([`plan`]). A *survey* hashes a chunk on both servers. If the hashes disagree,
 //! an *inspection* reads the suspect rows in a pair of snapshots ([`compare`]), and the binlog shows which of them
 //! changed between the two ([`snapshots`]). All other differences are real, and can be repaired ([`compare::repair`]).
-//! `docs/decisions/028-diff.md` explains why this is exact.
+//! `docs/internals/decisions/028-diff.md` explains why this is exact.
 mod compare;
 mod context;
 mod details;

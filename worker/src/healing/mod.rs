@@ -1,5 +1,5 @@
 //! `auto-repair`: verifies the tables that an event may have made differ, and makes them equal again
-//! (docs/decisions/032-healing.md).
+//! (docs/internals/decisions/032-healing.md).
 //!
 //! | module | job |
 //! |---|---|

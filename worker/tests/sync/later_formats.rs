@@ -1,4 +1,4 @@
-//! Data that a later version has stored, marked as docs/changing-formats.md prescribes, is rejected and left
+//! Data that a later version has stored, marked as docs/internals/changing-formats.md prescribes, is rejected and left
 //! unchanged.
 use std::{fs, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/coming-from-dm.md in both directions. DM itself does not run: where the page
+//! Runs the commands of docs/guides/coming-from-dm.md in both directions. DM itself does not run: where the page
 //! calls DM's dmctl, the test creates what DM would, namely the directory `dm-export` and rows in `dm_meta`.
 
 use std::path::Path;
@@ -71,7 +71,7 @@ fn an_exported_task_is_read_with_its_password_and_few_warnings() {
 impl DmSwitchover {
     async fn run_documented_steps(&mut self) -> Result<()> {
         self.simulate_dm_load().await?;
-        let document = read_repo_file("docs/coming-from-dm.md");
+        let document = read_repo_file("docs/guides/coming-from-dm.md");
         let (forward, back) = document.split_once("## The way back").context("no way back")?;
         self.run_shell_blocks(forward).await?;
         self.write_to_sources(100).await?;

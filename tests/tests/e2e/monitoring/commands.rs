@@ -36,7 +36,7 @@ mod smoke {
     #[test]
     fn documents_name_commands_that_dmctl_accepts() {
         let mut rejected = Vec::new();
-        for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
+        for name in ["reference/monitoring", "guides/coming-from-dm", "reference/troubleshooting"] {
             let document = read_repo_file(&format!("docs/{name}.md"));
             let prose: String = document.split("```").step_by(2).collect();
             let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));

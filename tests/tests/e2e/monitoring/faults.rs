@@ -25,14 +25,14 @@ async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     check_foreign_write_alert(w).await?;
     check_worker_loss_alerts(w).await?;
     check_master_loss_alerts(w).await?;
-    let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/monitoring.md"));
+    let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/reference/monitoring.md"));
     let names: BTreeSet<String> =
         rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
     let untested: Vec<_> = names.difference(&w.fired).collect();
     ensure!(untested.is_empty(), "the test causes no fault for {untested:?}");
     ensure!(names.len() == rules.len(), "two rules share a name, so one of them may be untested");
     let undocumented: Vec<_> = names.iter().filter(|name| !document.contains(&format!("`{name}`"))).collect();
-    ensure!(undocumented.is_empty(), "docs/monitoring.md lacks {undocumented:?}");
+    ensure!(undocumented.is_empty(), "docs/reference/monitoring.md lacks {undocumented:?}");
     dashboards::assert_all_queries_have_data(&w.prometheus, (began, now()?)).await
 }
 

@@ -1,5 +1,5 @@
 //! Tests how the current master and that of the earliest release react to a future version of each stored
-//! format. See docs/changing-formats.md.
+//! format. See docs/internals/changing-formats.md.
 
 use std::{
     collections::BTreeMap,
@@ -35,7 +35,7 @@ enum FormatChange {
     ClusterVersion,
     SnapshotFile,
     /// A snapshot of format 1 that sorts last and holds a state image of format 2: the barrier of
-    /// docs/changing-formats.md.
+    /// docs/internals/changing-formats.md.
     Barrier,
 }
 

@@ -185,7 +185,7 @@ impl Copier<'_> {
     }
 
     /// Returns whether to commit each chunk at once, which spares the target from adding every key to its
-    /// writeset history (docs/decisions/012-load-data.md).
+    /// writeset history (docs/internals/decisions/012-load-data.md).
     ///
     /// Batches stay small if the load is throttled, if the link or secondary indexes may make them slow, and after
     /// an interruption, which a large transaction may have caused.

@@ -1,4 +1,4 @@
-//! Alternates between copying key ranges and following the binlog (docs/decisions/011-load-in-rounds.md).
+//! Alternates between copying key ranges and following the binlog (docs/internals/decisions/011-load-in-rounds.md).
 //!
 //! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile,
 //! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is

@@ -1,4 +1,4 @@
-//! Replaces the target tables that cannot follow their source (docs/decisions/032-healing.md).
+//! Replaces the target tables that cannot follow their source (docs/internals/decisions/032-healing.md).
 //!
 //! The stream skips the rows and the DDL of these *detached* tables. Once it has reached a position at which the source's
 //! current definitions apply, the tables are created from those, and are copied like any other table.

@@ -221,7 +221,7 @@ async fn server_shutdown_is_a_lost_connection() {
     }
 }
 
-/// Shows why a worker uses a new server id for every connection (docs/decisions/005-replica-identity.md). If
+/// Shows why a worker uses a new server id for every connection (docs/internals/decisions/005-replica-identity.md). If
 /// a frozen client with a full socket has the same id, MariaDB blocks the new client for `net_write_timeout`.
 #[tokio::test]
 async fn new_server_id_does_not_wait_for_a_frozen_client() {

@@ -3,7 +3,7 @@
 //! The target table must accept the rows of every shard's current definition, so each statement is split into
 //! clauses. A clause that is compatible with all other shards runs immediately. Some clauses are deferred
 //! until the last shard reaches them. An incompatible clause blocks the shard until the others catch up. See
-//! `docs/decisions/019-shard-merge.md`.
+//! `docs/internals/decisions/019-shard-merge.md`.
 
 mod already_applied;
 mod alter_statement;

@@ -1,4 +1,4 @@
-//! Applies many changes to a table without a key in one scan (docs/decisions/007-merging.md).
+//! Applies many changes to a table without a key in one scan (docs/internals/decisions/007-merging.md).
 //!
 //! The changes are sorted by the hashes of their before images, and numbered from 1: these are the *slots*. Identical
 //! rows have adjacent slots, and a user variable counts how many of them are free. A target row matches only if it can

@@ -2,7 +2,7 @@
 //!
 //! The validator reads the binlog itself, only to learn which rows change ([`stream`], [`pending`]), and
 //! queries both servers for those rows ([`connections`], [`comparison`]). A difference counts only if the
-//! binlog shows that the row did not change meanwhile; `docs/decisions/020-validation.md` explains why.
+//! binlog shows that the row did not change meanwhile; `docs/internals/decisions/020-validation.md` explains why.
 //!
 //! The validator runs concurrently with one attempt of the sync unit ([`task`]) and never blocks it. Its
 //! writes are committed with the sync unit's checkpoints ([`sync_link`]), so that the fence covers them.

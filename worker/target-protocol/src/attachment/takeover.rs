@@ -32,7 +32,7 @@ use crate::{
     txn::TxnIdMode,
 };
 
-/// Runs steps 0 to 4 of the takeover (see `docs/target-protocol.md`). Returns the shared state, the connected
+/// Runs steps 0 to 4 of the takeover (see `docs/internals/target-protocol.md`). Returns the shared state, the connected
 /// but idle lanes, and the stored progress.
 pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>, ResumeState), TargetError> {
     if spec.lanes == 0 || spec.epoch == 0 {

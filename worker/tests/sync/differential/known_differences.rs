@@ -1,4 +1,4 @@
-//! The cases of `docs/values.md#known-differences`. When a case no longer differs, move it to `regressions.rs` and remove
+//! The cases of `docs/reference/values.md#known-differences`. When a case no longer differs, move it to `regressions.rs` and remove
 //! its row from that page.
 use anyhow::Result;
 use dm_tests::{Pair, pairs};

@@ -1,4 +1,4 @@
-//! Decides whether the target equals the source, apart from the translations that `docs/servers.md` lists.
+//! Decides whether the target equals the source, apart from the translations that `docs/reference/servers.md` lists.
 use std::collections::BTreeSet;
 
 use dm_tests::{Flavor, Pair, Server};

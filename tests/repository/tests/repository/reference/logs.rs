@@ -1,10 +1,10 @@
-//! Tests that the log messages listed in `docs/operating.md` exist in the code.
+//! Tests that the log messages listed in `docs/reference/operating.md` exist in the code.
 use std::{fs, path::Path};
 
 #[test]
 fn documented_log_messages_exist_in_the_code() {
     let root = crate::workspace();
-    let manual = fs::read_to_string(root.join("docs/operating.md")).unwrap();
+    let manual = fs::read_to_string(root.join("docs/reference/operating.md")).unwrap();
     let rows =
         manual.lines().filter(|line| line.starts_with("| master | `") || line.starts_with("| worker | `"));
     let mut code = String::new();

@@ -8,7 +8,7 @@ use super::page::{HelpText, assert_page_up_to_date, inline_code, markdown_table}
 const HEAD: &str = "# Metrics
 
 Masters and workers serve metrics in the Prometheus text format at `/metrics` on `master-addr` and `worker-addr`. Many metrics have the same
-name as in DM. For alert rules and dashboards, see [Prometheus and Grafana](../monitoring.md).
+name as in DM. For alert rules and dashboards, see [Prometheus and Grafana](monitoring.md).
 
 The labels `task`, `source_id` and `worker` hold the name of the task, source and worker. A histogram has the series `_bucket`, `_sum` and `_count`.
 ";

@@ -1,5 +1,5 @@
 //! Tests the container image and the Kubernetes manifests without a real Kubernetes cluster. See
-//! docs/install.md.
+//! docs/reference/install.md.
 use std::{fs, path::Path};
 
 use dm_tests::{ChildProcess, Network, Program, Scratch, call_http, wait_until};

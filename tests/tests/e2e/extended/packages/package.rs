@@ -1,4 +1,4 @@
-//! Installs the Debian package and the tarball on one host with the commands of docs/install.md.
+//! Installs the Debian package and the tarball on one host with the commands of docs/reference/install.md.
 use dm_tests::Network;
 
 use super::{
@@ -19,7 +19,7 @@ async fn a_host_runs_the_package_and_then_the_tarball() {
     host.upload(&dist.package(), HOME).unwrap();
     host.upload(&dist.tarball(), HOME).unwrap();
 
-    let [install, start] = &commands_under("docs/install.md", "Debian package")[..] else {
+    let [install, start] = &commands_under("docs/reference/install.md", "Debian package")[..] else {
         panic!("two blocks")
     };
     host.run_as_admin(install).await.unwrap();
@@ -41,7 +41,7 @@ async fn a_host_runs_the_package_and_then_the_tarball() {
     assert_eq!(host.run_as_root(left).await.unwrap(), "/var/lib/raft-dm/master\n/var/lib/raft-dm/worker\n");
 
     host.run_as_root("userdel raft-dm; mv /var/lib/raft-dm /var/lib/former").await.unwrap();
-    host.run_as_admin(&commands_under("docs/install.md", "Tarball").join("\n")).await.unwrap();
+    host.run_as_admin(&commands_under("docs/reference/install.md", "Tarball").join("\n")).await.unwrap();
     check_units_and_manuals(&host, "/usr/local").await;
     host.retry_as_root(WORKER_IS_FREE).await.unwrap();
     check_no_restart_after_fatal_error(&host).await;

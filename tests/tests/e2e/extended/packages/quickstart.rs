@@ -1,4 +1,4 @@
-//! Runs every command of docs/quickstart.md on three hosts with systemd and ssh.
+//! Runs every command of docs/guides/high-availability.md on three hosts with systemd and ssh.
 use std::fs;
 
 use anyhow::Result;
@@ -41,7 +41,7 @@ async fn every_command_of_the_quickstart_works() {
         .unwrap();
 
     let mut checked = Vec::new();
-    for (heading, blocks) in commands_by_heading("docs/quickstart.md") {
+    for (heading, blocks) in commands_by_heading("docs/guides/high-availability.md") {
         let before = dm1.run_as_root(PIDS).await.unwrap();
         let output = run_in_session(dm1, &blocks.join("\n")).await;
         println!("## {heading}\n{output}");

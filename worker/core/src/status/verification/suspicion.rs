@@ -1,4 +1,4 @@
-//! The work that a task with `auto-repair` still owes a table (docs/decisions/032-healing.md).
+//! The work that a task with `auto-repair` still owes a table (docs/internals/decisions/032-healing.md).
 use serde::{Deserialize, Serialize};
 
 /// The differences between rows that an event can explain. Each variant includes the previous ones.

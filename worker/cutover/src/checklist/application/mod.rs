@@ -1,5 +1,5 @@
 //! Checks that the application's SQL works on the new side, by preparing its real statements there
-//! (docs/application.md).
+//! (docs/reference/application.md).
 //!
 //! `workload` collects the statements, with the help of `digest` and `program`. `trial` judges each in two `session`s,
 //! and `report` describes the verdicts. `differences` covers what no trial shows.

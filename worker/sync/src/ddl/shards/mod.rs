@@ -1,5 +1,5 @@
 //! DDL of shards, which are source tables that the task merges into one target table.
-//! See `docs/decisions/019-shard-merge.md`.
+//! See `docs/internals/decisions/019-shard-merge.md`.
 mod conflict;
 pub mod coordinator;
 mod decision;
