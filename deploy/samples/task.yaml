@@ -7,7 +7,7 @@ name: shop
 # all: copy the tables, then follow the binlog. full: only copy. incremental: only follow the binlog.
 task-mode: all
 
-# The account needs SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP and INDEX, also on the database dm_meta.
+# `dmctl check-task` prints the privileges that the account lacks; docs/reference/privileges.md lists them all.
 target-database:
   host: "127.0.0.1"
   port: 4000

@@ -3,7 +3,8 @@
 # Name of the source in the cluster, at most 32 characters.
 source-id: "mysql-replica-01"
 
-# Track positions as GTID sets instead of file and offset. Requires gtid_mode=ON, or MariaDB.
+# Require GTIDs, with which tasks follow a failover of the source. MySQL needs gtid_mode=ON, and is then
+# tracked by GTID even without this key.
 enable-gtid: true
 
 # The connection from the workers to the source. The account needs SELECT, RELOAD, REPLICATION SLAVE and REPLICATION CLIENT.

@@ -98,7 +98,7 @@ pub struct MasterFile {
     #[arg(skip)]
     pub experimental: Option<Experimental>,
     /// How long a worker may be unresponsive before its sources move to other workers; at least `500ms`.
-    /// Default: between 1.2 s and 3 s, depending on the worker's measured response times.
+    /// Default: up to 3 s, depending on the worker's measured response times.
     #[arg(skip)]
     pub lease_ttl: Option<String>,
     /// Interval between the leader's heartbeats, from `20ms` to `300ms`. A round trip between masters must

@@ -36,7 +36,7 @@ pub struct SourceConfig {
     pub source_id: String,
     /// Whether tasks may start on the source.
     pub enable: bool,
-    /// Whether positions are GTID sets rather than a file and offset.
+    /// Whether the user requires GTIDs. A server that enforces GTIDs is tracked by them in any case.
     pub enable_gtid: bool,
     /// `None` means that the flavor is detected from the server.
     pub flavor: Option<Flavor>,
@@ -97,7 +97,9 @@ struct SourceYaml {
     enable: Option<bool>,
     /// Name of the source, unique in the cluster, at most 32 characters. Required.
     source_id: Option<String>,
-    /// Track the binlog by GTID instead of by file and position. Default: `false`.
+    /// On MariaDB, track the binlog by GTID even without `gtid_strict_mode`. MySQL with `gtid_mode=ON` is
+    /// always tracked by GTID, and this key makes the pre-check require that mode. On both, `binlog-gtid` then
+    /// takes precedence over `binlog-name`. Default: `false`.
     enable_gtid: Option<bool>,
     /// No effect: a task resumes from its checkpoint on the target.
     auto_fix_gtid: Option<bool>,

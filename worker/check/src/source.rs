@@ -198,8 +198,8 @@ fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut Che
     if identity.flavor == Flavor::MariaDb {
         return items.pass_with_message(
             ITEM,
-            "gtid_strict_mode is OFF on the source: the task stops if the source logs sequence numbers \
-             out of order within a domain"
+            "gtid_strict_mode is OFF on the source: if the source logs sequence numbers out of order within a \
+             domain, the task continues by position and cannot follow a failover"
                 .to_owned(),
         );
     }
