@@ -30,8 +30,10 @@ impl Report {
             }
             _ => self.checked_in_programs += 1,
         }
-        self.compared_results +=
-            usize::from(matches!(verdict, Verdict::HasEqualResult | Verdict::HasOtherResult(..)));
+        self.compared_results += usize::from(matches!(
+            verdict,
+            Verdict::HasEqualResult | Verdict::HasOtherResult(..) | Verdict::HasOtherOrder
+        ));
         let Some(mut line) = describe(sides, statement, verdict) else { return };
         if let (
             Verdict::Fails(..) | Verdict::NamesHiddenTable(_),
@@ -123,6 +125,10 @@ fn describe(sides: &Sides<'_>, statement: &Statement, verdict: &Verdict) -> Opti
         Verdict::HasOtherResult(before, after) => warn(
             format!("returns other rows on {new} ({after}, against {before})"),
             "If the task does not lag, run it on both servers and compare the rows.".to_owned(),
+        ),
+        Verdict::HasOtherOrder => warn(
+            format!("returns its rows in another order on {new}"),
+            "If the application relies on the order of GROUP BY, add ORDER BY.".to_owned(),
         ),
         Verdict::NamesHiddenTable(table) if dm_schema::is_system_schema(&table.schema) => return None,
         Verdict::NamesHiddenTable(table) => {

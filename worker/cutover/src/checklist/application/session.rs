@@ -98,7 +98,7 @@ impl TrialSession {
         .await
     }
 
-    /// Returns the sorted hashes of a query's rows, or `None` if the query fails or is too expensive.
+    /// Returns the hashes of a query's rows, or `None` if the query fails or is too expensive.
     pub async fn hash_rows(&mut self, query: &SessionStatement) -> Result<Option<Vec<u64>>, Failure> {
         let hash_row = |row: Row| {
             let mut hasher = Xxh3::new();
@@ -109,9 +109,7 @@ impl TrialSession {
             }
             hasher.digest()
         };
-        let mut hashes = self.execute(query, hash_row).await?;
-        hashes.iter_mut().for_each(|hashes| hashes.sort_unstable());
-        Ok(hashes)
+        self.execute(query, hash_row).await
     }
 
     async fn execute<T: Send + 'static>(

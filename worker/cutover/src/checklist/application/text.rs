@@ -48,6 +48,29 @@ pub fn redact(tokens: &[Token<'_>]) -> String {
     }
 }
 
+/// The part of a query's result on which an application can rely.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DefinedResult {
+    RowCount,
+    Rows,
+    RowsAndOrder,
+}
+
+/// Classifies a query for a server that `sorts_groups`, as MySQL 5.7 and MariaDB do, or for one that does not.
+pub fn defined_result(tokens: &[Token<'_>], sorts_groups: bool) -> DefinedResult {
+    let has = |words: &[&str]| find_outside(tokens, words).is_some();
+    if has(&["ORDER"]) {
+        // Rows with equal sort keys can come in any order.
+        DefinedResult::Rows
+    } else if sorts_groups && has(&["GROUP"]) && !has(&["UNION", "EXCEPT", "INTERSECT", "OVER"]) {
+        DefinedResult::RowsAndOrder
+    } else if has(&["LIMIT"]) {
+        DefinedResult::RowCount
+    } else {
+        DefinedResult::Rows
+    }
+}
+
 /// Returns the index of the first of `words` that is outside parentheses and CASE expressions.
 pub fn find_outside(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
     let mut depth = 0;
@@ -134,6 +157,24 @@ mod tests {
 
     fn tokens(sql: &str) -> Vec<Token<'_>> {
         tokenize(sql, SqlMode::default()).unwrap()
+    }
+
+    #[test]
+    fn only_an_implicit_sort_defines_the_order() {
+        use DefinedResult::{RowCount, Rows, RowsAndOrder};
+        for (sql, expected) in [
+            ("SELECT a FROM t GROUP BY a", [RowsAndOrder, Rows]),
+            ("SELECT a FROM t GROUP BY a LIMIT 3", [RowsAndOrder, RowCount]),
+            ("SELECT a FROM t GROUP BY a ORDER BY NULL", [Rows, Rows]),
+            ("SELECT 1 UNION SELECT a FROM t GROUP BY a", [Rows, Rows]),
+            ("SELECT * FROM (SELECT a FROM t GROUP BY a) d LIMIT 3", [RowCount, RowCount]),
+        ] {
+            assert_eq!(
+                [true, false].map(|sorts_groups| defined_result(&tokens(sql), sorts_groups)),
+                expected,
+                "{sql}"
+            );
+        }
     }
 
     #[test]

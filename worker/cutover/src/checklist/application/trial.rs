@@ -9,7 +9,7 @@ use mysql_async::ServerError;
 
 use super::{
     session::{SessionStatement, TableAccess, TrialSession},
-    text::{find_outside, is_repeatable_query, lookup_query, named_tables},
+    text::{DefinedResult, defined_result, is_repeatable_query, lookup_query, named_tables},
     workload::Statement,
 };
 use crate::gate::ACCESS_DENIED;
@@ -37,6 +37,8 @@ pub enum Verdict {
     LosesIndex(String),
     /// The numbers of rows on the old side and on the new side.
     HasOtherResult(usize, usize),
+    /// The rows are equal, but the new side does not sort them by the columns of GROUP BY.
+    HasOtherOrder,
     /// The account on the new side cannot see whether this table exists.
     NamesHiddenTable(TableName),
 }
@@ -56,12 +58,11 @@ impl Trial {
         let mut verdict = Verdict::Works;
         if self.compares_results && statement.is_verbatim && is_repeatable_query(&statement.old.sql, &tokens)
         {
-            let is_arbitrary =
-                find_outside(&tokens, &["LIMIT"]).is_some() && find_outside(&tokens, &["ORDER"]).is_none();
-            verdict = self.compare_results(statement, is_arbitrary).await?;
+            let sorts_groups = !self.old.info.is_mysql_since([8]);
+            verdict = self.compare_results(statement, defined_result(&tokens, sorts_groups)).await?;
         }
         if let Some(sql) = lookup_query(&tokens)
-            && !matches!(verdict, Verdict::HasOtherResult(..))
+            && !matches!(verdict, Verdict::HasOtherResult(..) | Verdict::HasOtherOrder)
             && let Some(new) =
                 self.new.explain(&SessionStatement { sql: sql.clone(), ..statement.new.clone() }).await?
             && new.iter().any(|access| access.is_scan)
@@ -129,19 +130,24 @@ impl Trial {
         Ok(false)
     }
 
-    /// Reports a difference only if it lasts while neither result changes. If the query `is_arbitrary` in its choice of
-    /// rows, only their number counts.
+    /// Reports a difference in the `defined` part of the results, if it lasts while neither result changes.
     async fn compare_results(
         &mut self,
         statement: &Statement,
-        is_arbitrary: bool,
+        defined: DefinedResult,
     ) -> Result<Verdict, Failure> {
         let mut previous = None;
         for delay in [Duration::ZERO].into_iter().chain(RECHECK_DELAYS) {
             tokio::time::sleep(delay).await;
-            let Some(old) = self.old.hash_rows(&statement.old).await? else { return Ok(Verdict::Works) };
-            let Some(new) = self.new.hash_rows(&statement.new).await? else { return Ok(Verdict::Works) };
-            if old == new || (is_arbitrary && old.len() == new.len()) {
+            let Some(mut old) = self.old.hash_rows(&statement.old).await? else { return Ok(Verdict::Works) };
+            let Some(mut new) = self.new.hash_rows(&statement.new).await? else { return Ok(Verdict::Works) };
+            let has_same_order = old == new;
+            old.sort_unstable();
+            new.sort_unstable();
+            if old == new && !has_same_order && defined == DefinedResult::RowsAndOrder {
+                return Ok(Verdict::HasOtherOrder);
+            }
+            if old == new || (defined == DefinedResult::RowCount && old.len() == new.len()) {
                 return Ok(Verdict::HasEqualResult);
             }
             let results = Some((old, new));
