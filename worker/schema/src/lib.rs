@@ -66,5 +66,5 @@ pub use row::{
     SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, extracted_column_errors,
     has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
-pub use sql_mode::SqlMode;
+pub use sql_mode::{ALLOW_ZERO_DATES_SQL, SqlMode};
 pub use transcode::Transcoder;

@@ -8,6 +8,10 @@ pub struct SqlMode {
     bits: u64,
 }
 
+/// Precedes the DDL that a user is advised to run. MySQL's default mode rejects a table that has a zero date in a row or
+/// as a default. Strict mode stays on, so that the DDL truncates no value.
+pub const ALLOW_ZERO_DATES_SQL: &str = "SET sql_mode = 'STRICT_ALL_TABLES,ALLOW_INVALID_DATES'";
+
 impl SqlMode {
     /// `REAL_AS_FLOAT`: REAL means FLOAT.
     pub const REAL_AS_FLOAT: u64 = 1;

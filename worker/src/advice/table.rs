@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use dm_proto::UnitKind;
 use dm_schema::{
-    Column, SqlMode, TableModel, TableName, WriteError,
+    ALLOW_ZERO_DATES_SQL, Column, SqlMode, TableModel, TableName, WriteError,
     charset::default_collation,
     incompatible_columns,
     lex::{Cursor, TokenKind, tokenize},
@@ -59,6 +59,7 @@ pub async fn advise(
         Some(existing) => table.alter_statement(existing, defect)?,
         None => table.create_statements().await?,
     };
+    let sql = sql.map(|sql| format!("{ALLOW_ZERO_DATES_SQL}; {sql}"));
     Ok(sql.map(|sql| match lacks_values || existing.is_none() {
         true => format!(
             "Run \"{sql}\" on the target, then run `resume-task`. Afterwards, `dmctl diff --repair` copies the \

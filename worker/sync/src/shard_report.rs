@@ -6,7 +6,7 @@ use dm_proto::{
     error::Code,
     worker::{ShardDdl, ShardReport, ShardTable},
 };
-use dm_schema::{is_staging_column, quote_identifier};
+use dm_schema::{ALLOW_ZERO_DATES_SQL, is_staging_column, quote_identifier};
 use dm_target::ExecutedSet;
 use dm_worker_core::{
     checkpoint::stored::StoredTable, context::SubtaskContext, tables::schema_tracker::SchemaTracker,
@@ -71,8 +71,9 @@ fn staging_findings(catalog: &SchemaTracker) -> Result<Vec<Failure>, Failure> {
         );
         Failure::new(Code::ShardColumnRecreated, message).workaround(format!(
             "Alter the remaining shards, which `dmctl shard-ddl-lock` lists. If they will not follow, run \
-             `dmctl pause-task`, run \"ALTER TABLE {} DROP COLUMN {staging};\" on the target (rename the column \
-             instead if the table has no column {column}), then run `dmctl resume-task` and `dmctl diff --repair`.",
+             `dmctl pause-task`, run \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {} DROP COLUMN {staging};\" on the \
+             target (rename the column instead if the table has no column {column}), then run `dmctl resume-task` \
+             and `dmctl diff --repair`.",
             target.quoted()
         ))
     });

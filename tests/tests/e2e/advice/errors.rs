@@ -60,7 +60,7 @@ async fn table_defects(m: &Migration) -> Result<()> {
     m.fix_without_skip(&m.provoke_paused(drop_columns, &insert(10)).await?, add_column).await?;
     m.fix_without_skip(&m.provoke(drop_columns, &insert(11)).await?, add_column).await?;
 
-    m.fix_without_skip(&m.provoke("DROP TABLE $t", &insert(12)).await?, "\"CREATE TABLE $t").await?;
+    m.fix_without_skip(&m.provoke("DROP TABLE $t", &insert(12)).await?, "'; CREATE TABLE $t").await?;
     // The table must get the definition of the failed position, not the source's current one.
     let renamed = format!("{}; ALTER TABLE $t CHANGE n m INT", insert(13));
     m.fix_without_skip(&m.provoke_paused("DROP DATABASE `sh_öp`", &renamed).await?, "CREATE DATABASE")
@@ -126,6 +126,22 @@ async fn purged_binlog(m: &Migration) -> Result<()> {
     .await?;
     m.operate("resume-task").await?;
     m.fix_without_skip(&m.wait_workaround().await?, "TRUNCATE TABLE $t").await
+}
+
+#[tokio::test]
+async fn advised_ddl_accepts_zero_dates_from_mysql_57_to_80() -> Result<()> {
+    let m = start(pairs::MYSQL_57_TO_80).await?;
+    let lenient = |sql: &str| format!("SET sql_mode = ''; {sql}");
+    run(&m.source, &lenient("ALTER TABLE $t ADD day DATE NOT NULL DEFAULT '0000-00-00'")).await?;
+    m.wait_recovered().await?;
+    for (id, defect, fix) in [
+        (1000, "ALTER TABLE $t MODIFY n TINYINT", "MODIFY COLUMN `n`"),
+        (1001, "ALTER TABLE $t ENGINE=MyISAM", "ENGINE=InnoDB"),
+        (1002, "DROP TABLE $t", "CREATE TABLE $t"),
+    ] {
+        m.fix(&m.provoke_paused(&lenient(defect), &lenient(&insert(id))).await?, fix).await?;
+    }
+    Ok(())
 }
 
 #[tokio::test]

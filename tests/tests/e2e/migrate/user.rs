@@ -1,12 +1,13 @@
 //! A user with an empty home directory, two servers, and the commands that the user runs.
 
 use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    ChildProcess, Database, DatabaseOptions, Program, Scratch, Server, bin_dir, compare_databases, wait_until,
+    ChildProcess, Database, DatabaseOptions, Program, Scratch, Server, bin_dir, compare_databases,
+    wait_until, within,
 };
 use mysql_async::prelude::{FromRow, Queryable};
 use rustix::process::Signal;
@@ -64,8 +65,9 @@ impl User {
     /// Runs the SQL of the scripts that `run` has printed. The application's accounts have the password `app`.
     pub async fn run_scripts(&self, run: &Run) -> Result<()> {
         for (side, server) in [("source", &self.source), ("target", &self.target)] {
+            let mut session = server.conn().await?;
             for line in run.script(side)?.iter().filter(|line| !line.starts_with("--")) {
-                server.run(&[&line.replace("<password>", "app")]).await?;
+                within(TIMEOUT, line, session.query_drop(line.replace("<password>", "app"))).await?;
             }
         }
         Ok(())
@@ -83,11 +85,15 @@ impl User {
 
     /// Starts `dmctl` in a clean environment. `prefix` has variables, and then commands such as `nohup`.
     pub fn dmctl(&self, prefix: &[&str], args: &[&str]) -> Result<Run> {
+        self.start_program(prefix, &bin_dir()?.join("dmctl"), args)
+    }
+
+    /// Starts any program in the way of [`Self::dmctl`].
+    pub fn start_program(&self, prefix: &[&str], path: &Path, args: &[&str]) -> Result<Run> {
         let log = self.home.path().join(format!("output-{}", self.commands.replace(self.commands.get() + 1)));
         let program =
             Program::new("env").args(["-i", "PATH=/usr/bin:/bin", &format!("HOME={}", self.path(""))]);
-        let process =
-            program.args(prefix).arg(bin_dir()?.join("dmctl")).args(args).output_to(&log).start()?;
+        let process = program.args(prefix).arg(path).args(args).output_to(&log).start()?;
         Ok(Run { process, log })
     }
 

@@ -2,7 +2,7 @@
 //! cannot.
 use dm_binlog::TableMap;
 use dm_proto::error::{Code, Scope, shell_word};
-use dm_schema::{MisfitKind, TableModel, TableName, WriteError, is_transactional};
+use dm_schema::{ALLOW_ZERO_DATES_SQL, MisfitKind, TableModel, TableName, WriteError, is_transactional};
 use dm_worker_db::failure::{Failure, TableDefect};
 
 /// Converts a row writer's error into a failure with a matching code and workaround.
@@ -68,7 +68,7 @@ pub fn check_replicable(source: &TableModel, target: &TableModel) -> Result<(), 
         )
         .scope(Scope::Downstream)
         .workaround(format!(
-            "Run \"ALTER TABLE {} ENGINE=InnoDB;\" on the target, then run `resume-task`.",
+            "Run \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {} ENGINE=InnoDB;\" on the target, then run `resume-task`.",
             target.name
         ))
         .without_skip()),

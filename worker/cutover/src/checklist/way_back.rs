@@ -5,7 +5,7 @@ use dm_proto::{
     config::{SourceConfig, with_values},
     worker::{CheckRequest, SubtaskFiles},
 };
-use dm_schema::{FilterDecision, TableName};
+use dm_schema::{ALLOW_ZERO_DATES_SQL, FilterDecision, TableName};
 use dm_worker_check::find_problems;
 use dm_worker_core::{guards::Hazard, status::HostNames};
 use dm_worker_db::{
@@ -107,7 +107,10 @@ fn check_engines(Survey { server, non_transactional: tables, .. }: &Survey) -> O
     let advice = format!(
         "Convert them on {server}, which blocks their writes meanwhile. Or switch without `--reverse`."
     );
-    let statements = tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE = InnoDB"));
+    let mut statements = vec![ALLOW_ZERO_DATES_SQL.to_owned()];
+    statements.extend(tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE = InnoDB")));
+    // GRANT statements may follow in the script, and would create a missing user without NO_AUTO_CREATE_USER.
+    statements.push("SET sql_mode = DEFAULT".to_owned());
     Some(Problem::blocker(NAME, message, advice).with_statements(statements).on_server(server.scope()))
 }
 

@@ -14,6 +14,7 @@ use super::literal::{push_selected, shift_timestamp_literal};
 use super::plan::ColumnPlan;
 use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
 use super::sorted_rows::{SortedRows, parse_integer, push_integer};
+use crate::ALLOW_ZERO_DATES_SQL;
 use crate::model::{Column, Generated, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
@@ -83,7 +84,7 @@ impl GeneratedCheck {
         );
         let remedy = format!(
             "Convert the generated columns to ordinary columns, which receive the source's values: \
-             execute \"ALTER TABLE {table} {};\" on the target, then resume the task.",
+             execute \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {table} {};\" on the target, then resume the task.",
             verified.iter().map(ordinary).collect::<Vec<_>>().join(", ")
         );
         let integer_column =
