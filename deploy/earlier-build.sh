@@ -1,10 +1,11 @@
 #!/bin/sh
-# Builds the programs of commit 9d37e4f, the earliest release, from this repository's history, for the tests of upgrades:
-#   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/build-9d37e4f/{dm-master,dm-worker,dmctl}
+# Builds the programs of a release from this repository's history, for the tests of upgrades. The argument is its commit
+# (default: 9d37e4f, the earliest). The programs are:
+#   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/build-COMMIT/{dm-master,dm-worker,dmctl}
 # Does nothing if they exist. An interrupted build is never left under that name.
 set -eu
 
-commit=9d37e4f
+commit=${1:-9d37e4f}
 cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 mkdir -p "$cache"
 directory=$(cd "$cache" && pwd)/build-$commit

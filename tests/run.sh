@@ -16,7 +16,7 @@
 #                                migrations into a server of your own, such as a TiDB
 #
 # RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, database servers and their
-# templates, the programs of the earliest release. RAFT_DM_KEEP=1 keeps the scratch directories of tests that pass, too.
+# templates, the programs of earlier releases. RAFT_DM_KEEP=1 keeps the scratch directories of tests that pass, too.
 # RAFT_DM_DIST names a directory that deploy/release.sh has filled: --extended tests its files instead of building a
 # release.
 set -euo pipefail
@@ -104,7 +104,8 @@ if [ -n "$install" ]; then
     if [ -n "$test" ] && [ -n "$extended" ]; then
         ./deploy/install-deps.sh --extended
         ./deploy/server-root.sh
-        ./deploy/earlier-build.sh
+        ./deploy/earlier-build.sh 9d37e4f
+        ./deploy/earlier-build.sh 91dfd19
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
     fi

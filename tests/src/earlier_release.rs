@@ -1,4 +1,4 @@
-//! The programs of the earliest release, and a directory in which upgrade tests replace them with the current
+//! The programs of earlier releases, and a directory in which upgrade tests replace them with the current
 //! build.
 
 use std::path::{Path, PathBuf};
@@ -7,10 +7,19 @@ use anyhow::{Result, ensure};
 
 use crate::{Scratch, cache_dir};
 
-/// Returns the directory in which `deploy/earlier-build.sh` built the programs of commit 9d37e4f.
-pub fn earlier_programs() -> Result<PathBuf> {
-    let dir = cache_dir().join("build-9d37e4f");
-    ensure!(dir.is_dir(), "directory {} does not exist: run deploy/earlier-build.sh", dir.display());
+/// Returns the directory with the programs of the first 0.1.0.
+pub fn earliest_programs() -> Result<PathBuf> {
+    programs_of("9d37e4f")
+}
+
+/// Returns the directory with the programs of 0.2.0.
+pub fn previous_programs() -> Result<PathBuf> {
+    programs_of("91dfd19")
+}
+
+fn programs_of(commit: &str) -> Result<PathBuf> {
+    let dir = cache_dir().join(format!("build-{commit}"));
+    ensure!(dir.is_dir(), "directory {} does not exist: run deploy/earlier-build.sh {commit}", dir.display());
     Ok(dir)
 }
 

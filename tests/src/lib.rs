@@ -36,7 +36,7 @@ pub use database::{
     SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER,
 };
 pub use disk::Disk;
-pub use earlier_release::{InstalledPrograms, earlier_programs};
+pub use earlier_release::{InstalledPrograms, earliest_programs, previous_programs};
 pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
 pub use migration::Migration;
 pub use network::{HOST, Link, Network};

@@ -1,9 +1,9 @@
 //! `dmctl cutover` between real servers, with restricted accounts and a running application.
 
-mod application;
+pub mod application;
 mod checklist;
 mod clusters;
-mod commands;
+pub mod commands;
 mod handover;
 mod hook;
 mod replicas;

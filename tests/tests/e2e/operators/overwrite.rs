@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{
     ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Server, bin_dir, compare_databases,
-    earlier_programs, wait_until,
+    earliest_programs, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value as Json, json};
@@ -185,7 +185,7 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()> {
-        let earliest = earlier_programs()?;
+        let earliest = earliest_programs()?;
         let installed = InstalledPrograms::new(&earliest)?;
         let programs = Some(installed.path().to_owned());
         let options = ClusterOptions { masters: 3, workers: 1, programs, ..ClusterOptions::default() };

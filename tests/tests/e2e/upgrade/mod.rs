@@ -4,5 +4,6 @@
 mod archive;
 mod future_formats;
 mod make_fixture;
+mod previous_release;
 mod rolling;
 mod stored_state;

@@ -5,7 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Workload, WorkloadOptions, bin_dir,
-    call_http, check_workload, earlier_programs, wait_until,
+    call_http, check_workload, earliest_programs, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
@@ -206,7 +206,7 @@ mod extended {
 
     #[tokio::test]
     async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-        let earliest = earlier_programs()?;
+        let earliest = earliest_programs()?;
         let installed = InstalledPrograms::new(&earliest)?;
         let programs = Some(installed.path().to_owned());
         let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
