@@ -8,7 +8,7 @@ pub const SOURCE_USER: &str = "dm_source";
 /// The account with which raft-dm writes to a target.
 pub const TARGET_USER: &str = "dm_target";
 
-/// The global privileges of [`SOURCE_USER`]. A test compares all three lists with the quickstart.
+/// The global privileges of [`SOURCE_USER`]. A test compares all three lists with the cluster guide.
 pub const SOURCE_GLOBAL_PRIVILEGES: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
 /// The privileges of [`SOURCE_USER`] on user databases.
 pub const SOURCE_PRIVILEGES: &str = "SELECT, TRIGGER, EVENT, EXECUTE";

@@ -14,6 +14,7 @@ mod diff;
 mod dm_compatibility;
 mod extended;
 mod failover;
+mod guides;
 mod host_names;
 mod http_api;
 mod idle_connections;

@@ -58,7 +58,7 @@ async fn mariadb_10_5_has_realistic_settings() -> Result<()> {
 }
 
 #[test]
-fn the_accounts_have_the_privileges_of_the_quickstart() {
+fn the_accounts_have_the_privileges_of_the_cluster_guide() {
     let page = manual_page("guides/high-availability.md");
     let documented: Vec<&str> = page.lines().filter(|line| line.starts_with("GRANT ")).collect();
     let grant = |privileges: &str, object: &str| format!("GRANT {privileges} ON {object} TO dm@'%';");

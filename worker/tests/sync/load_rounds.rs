@@ -147,7 +147,7 @@ async fn no_task_mode_flushes_behind_a_long_query() -> Result<()> {
     Ok(())
 }
 
-/// The quickstart's account has RELOAD, but sees neither the tables nor the sessions of other applications.
+/// The documented account has RELOAD, but sees neither the tables nor the sessions of other applications.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_task_does_not_flush_behind_a_query_on_a_hidden_table() -> Result<()> {
     for privilege in ["USAGE", "PROCESS"] {

@@ -16,7 +16,7 @@ async fn count_changes(server: &Database) -> Result<Vec<(String, u64)>> {
 }
 
 #[tokio::test]
-async fn advised_grants_are_enough_for_the_accounts_of_the_quickstart() -> Result<()> {
+async fn advised_grants_are_enough_for_the_accounts_of_the_cluster_guide() -> Result<()> {
     let mut options = between(pairs::MYSQL_80_TO_84);
     options.target.1.extra.extend(
         ["default-time-zone=+02:00", "sql-mode=ANSI_QUOTES", "collation-server=utf8mb4_bin"]

@@ -5,6 +5,7 @@ use dm_tests::{Database, DatabaseOptions, Server};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::user::{Run, User, run_as};
+use crate::guides::reader::Reader;
 
 const BASE: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, DROP, ALTER, INDEX, REFERENCES, RELOAD, PROCESS, \
     SHOW DATABASES, CREATE TEMPORARY TABLES, LOCK TABLES, EXECUTE, REPLICATION SLAVE, REPLICATION CLIENT, CREATE VIEW, \
@@ -121,15 +122,7 @@ impl Scenario {
             ["SET GLOBAL", "GRANT SUPER", "SYSTEM_USER"].iter().all(|text| !output.contains(text)),
             "{output}"
         );
-        for line in run.script(self.side)? {
-            match line.strip_prefix("-- Set ").and_then(|rest| rest.split_once(" in the ")) {
-                Some((setting, _)) => self.console.query_drop(format!("SET GLOBAL {setting}")).await?,
-                None if line.starts_with("CALL mysql.rds_set_configuration") => {
-                    self.console.query_drop(line).await?
-                }
-                None => bail!("the administrator cannot run {line}"),
-            }
-        }
+        apply_settings(&mut self.console, run.script(self.side)?).await?;
         let advised = output.split('`').find(|text| text.starts_with("--definer "));
         shlex::split(advised.unwrap_or_default()).context("invalid quoting")
     }
@@ -163,6 +156,18 @@ impl Scenario {
 
         Ok(run)
     }
+}
+
+/// Changes the settings that a script names, as the provider's console would.
+async fn apply_settings(console: &mut Conn, script: Vec<String>) -> Result<()> {
+    for line in script {
+        match line.strip_prefix("-- Set ").and_then(|rest| rest.split_once(" in the ")) {
+            Some((setting, _)) => console.query_drop(format!("SET GLOBAL {setting}")).await?,
+            None if line.starts_with("CALL mysql.rds_set_configuration") => console.query_drop(line).await?,
+            None => bail!("the administrator cannot run {line}"),
+        }
+    }
+    Ok(())
 }
 
 /// Turns a server into a service, and returns a connection of the provider.
@@ -244,4 +249,18 @@ async fn ignoring_a_definer_names_the_lost_triggers() -> Result<()> {
         "other_objects",
     ])?;
     run.expect(0, &["omits each of these triggers", "`shop`.`mark`"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_guides_commands_move_a_database_into_rds() -> Result<()> {
+    let Scenario { user, mut console, .. } = Scenario::start(&RDS, "target", "root@localhost").await?;
+    let mut reader = Reader::open("managed-services", &user, &[])?;
+    let mut dry_run = reader.run_next()?;
+    dry_run.expect(2, &["--definer ", "root@localhost=mover@%"]).await?;
+    apply_settings(&mut console, dry_run.script("target")?).await?;
+    let migration = reader.confirm_next()?;
+    migration.wait_for(&["has switched"]).await?;
+    run_as(&user.target, "app", ORDER).await?;
+    user.source.wait_for_row("SELECT 1 FROM shop.orders WHERE note = 'mover@%'").await?;
+    reader.finish()
 }

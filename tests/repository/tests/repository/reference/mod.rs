@@ -1,4 +1,4 @@
-//! Generates the pages of `docs/reference` from the configuration types, flags, error codes and metrics, and
+//! Generates the pages of `docs/reference` from the configuration types, flags, error codes, metrics and privileges, and
 //! tests that the committed pages are up to date.
 
 mod configuration;
@@ -8,3 +8,4 @@ mod flags;
 mod logs;
 mod metrics;
 mod page;
+mod privileges;

@@ -2,6 +2,8 @@
 
 use std::{fmt::Write, fs};
 
+use regex::Regex;
+
 use crate::{repository_files, workspace};
 
 #[test]
@@ -26,6 +28,28 @@ fn documents_name_files_that_exist() {
         }
     }
     assert!(report.is_empty(), "documents have dead references:\n{report}");
+}
+
+/// Covers what the programs print, the files that a release installs, and comments.
+#[test]
+fn other_files_name_pages_that_exist() {
+    let root = workspace();
+    let page = Regex::new(r"\b(docs/[\w/-]+\.md)(?:#([\w-]+))?").unwrap();
+    let mut report = String::new();
+    for file in repository_files().iter().filter(|file| !file.ends_with('/') && *file != file!()) {
+        let bytes = fs::read(root.join(file)).expect("a file");
+        for found in page.captures_iter(&String::from_utf8_lossy(&bytes)) {
+            let has_heading =
+                |text: String| found.get(2).is_none_or(|anchor| has_anchor(&text, anchor.as_str()));
+            if !fs::read_to_string(root.join(&found[1])).is_ok_and(has_heading) {
+                let _ = writeln!(report, "{file}: {}", &found[0]);
+            }
+        }
+    }
+    assert!(report.is_empty(), "files name missing pages:\n{report}");
+    for printed_by_a_release in ["docs/recovery.md", "docs/tls.md"] {
+        assert!(root.join(printed_by_a_release).is_file(), "{printed_by_a_release} is missing");
+    }
 }
 
 /// Returns the file and the anchor of each Markdown link within the repository. Either can be empty.

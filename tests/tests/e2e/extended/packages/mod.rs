@@ -2,6 +2,7 @@
 
 mod databases;
 mod dist;
+mod high_availability;
 mod host;
 mod image;
 mod kubernetes;
@@ -9,7 +10,6 @@ mod migrate;
 mod package;
 mod page;
 mod pod;
-mod quickstart;
 mod readme;
 mod release;
 mod tarball;

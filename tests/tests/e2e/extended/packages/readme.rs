@@ -38,7 +38,9 @@ async fn the_first_migration_works() {
     let install = commands_under("README.md", "Install").join("\n");
     let (release, install) = install.split_once('\n').unwrap();
     assert_eq!(release, "./deploy/release.sh --out dist", "the command that built the package");
-    host.run_as_admin("mkdir dist").await.unwrap();
+    host.run_as_admin("mkdir dist; umask 077; printf '[client]\\npassword=secret\\n' > .my.cnf")
+        .await
+        .unwrap();
     host.upload(&dist.package(), &format!("{HOME}/dist")).unwrap();
     host.run_as_admin(install).await.unwrap();
     migrate_without_a_cluster(&host, &source, &target).await;

@@ -21,7 +21,7 @@ const PIDS: &str = "systemctl show --value --property MainPID dm-master dm-worke
 const WORK: &str = "/home/admin/work";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_command_of_the_quickstart_works() {
+async fn every_command_of_the_cluster_guide_works() {
     let dist = Dist::from_env();
     let network = Network::start(NAMES.len(), 0).await.unwrap();
     let (hosts, (source, _source_port), (target, _target_port)) = tokio::try_join!(
@@ -98,7 +98,7 @@ async fn run_in_session(host: &Host, commands: &str) -> String {
     host.run_as_admin(&script).await.unwrap()
 }
 
-/// Boots three hosts that meet the prerequisites of the quickstart.
+/// Boots three hosts that meet the prerequisites of the cluster guide.
 async fn boot_hosts(network: &Network) -> Result<Vec<Host>> {
     let boot = async |n: usize| {
         let mut others = String::new();

@@ -1,0 +1,134 @@
+//! The guides that move one database with `dmctl migrate`.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Database, DatabaseOptions, Server};
+
+use super::reader::Reader;
+use crate::migrate::user::{Run, User, run_as, value};
+
+/// Starts two servers. The source has an application with the account `app`, and the task's accounts have no privileges.
+async fn start_servers(servers: [Server; 2]) -> Result<User> {
+    let options = DatabaseOptions::default().line("log-slave-updates");
+    let user = User::between(servers.map(|server| (server, options.clone()))).await?;
+    for server in [&user.source, &user.target] {
+        server.run(&["DROP USER dm_source, dm_target", "ALTER USER owner ACCOUNT LOCK"]).await?;
+    }
+    let trigger = "CREATE DEFINER = app TRIGGER shop.mark BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.note = 'new'";
+    user.source.run(&["CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON shop.* TO app", trigger]).await?;
+    Ok(user)
+}
+
+/// Runs the next command, and repeats it after each of the at most two scripts that it prints.
+async fn follow_scripts(reader: &mut Reader<'_>, user: &User) -> Result<Run> {
+    let mut run = reader.run_next()?;
+    for _ in 0..2 {
+        if run.passes_check().await? {
+            break;
+        }
+        user.run_scripts(&run).await?;
+        run = reader.repeat()?;
+    }
+    Ok(run)
+}
+
+/// Places an order, which only `open` may accept.
+async fn assert_in_charge(open: &Database, closed: &Database) -> Result<()> {
+    const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
+    ensure!(run_as(closed, "app", ORDER).await.is_err(), "the idle side accepts writes");
+    run_as(open, "app", ORDER).await?;
+    assert_eq!(value::<String>(open, "SELECT note FROM shop.orders ORDER BY id DESC").await?, "new");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn first_migration_from_mysql_80_to_84() -> Result<()> {
+    let user = start_servers([Server::MySql80, Server::MySql84]).await?;
+    let mut reader = Reader::open("first-migration", &user, &[])?;
+    follow_scripts(&mut reader, &user).await?.expect(0, &["Checked"]).await?;
+    reader.run_next()?.expect(0, &["Checked", "Copied", "Caught up", "Verified", "all equal"]).await?;
+    assert_in_charge(&user.source, &user.target).await?;
+    reader.confirm_next()?.expect(0, &["all equal", "has switched"]).await?;
+    user.assert_equal(&["shop"]).await?;
+    reader.run_next()?.expect(0, &["finished"]).await?;
+    assert_in_charge(&user.target, &user.source).await?;
+    reader.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn upgrade_from_mysql_57_to_84() -> Result<()> {
+    let user = start_servers([Server::MySql57, Server::MySql84]).await?;
+    let players = [
+        "SET sql_mode = ''",
+        "CREATE TABLE shop.players (id INT PRIMARY KEY, rank INT, day DATE, home POINT) ENGINE = MyISAM",
+        "INSERT INTO shop.players VALUES (1, 2, '2020-01-01', NULL), (2, 1, '0000-00-00', NULL)",
+    ];
+    user.source.run(&players).await?;
+    // Each statement is an example of the guide, and the report must contain the text beside it.
+    let examples = [
+        ("SELECT rank FROM players", "SELECT rank"),
+        ("SELECT day FROM players GROUP BY day DESC", "DESC"),
+        ("SELECT SQL_CACHE id FROM players", "SQL_CACHE"),
+        ("SELECT AsText(home) FROM players", "AsText"),
+        ("SELECT @@tx_isolation", "tx_isolation"),
+        ("SELECT day, SUM(id) FROM players GROUP BY day", "another order"),
+    ];
+    let log =
+        format!("SET GLOBAL slow_query_log_file = '{}', GLOBAL slow_query_log = ON", user.path("slow.log"));
+    let statements = examples.map(|(statement, _)| statement);
+    user.source.run(&[&[&log, "USE shop", "SET long_query_time = 0"], &statements[..]].concat()).await?;
+
+    let mut reader = Reader::open("upgrading-mysql", &user, &[])?;
+    let mut migration = follow_scripts(&mut reader, &user).await?;
+    migration.wait_for(&["Verified", "all equal", "ready to switch"]).await?;
+    let report = reader.run_next()?.expect(1, &[]).await?;
+    for (statement, part) in examples {
+        ensure!(report.contains(part), "{statement} is not reported");
+    }
+    reader.run_next()?.expect(0, &["explicit_defaults_for_timestamp"]).await?;
+    reader.confirm_next()?.expect(0, &[]).await?;
+    assert_in_charge(&user.target, &user.source).await?;
+    reader.confirm_next()?.expect(0, &[]).await?;
+    user.assert_equal(&["shop"]).await?;
+    reader.run_next()?.expect(0, &["finished"]).await?;
+    assert_in_charge(&user.source, &user.target).await?;
+    migration.expect(0, &["is finished"]).await?;
+    reader.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_from_a_replica_of_mysql_57_to_80() -> Result<()> {
+    let mut user = start_servers([Server::MySql57, Server::MySql80]).await?;
+    user.grant_everything().await?;
+    let replica = user.source.start_replica().await?;
+    replica.run(&["SET sql_log_bin = 0", "UPDATE shop.orders SET note = 'drifted' WHERE id = 1"]).await?;
+    let mut reader = Reader::open("replicas", &user, &[("old-replica", replica.port())])?;
+    reader.run_next()?.expect(0, &["all equal"]).await?;
+    reader.confirm_next()?.expect(1, &["without a new copy", "drifted"]).await?;
+    assert_in_charge(&user.source, &user.target).await?;
+
+    user.target.run(&["UPDATE shop.orders SET note = 'a' WHERE id = 1"]).await?;
+    reader.repeat()?.expect(0, &["all equal", "has switched"]).await?;
+    user.assert_equal(&["shop"]).await?;
+    assert_in_charge(&user.target, &user.source).await?;
+    reader.finish()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn night_of_the_switch_on_mariadb() -> Result<()> {
+    let user = start_servers([Server::MariaDb; 2]).await?;
+    user.grant_everything().await?;
+    let migration = user.migrate(&["--objects", "all"])?;
+    migration.wait_for(&["ready to switch"]).await?;
+    let mut reader = Reader::open("cutover", &user, &[])?;
+    reader.export("DM_DATA_DIR", &migration.after("export DM_DATA_DIR=")?);
+    reader.run_next()?.expect(0, &["equal"]).await?;
+    reader.run_next()?.expect(0, &["ACCOUNT UNLOCK"]).await?;
+    reader.confirm_next()?.expect(0, &[]).await?;
+    reader.run_next()?.expect(0, &[r#""inCharge": "target""#]).await?;
+    assert_in_charge(&user.target, &user.source).await?;
+    reader.confirm_next()?.expect(0, &[]).await?;
+    user.assert_equal(&["shop"]).await?;
+    reader.run_next()?.expect(0, &["finished"]).await?;
+    assert_in_charge(&user.source, &user.target).await?;
+    reader.finish()
+}

@@ -1,0 +1,8 @@
+//! Runs the commands of the guides.
+//!
+//! Three guides are tested beside their fixtures: in `migrate::managed_services`, `monitoring::coming_from_dm` and
+//! `extended::packages::high_availability`.
+
+mod migrations;
+pub mod reader;
+mod shards;
