@@ -32,6 +32,12 @@ impl Cluster {
 }
 
 impl Hold {
+    /// Stops only the task that reaches the point, so that the worker keeps reporting.
+    pub fn only_task(self) -> Result<Self> {
+        fs::write(&self.file, "task")?;
+        Ok(self)
+    }
+
     /// Waits until the worker has stopped.
     pub async fn wait(&self) -> Result<()> {
         let held = self.file.with_extension("held");
@@ -41,6 +47,10 @@ impl Hold {
     /// Lets the worker continue, and disarms the hold point.
     pub fn release(&self) -> Result<()> {
         fs::remove_file(self.file.with_extension("held"))?;
-        Ok(fs::remove_file(&self.file)?)
+        // A failpoint renames its file, while a cutover's hold point keeps it.
+        if self.file.exists() {
+            fs::remove_file(&self.file)?;
+        }
+        Ok(())
     }
 }

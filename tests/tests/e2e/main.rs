@@ -40,6 +40,7 @@ mod shard_ddl;
 mod shards;
 mod shards_random;
 mod shards_special_cases;
+mod slow_tables;
 mod synced;
 mod target_latency;
 mod terminal;
