@@ -17,6 +17,7 @@ use crate::api::reload::reloaded_tables;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 pub struct ReloadTablesRequest {
     /// Source or target names as `database.table` or `database.*`.
+    #[schemars(length(min = 1))]
     pub tables: Vec<String>,
     /// The sources that take part. If omitted, all sources do.
     pub source_name_list: Option<Vec<String>>,
