@@ -125,16 +125,6 @@ async fn wait_for_bound_worker(cluster: &Cluster, excluded: Option<&str>) -> Res
 }
 
 #[tokio::test]
-async fn migration_survives_kills_from_mariadb_to_mysql() -> Result<()> {
-    run_failover_test(Flavor::MariaDb, Flavor::MySql).await
-}
-
-#[tokio::test]
-async fn migration_survives_kills_from_mysql_to_mariadb() -> Result<()> {
-    run_failover_test(Flavor::MySql, Flavor::MariaDb).await
-}
-
-#[tokio::test]
 async fn migration_survives_kills_from_mysql_to_mysql() -> Result<()> {
     run_failover_test(Flavor::MySql, Flavor::MySql).await
 }
@@ -145,5 +135,19 @@ mod smoke {
     #[tokio::test]
     async fn migration_survives_kills_from_mariadb_to_mariadb() -> Result<()> {
         run_failover_test(Flavor::MariaDb, Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn migration_survives_kills_from_mariadb_to_mysql() -> Result<()> {
+        run_failover_test(Flavor::MariaDb, Flavor::MySql).await
+    }
+
+    #[tokio::test]
+    async fn migration_survives_kills_from_mysql_to_mariadb() -> Result<()> {
+        run_failover_test(Flavor::MySql, Flavor::MariaDb).await
     }
 }

@@ -190,16 +190,6 @@ async fn every_type_from_mysql_80_to_84() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mysql_80_to_57() -> Result<()> {
-    assert_every_type_migrates(pairs::MYSQL_80_TO_57).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_type_of_mysql_97() -> Result<()> {
-    assert_every_type_migrates((Server::MySql97, Server::MySql97)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
     assert_every_type_migrates(pairs::MYSQL_80_TO_MARIADB).await
 }
@@ -209,16 +199,30 @@ async fn every_type_from_mariadb_to_80() -> Result<()> {
     assert_every_type_migrates(pairs::MARIADB_TO_80).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mariadb_to_mariadb() -> Result<()> {
-    assert_every_type_migrates(pairs::MARIADB_TO_MARIADB).await
-}
-
 mod smoke {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn every_type_from_mysql_57_to_80() -> Result<()> {
         assert_every_type_migrates(pairs::MYSQL_57_TO_80).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_type_of_mysql_97() -> Result<()> {
+        assert_every_type_migrates((Server::MySql97, Server::MySql97)).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_type_from_mysql_80_to_57() -> Result<()> {
+        assert_every_type_migrates(pairs::MYSQL_80_TO_57).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_type_from_mariadb_to_mariadb() -> Result<()> {
+        assert_every_type_migrates(pairs::MARIADB_TO_MARIADB).await
     }
 }

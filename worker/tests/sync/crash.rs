@@ -94,11 +94,6 @@ async fn mysql_57_to_84_gtid_killed_while_writing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
-    killed_while_writing(pairs::MARIADB_TO_80, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_is_reported_to_the_leader() -> Result<()> {
     let (mut fixture, leader) = WorkerFixture::start_replicating().await?;
     let mut reports = leader.reports.clone();
@@ -131,5 +126,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_to_mariadb_gtid_killed_while_writing() -> Result<()> {
         killed_while_writing(pairs::MARIADB_TO_MARIADB, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
+        killed_while_writing(pairs::MARIADB_TO_80, false).await
     }
 }

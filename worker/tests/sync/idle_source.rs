@@ -94,18 +94,6 @@ async fn purged_binlogs_of_a_mariadb_source_by_position() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn purged_binlogs_of_a_mariadb_source_by_gtid() -> Result<()> {
-    resume_after_idle_purge(Flavor::MariaDb, true, true).await?;
-    resume_after_idle_purge(Flavor::MariaDb, true, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn purged_binlogs_of_a_mysql_source_by_position() -> Result<()> {
-    resume_after_idle_purge(Flavor::MySql, false, true).await?;
-    resume_after_idle_purge(Flavor::MySql, false, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn purged_binlogs_of_a_mysql_source_by_gtid() -> Result<()> {
     resume_after_idle_purge(Flavor::MySql, true, true).await?;
     resume_after_idle_purge(Flavor::MySql, true, false).await
@@ -142,4 +130,20 @@ async fn the_checkpoint_stays_before_a_prepared_transaction() -> Result<()> {
         rotate_after_xa_prepare(flavor, gtid).await?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn purged_binlogs_of_a_mariadb_source_by_gtid() -> Result<()> {
+        resume_after_idle_purge(Flavor::MariaDb, true, true).await?;
+        resume_after_idle_purge(Flavor::MariaDb, true, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn purged_binlogs_of_a_mysql_source_by_position() -> Result<()> {
+        resume_after_idle_purge(Flavor::MySql, false, true).await?;
+        resume_after_idle_purge(Flavor::MySql, false, false).await
+    }
 }

@@ -222,11 +222,6 @@ async fn run_with_shadow_tables(servers: (Server, Server)) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replayed_from_mysql_57_to_80() -> Result<()> {
-    run_cases(pairs::MYSQL_57_TO_80, "", CASES).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn shadow_tables_from_mysql_57_to_80() -> Result<()> {
     run_with_shadow_tables(pairs::MYSQL_57_TO_80).await
 }
@@ -234,16 +229,6 @@ async fn shadow_tables_from_mysql_57_to_80() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn replayed_from_mysql_80_to_84() -> Result<()> {
     run_cases(pairs::MYSQL_80_TO_84, "", CASES).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn shadow_tables_from_mysql_80_to_84() -> Result<()> {
-    run_with_shadow_tables(pairs::MYSQL_80_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replayed_from_mariadb_to_mariadb() -> Result<()> {
-    run_cases(pairs::MARIADB_TO_MARIADB, "", CASES).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,31 +242,9 @@ async fn replayed_from_mariadb_to_mysql() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shadow_tables_from_mariadb_to_mysql() -> Result<()> {
-    run_with_shadow_tables(pairs::MARIADB_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replayed_from_mysql_to_mariadb() -> Result<()> {
-    run_cases(pairs::MYSQL_80_TO_MARIADB, "", CASES).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn shadow_tables_from_mysql_to_mariadb() -> Result<()> {
-    run_with_shadow_tables(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn replayed_and_healed_from_mysql_57_to_80() -> Result<()> {
     run_cases(pairs::MYSQL_57_TO_80, &format!("{AUTO_REPAIR}\n"), &[CASES_WITH_NEW_VALUES, CASES].concat())
         .await
-}
-
-/// These are the settings of `dmctl migrate`.
-#[tokio::test(flavor = "multi_thread")]
-async fn shadow_tables_with_healing_from_mysql_57_to_80() -> Result<()> {
-    let lines = format!("online-ddl: false\n{AUTO_REPAIR}\n");
-    run_cases(pairs::MYSQL_57_TO_80, &lines, &[CASES_WITH_NEW_VALUES, CASES].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -447,4 +410,45 @@ async fn a_partly_loaded_table_survives_a_drop_swap() -> Result<()> {
     let leader = assign_task(&fixture, 2).await?;
     wait_for_sync_unit(&leader).await?;
     ensure_equal(&fixture, "shop").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replayed_from_mysql_57_to_80() -> Result<()> {
+        run_cases(pairs::MYSQL_57_TO_80, "", CASES).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replayed_from_mariadb_to_mariadb() -> Result<()> {
+        run_cases(pairs::MARIADB_TO_MARIADB, "", CASES).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replayed_from_mysql_to_mariadb() -> Result<()> {
+        run_cases(pairs::MYSQL_80_TO_MARIADB, "", CASES).await
+    }
+
+    /// These are the settings of `dmctl migrate`.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shadow_tables_with_healing_from_mysql_57_to_80() -> Result<()> {
+        let lines = format!("online-ddl: false\n{AUTO_REPAIR}\n");
+        run_cases(pairs::MYSQL_57_TO_80, &lines, &[CASES_WITH_NEW_VALUES, CASES].concat()).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shadow_tables_from_mysql_80_to_84() -> Result<()> {
+        run_with_shadow_tables(pairs::MYSQL_80_TO_84).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shadow_tables_from_mariadb_to_mysql() -> Result<()> {
+        run_with_shadow_tables(pairs::MARIADB_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shadow_tables_from_mysql_to_mariadb() -> Result<()> {
+        run_with_shadow_tables(pairs::MYSQL_80_TO_MARIADB).await
+    }
 }

@@ -89,11 +89,6 @@ async fn alter_twice_under_writes(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn percona_toolkit_on_mariadb() -> Result<()> {
-    alter_twice_under_writes(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn percona_toolkit_on_mariadb_by_position() -> Result<()> {
     alter_twice_under_writes(Flavor::MariaDb, false).await
 }
@@ -101,4 +96,13 @@ async fn percona_toolkit_on_mariadb_by_position() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn percona_toolkit_on_mysql() -> Result<()> {
     alter_twice_under_writes(Flavor::MySql, true).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn percona_toolkit_on_mariadb() -> Result<()> {
+        alter_twice_under_writes(Flavor::MariaDb, true).await
+    }
 }

@@ -120,13 +120,6 @@ async fn mysql_gtid_to_mysql() -> Result<()> {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_to_mariadb() -> Result<()> {
-    let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
-    let (source, target) = (Flavor::MariaDb, Flavor::MariaDb);
-    run_history_with_faults(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
-}
-
 /// Applies backlogs with the test switch `broken` until one of them reveals the defect.
 async fn assert_defect_detected(broken: &'static str) -> Result<()> {
     for seed in 1..=HISTORIES {
@@ -207,5 +200,12 @@ mod extended {
         let collations = ("utf8mb4_general_ci", "utf8mb4_general_ci");
         let (source, target) = (Flavor::MySql, Flavor::MariaDb);
         run_history_with_faults(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_to_mariadb() -> Result<()> {
+        let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
+        let (source, target) = (Flavor::MariaDb, Flavor::MariaDb);
+        run_history_with_faults(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
     }
 }

@@ -135,11 +135,15 @@ async fn check_stand_in(switches: &[Switch], method: &str) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stand_in_for_tidb_6_is_compared_by_rows() -> Result<()> {
-    check_stand_in(&Switch::tidb_6(), "rows").await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_stand_in_for_tidb_8_is_compared_by_checksums() -> Result<()> {
     check_stand_in(&Switch::tidb_8(), "checksum").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_stand_in_for_tidb_6_is_compared_by_rows() -> Result<()> {
+        check_stand_in(&Switch::tidb_6(), "rows").await
+    }
 }

@@ -217,11 +217,7 @@ macro_rules! both_directions {
 both_directions! {
     rds: RDS, "is kept for 7 days";
     rds_mariadb: RDS_MARIADB, "is kept for 7 days";
-    rds_with_role: RDS_WITH_ROLE, "is kept for 7 days";
     cloud_sql: CLOUD_SQL, "is kept for 30 days";
-    cloud_sql_57: CLOUD_SQL_57, "service's console";
-    azure: AZURE, "is kept for 7 days";
-    aiven: AIVEN, "service's console";
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -263,4 +259,15 @@ async fn the_guides_commands_move_a_database_into_rds() -> Result<()> {
     run_as(&user.target, "app", ORDER).await?;
     user.source.wait_for_row("SELECT 1 FROM shop.orders WHERE note = 'mover@%'").await?;
     reader.finish()
+}
+
+mod extended {
+    use super::*;
+
+    both_directions! {
+        rds_with_role: RDS_WITH_ROLE, "is kept for 7 days";
+        cloud_sql_57: CLOUD_SQL_57, "service's console";
+        azure: AZURE, "is kept for 7 days";
+        aiven: AIVEN, "service's console";
+    }
 }

@@ -87,16 +87,6 @@ async fn overwrite_all_kinds_of_conflicts(servers: [Server; 2]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn conflicts_are_overwritten_from_mysql_84_to_mariadb() -> Result<()> {
-    overwrite_all_kinds_of_conflicts([Server::MySql84, Server::MariaDb]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn conflicts_are_overwritten_from_mariadb_to_mysql_57() -> Result<()> {
-    overwrite_all_kinds_of_conflicts([Server::MariaDb, Server::MySql57]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_spooled_transaction_is_counted_and_overwritten_once_across_a_failover() -> Result<()> {
     let setup = ["CREATE TABLE big (id INT PRIMARY KEY, v TEXT)", "CREATE TABLE log (n INT)"];
     let mut f = start([Server::MariaDb; 2], &setup, |_| {}).await?;
@@ -211,5 +201,15 @@ mod extended {
             assert!(!has_operators(&f).await?);
         }
         Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn conflicts_are_overwritten_from_mysql_84_to_mariadb() -> Result<()> {
+        overwrite_all_kinds_of_conflicts([Server::MySql84, Server::MariaDb]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn conflicts_are_overwritten_from_mariadb_to_mysql_57() -> Result<()> {
+        overwrite_all_kinds_of_conflicts([Server::MariaDb, Server::MySql57]).await
     }
 }

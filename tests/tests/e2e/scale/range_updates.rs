@@ -80,21 +80,25 @@ async fn replicate_range_updates(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_57_to_80() -> Result<()> {
-    replicate_range_updates(pairs::MYSQL_57_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_84() -> Result<()> {
     replicate_range_updates(pairs::MYSQL_80_TO_84).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_80_to_57() -> Result<()> {
-    replicate_range_updates(pairs::MYSQL_80_TO_57).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_mariadb() -> Result<()> {
     replicate_range_updates(pairs::MARIADB_TO_MARIADB).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_to_80() -> Result<()> {
+        replicate_range_updates(pairs::MYSQL_57_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_80_to_57() -> Result<()> {
+        replicate_range_updates(pairs::MYSQL_80_TO_57).await
+    }
 }

@@ -75,7 +75,7 @@ async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
     }
     Ok(())
 }
-on_pairs!(random_backlogs_produce_the_source_rows);
+on_pairs!(random_backlogs_produce_the_source_rows: into_84 = MYSQL_80_TO_84);
 
 /// The child is created first, so that the task has read the foreign keys before the parent exists.
 async fn cascading_deletes_share_statements(pair: Pair) -> Result<()> {
@@ -97,3 +97,9 @@ async fn cascading_deletes_share_statements(pair: Pair) -> Result<()> {
     assert_applied_at_once(&fixture, "shop").await
 }
 on_pairs!(cascading_deletes_share_statements);
+
+mod extended {
+    use super::*;
+
+    on_pairs!(random_backlogs_produce_the_source_rows: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+}

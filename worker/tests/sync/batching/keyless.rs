@@ -88,11 +88,15 @@ async fn a_scan_that_misses_a_row_is_repeated_row_by_row() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_oldest_and_newest_servers_scan_alike() -> Result<()> {
-    for server in [Server::MySql97, Server::MariaDb105, Server::MariaDb118] {
-        a_batch_costs_one_scan_and_keeps_identical_rows((server, server)).await?;
-        an_index_replaces_the_scan((server, server)).await?;
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_oldest_and_newest_servers_scan_alike() -> Result<()> {
+        for server in [Server::MySql97, Server::MariaDb105, Server::MariaDb118] {
+            a_batch_costs_one_scan_and_keeps_identical_rows((server, server)).await?;
+            an_index_replaces_the_scan((server, server)).await?;
+        }
+        Ok(())
     }
-    Ok(())
 }

@@ -113,9 +113,8 @@ async fn check_json_numbers(fixture: &WorkerFixture) -> Result<()> {
 }
 
 on_pairs!(every_type_in_every_form:
-    from_57_to_80 = MYSQL_57_TO_80, from_80_to_84 = MYSQL_80_TO_84, from_57_to_84 = MYSQL_57_TO_84,
-    from_mariadb_to_80 = MARIADB_TO_80, from_84_to_80 = MYSQL_84_TO_80, from_80_to_57 = MYSQL_80_TO_57,
-    from_80_to_mariadb = MYSQL_80_TO_MARIADB, from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
+    from_57_to_80 = MYSQL_57_TO_80, from_80_to_84 = MYSQL_80_TO_84, from_80_to_57 = MYSQL_80_TO_57,
+    from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
 
 /// The target's expression gives another value in one row of a statement.
 async fn one_wrong_generated_value_stops_the_task(pair: Pair) -> Result<()> {
@@ -221,4 +220,14 @@ async fn long_lists_of_keys_use_the_index(pair: Pair) -> Result<()> {
     }
     assert_applied_at_once(&fixture, "shop").await
 }
-on_pairs!(long_lists_of_keys_use_the_index);
+on_pairs!(long_lists_of_keys_use_the_index: into_84 = MYSQL_80_TO_84);
+
+mod extended {
+    use super::*;
+
+    on_pairs!(every_type_in_every_form:
+        from_57_to_84 = MYSQL_57_TO_84, from_mariadb_to_80 = MARIADB_TO_80, from_84_to_80 = MYSQL_84_TO_80,
+        from_80_to_mariadb = MYSQL_80_TO_MARIADB);
+
+    on_pairs!(long_lists_of_keys_use_the_index: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+}
