@@ -29,7 +29,7 @@ async fn cutover(master: &FakeMaster, flags: &str) -> DmctlOutput {
 }
 
 async fn switch_command(master: &FakeMaster) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_dmctl"));
+    let mut command = Command::new(crate::dmctl_path());
     command.args(["cutover", "t1", "--yes", "--master-addr", &master.serve().await.to_string()]);
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command

@@ -229,7 +229,7 @@ async fn a_signal_detaches_and_exits_with_2() {
     for signal in [Signal::INT, Signal::TERM] {
         let master = master_with([result(DiffRunning, &[])]);
         let mut waits = master.diffs.lock().waits.subscribe();
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
+        let mut command = tokio::process::Command::new(crate::dmctl_path());
         command.args(["diff", "t1", "--master-addr", &master.serve().await.to_string()]);
         let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
         timeout(deadline, waits.wait_for(|waits| *waits > 0)).await.unwrap().unwrap();

@@ -14,6 +14,7 @@ mod output;
 mod requests;
 mod validation;
 
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -27,9 +28,17 @@ struct DmctlOutput {
     err: String,
 }
 
+/// Prefers `DM_BIN_DIR`, because cargo does not update the compiled-in path when a build directory is moved.
+fn dmctl_path() -> PathBuf {
+    match std::env::var_os("DM_BIN_DIR") {
+        Some(dir) => PathBuf::from(dir).join("dmctl"),
+        None => env!("CARGO_BIN_EXE_dmctl").into(),
+    }
+}
+
 /// Runs dmctl to completion with `env` as `DM_MASTER_ADDR` and `input` on standard input.
 async fn dmctl_with(words: &[&str], env: Option<&str>, input: &str) -> DmctlOutput {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
+    let mut command = tokio::process::Command::new(dmctl_path());
     command.args(words).env_remove("DM_MASTER_ADDR").kill_on_drop(true);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     if let Some(addresses) = env {

@@ -55,7 +55,7 @@ async fn responses_are_printed_as_tables_on_request() {
 async fn a_status_is_watched_until_it_is_interrupted() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
+    let mut command = tokio::process::Command::new(crate::dmctl_path());
     command.args(["--master-addr", &address, "query-status", "t1", "--watch=1"]);
     let mut child = command.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     let mut lines = tokio::io::BufReader::new(child.stdout.take().unwrap()).lines();
@@ -80,7 +80,7 @@ async fn closed_stdout_is_not_a_failure() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
     for words in [&["list-member"][..], &["query-status", "--watch"]] {
-        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_dmctl"));
+        let mut command = tokio::process::Command::new(crate::dmctl_path());
         command.args(["--master-addr", &address]).args(words).stderr(Stdio::piped());
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
