@@ -19,6 +19,8 @@ use super::wire::{PING, PacketStream, QUERY, Response, log_in};
 const USER_LOCK_LIFETIME: Duration = Duration::from_secs(1);
 /// This delay is longer than a new takeover needs to reach the same row.
 const LATE_COMMIT_DELAY: Duration = Duration::from_secs(1);
+/// A held job counts as running, so MySQL must not close its session after `wait_timeout`.
+const HELD_PING_INTERVAL: Duration = Duration::from_millis(250);
 /// One in this many commits fails with a conflict.
 const COMMITS_PER_CONFLICT: u64 = 11;
 const COMMITS_PER_UNKNOWN_OUTCOME: u64 = 53;
@@ -56,6 +58,10 @@ impl Session {
         self.mysql.command(QUERY, sql.as_ref(), &mut self.client).await
     }
 
+    async fn ping(&mut self) -> Result<Response> {
+        self.mysql.command(PING, &[], &mut self.client).await
+    }
+
     /// Initialises the session, then handles the client's commands until the connection is closed or killed.
     async fn serve_commands(&mut self) -> Result<()> {
         for (switch, set) in [
@@ -87,7 +93,7 @@ impl Session {
             }
             let last = match command.split_first() {
                 Some((&QUERY, text)) => self.execute_request(text).await?,
-                Some((&PING, _)) => self.mysql.command(PING, &[], &mut self.client).await?,
+                Some((&PING, _)) => self.ping().await?,
                 _ => return Ok(()),
             };
             last.0.iter().for_each(|packet| self.client.queue(packet));
@@ -253,6 +259,12 @@ impl Session {
         loop {
             tokio::select! {
                 _ = released.changed() => return true,
+                () = tokio::time::sleep(HELD_PING_INTERVAL) => {
+                    if self.ping().await.is_err() {
+                        // The job now fails on the same connection, which records its state.
+                        return true;
+                    }
+                }
                 Ok(()) = self.killed.changed() => {
                     if self.shared.applies(Switch::KillCancelsJob) {
                         return false;

@@ -1,6 +1,7 @@
 //! Tests that DDL is executed exactly once on a target whose DDL jobs outlive the connection and the worker.
 use anyhow::Result;
 use dm_tests::{StandIn, Switch, wait_until};
+use mysql_async::{Conn, prelude::Queryable as _};
 
 use super::commands::{Migration, TIMEOUT, TargetCommands as _, start_stand_in, with_target};
 
@@ -119,4 +120,19 @@ async fn a_split_alter_resumes_at_the_part_that_failed() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// The tests above hold a job for as long as a takeover needs.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_job_outlives_the_idle_timeout_of_its_session() -> Result<()> {
+    let (mysql, tidb, opts) = start_stand_in(&Switch::tidb_8()).await?;
+    let mut conn = Conn::new(opts).await?;
+    conn.query_drop("SET wait_timeout = 3").await?;
+    tidb.hold_job("CREATE");
+    let job = tokio::spawn(async move { conn.query_drop("CREATE DATABASE held").await });
+    wait_for_held_statement(&tidb).await?;
+    // The server's own clock runs past the timeout.
+    mysql.run(&["DO SLEEP(4)"]).await?;
+    tidb.release();
+    Ok(job.await??)
 }
