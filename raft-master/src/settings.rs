@@ -61,7 +61,7 @@ impl LivenessTimeouts {
 impl Default for LivenessTimeouts {
     fn default() -> Self {
         // The minimum covers a ping interval and two TCP retransmissions.
-        Self { lease: Duration::from_secs(3), min_lease: Duration::from_millis(1200) }
+        Self { lease: Duration::from_secs(3), min_lease: Duration::from_secs(1) }
     }
 }
 

@@ -119,7 +119,7 @@ mod tests {
         let mut lease = Lease::new(LivenessTimeouts::default(), Instant::now());
         lease.adapt();
         assert_eq!(lease.duration(), ms(3000), "no round trip is known");
-        assert_eq!(ping(&mut lease, 1, 1), 1200);
+        assert_eq!(ping(&mut lease, 1, 1), 1000);
         lease
     }
 
@@ -129,14 +129,14 @@ mod tests {
         assert_eq!(ping(&mut lease, 1, 250), 2000);
         assert_eq!(ping(&mut lease, 1, 900), 3000);
         assert_eq!(ping(&mut lease, 150, 0), 3000);
-        assert_eq!(ping(&mut lease, 150, 0), 1200);
+        assert_eq!(ping(&mut lease, 150, 0), 1000);
     }
 
     #[test]
     fn an_outage_is_not_a_round_trip_but_a_slower_link_is() {
         let mut lease = short_lease();
         assert_eq!(ping(&mut lease, 1, 2000), 3000);
-        assert_eq!(ping(&mut lease, 3, 1), 1200);
+        assert_eq!(ping(&mut lease, 3, 1), 1000);
         assert_eq!(ping(&mut lease, 10, 2000), 3000);
         assert_eq!(ping(&mut lease, 3, 1), 3000);
     }
@@ -151,10 +151,10 @@ mod tests {
     fn only_a_response_revives_an_expired_lease() {
         let mut lease = short_lease();
         let start = lease.start();
-        lease.extend_to_full(start + ms(1200));
-        lease.renew(start, start + ms(1300));
-        lease.postpone(ms(500), start + ms(1800));
-        assert!(lease.is_expired(start + ms(1800)));
+        lease.extend_to_full(start + ms(1000));
+        lease.renew(start, start + ms(1100));
+        lease.postpone(ms(500), start + ms(1600));
+        assert!(lease.is_expired(start + ms(1600)));
     }
 
     #[test]
@@ -162,6 +162,6 @@ mod tests {
         let mut lease = short_lease();
         let start = lease.start();
         lease.postpone(ms(5000), start + ms(5200));
-        assert!(!lease.is_expired(start + ms(6199)) && lease.is_expired(start + ms(6200)));
+        assert!(!lease.is_expired(start + ms(5999)) && lease.is_expired(start + ms(6000)));
     }
 }

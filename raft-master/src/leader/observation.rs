@@ -218,7 +218,7 @@ mod tests {
             observation.record_message(Some(report), PingState::Idle, now);
             observation.lease.duration().as_millis()
         };
-        assert_eq!(lease_ms(UnitKind::Sync, "", 7), 1200);
+        assert_eq!(lease_ms(UnitKind::Sync, "", 7), 1000);
         assert_eq!(lease_ms(UnitKind::Load, "", 7), 3000);
         assert_eq!(lease_ms(UnitKind::Sync, "ALTER TABLE t FORCE", 7), 3000);
         assert_eq!(lease_ms(UnitKind::Sync, "", 8), 3000);
