@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Builds the programs and runs dm-chaos with these arguments. Benchmarks measure the profile that is shipped, and the demo
-# does not wait for the optimiser. `cutover` needs hold points, which must stay out of release builds.
+# does not wait for the optimiser. `cutover` and `load` need test switches, which must stay out of release builds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 packages=(-p dm-master -p dm-worker -p dmctl -p dm-chaos)
 case ${1:-} in
     # With --examples, cargo selects the same features as for the tests, so tests/run.sh reuses this build.
-    demo | cutover) profile=dev directory=debug packages=(--workspace --bins --examples) ;;
+    demo | cutover | load) profile=dev directory=debug packages=(--workspace --bins --examples) ;;
     bench*) profile=dist directory=dist ;;
     *) profile=release directory=release ;;
 esac
