@@ -27,7 +27,12 @@ pub async fn start_database(
 pub async fn assert_replicating(source: &Database, target: &Database, column: &str) {
     let alter = format!("ALTER TABLE shop.orders ADD {column} INT");
     source.run(&[&alter, &format!("INSERT INTO shop.orders ({column}) VALUES (1)")]).await.unwrap();
-    wait_until(TIMEOUT, &format!("the row `{column}` on the target"), async || {
+    wait_for_new_row(source, target, column).await;
+}
+
+/// Waits until the target has all rows of `shop`, including the new row that `label` describes.
+pub async fn wait_for_new_row(source: &Database, target: &Database, label: &str) {
+    wait_until(TIMEOUT, &format!("the row `{label}` on the target"), async || {
         let diff = compare_databases(source, target, &["shop"]).await?;
         Ok(diff.is_equal() && diff.rows_compared > 1)
     })

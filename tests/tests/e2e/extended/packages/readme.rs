@@ -2,7 +2,7 @@
 use dm_tests::{Database, Flavor, Network};
 
 use super::{
-    databases::{assert_replicating, start_database},
+    databases::{assert_replicating, start_database, wait_for_new_row},
     dist::Dist,
     host::{HOME, Host},
     page::commands_under,
@@ -61,9 +61,12 @@ async fn migrate_without_a_cluster(host: &Host, source: &Database, target: &Data
     let script = format!("echo $$ > pid; exec {command} > output");
     let interrupt = async {
         host.retry_as_root(&format!("cat {HOME}/output; grep 'ready to switch' {HOME}/output")).await?;
-        assert_replicating(source, target, "followed").await;
+        // After DDL, Ctrl-C would exit with 2 until the table is verified again.
+        source.run(&["INSERT INTO shop.orders VALUES (2)"]).await?;
+        wait_for_new_row(source, target, "followed").await;
         host.run_as_admin("kill -INT $(cat pid)").await
     };
     tokio::try_join!(host.run_as_admin(&script), interrupt).unwrap();
+    source.run(&["ALTER TABLE shop.orders ADD resumed INT"]).await.unwrap();
     assert_contains_all(&host.run_as_admin(&format!("{command} --once")).await.unwrap(), &["all equal"]);
 }
