@@ -126,9 +126,12 @@ async fn replicate_beyond_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
                 s.stage() == Stage::Paused
             })
             .await?;
-        // With GTIDs the source omits the applied transactions, so only the low 32 bits of the position are
-        // known. The GTID identifies the transaction.
-        let pos = if gtid { at.pos % FOUR_GIB } else { at.pos };
+        // If the checkpoint is beyond 4 GiB, a GTID stream cannot start at its position. The source then omits the
+        // applied transactions, so only the low 32 bits of the position are known. The GTID identifies the transaction.
+        let log = std::fs::read_to_string(fixture.log_path())?;
+        let (_, attempt) = log.rsplit_once("unit starts").context("no unit has started")?;
+        let by_position = !gtid || attempt.contains("reading the binlog from the last applied position");
+        let pos = if by_position { at.pos } else { at.pos % FOUR_GIB };
         let again = wait_for_stop_point(&leader, 10006).await?;
         let expected = StopPoint {
             pos,

@@ -116,7 +116,7 @@ async fn check_row_counters(w: &mut MonitoredCluster) -> Result<()> {
         w.wait_for_value(&format!("count({series} == {rows})"), 2.0).await?;
     }
     for histogram in ["read_binlog_duration", "flush_checkpoints_time_interval"] {
-        w.wait_for_value(&format!("count(dm_syncer_{histogram}_sum > 0)"), 2.0).await?;
+        w.wait_for_value(&format!("count(dm_syncer_{histogram}_sum{{task='shop'}} > 0)"), 2.0).await?;
     }
     Ok(())
 }
@@ -228,7 +228,8 @@ async fn check_foreign_write_alert(w: &mut MonitoredCluster) -> Result<()> {
 /// Finishes the cutover of `moved` while the task's account on the target cannot log in.
 async fn check_stalled_cutover_alert(w: &mut MonitoredCluster) -> Result<()> {
     w.target.run(&["ALTER USER mover ACCOUNT LOCK"]).await?;
-    let finish = w.cluster.dmctl(&["--rpc-timeout=3s", "cutover", "moved", "--finish", "--yes"]).await?;
+    let args = ["--rpc-timeout=3s", "cutover", "moved", "--finish", "--allow=foreign-writes", "--yes"];
+    let finish = w.cluster.dmctl(&args).await?;
     ensure!(finish.code != 0, "{finish:?}");
     w.wait_for_alerts(&["DM_cutover_foreign_write", "DM_cutover_stalled"]).await?;
     let status = w.follow_advice("DM_cutover_stalled", "--status").await?;

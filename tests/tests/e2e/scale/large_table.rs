@@ -53,7 +53,7 @@ mod extended {
         let sql = "SELECT COUNT(*) FROM dm_meta.t_load WHERE pieces = 1 AND row_count >= 50000";
         assert!(query_number(&fixture.target, sql).await? > 0, "no chunk was committed at once");
         let sql = "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log WHERE user_host NOT LIKE 'root%' \
-                   AND argument LIKE 'SELECT % FROM `shop`.`t` WHERE %'";
+                   AND argument LIKE 'SELECT % FROM `shop`.`t` % WHERE `id` %'";
         assert!(query_number(&fixture.source, sql).await? > 1, "one connection read all chunks");
         let builder = logged(&fixture.target, "MAX(thread_id)", "ALTER TABLE `shop`.`t` ADD KEY%").await?;
         let of_builder = format!("MAX(thread_id = {builder})");

@@ -5,14 +5,18 @@ use dm_tests::{Pair, TaskFile, pairs};
 
 use super::{TIMEOUT, logged, many_tables::create_tables, start};
 
-/// Loads 1,010 tables with two threads, and returns the number of connections that have read them.
+/// Loads 1,010 tables from one snapshot with two threads, and returns the number of connections that have read them.
 async fn count_readers(pair: Pair, setting: &str) -> Result<u64> {
     let fixture = start(pair, 1).await?;
     create_tables(&fixture, 1010).await?;
     fixture.source.run(&[setting]).await?;
-    let task = TaskFile::new("t", "s", &fixture.target, &["shop"]);
-    fixture.cluster.start_task(&TaskFile { instance: vec!["mydumper-thread: 2".to_owned()], ..task }).await?;
-    fixture.wait_replicating(TIMEOUT, "t", "s").await?;
+    let task = TaskFile {
+        mode: "full".to_owned(),
+        instance: vec!["mydumper-thread: 2".to_owned()],
+        ..TaskFile::new("t", "s", &fixture.target, &["shop"])
+    };
+    fixture.cluster.start_task(&task).await?;
+    fixture.cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Finished", "Load")).await?;
     fixture.wait_equal(TIMEOUT, &["shop"]).await?;
     logged(&fixture.source, "COUNT(DISTINCT thread_id)", "SELECT %HIGH_PRIORITY % FROM `shop`.%").await
 }
