@@ -26,8 +26,9 @@ impl Demo {
         let scratch = Scratch::new("demo")?;
         let (output, temp) = (scratch.path().join("output"), scratch.path().join("tmp"));
         std::fs::create_dir(&temp)?;
+        // With fewer than the default rows, each table is a single batch and is never shown in progress.
         let process = Program::new(dm_chaos())
-            .args(["demo", "--rows=20000"])
+            .args(["demo"])
             .args(args)
             .env("TMPDIR", &temp)
             .output_to(&output)
