@@ -18,7 +18,7 @@ use dm_proto::{
     },
 };
 use parking_lot::Mutex;
-use tokio::{runtime::Runtime, sync::mpsc};
+use tokio::{runtime::Runtime, sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream, wrappers::TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -173,6 +173,22 @@ impl FakeWorker {
 }
 
 impl Script {
+    /// Returns a pong for a ping, and a report for any other message or for a tick.
+    fn respond(&mut self, message: Option<Down>, incarnation: u64) -> up::Body {
+        match message.map(|message| (message.authority.unwrap_or_default(), message.body)) {
+            Some((_, Some(down::Body::Ping(ping)))) => {
+                self.pings += 1;
+                return up::Body::Pong(Pong { id: ping.id });
+            }
+            Some((authority, Some(down::Body::Assignment(assignment)))) => {
+                self.receive_assignment(authority, assignment, incarnation);
+            }
+            Some((_, Some(down::Body::Question(question)))) => self.question = question.id,
+            _ => {}
+        }
+        up::Body::Report(self.report())
+    }
+
     fn receive_assignment(&mut self, authority: Authority, assignment: Assignment, incarnation: u64) {
         let ours = self.seen.cluster_id == authority.cluster_id;
         let older = ours && (authority.term, authority.revision) < (self.seen.term, self.seen.revision);
@@ -315,6 +331,7 @@ impl WorkerSession for Service {
                 return;
             }
             let mut tick = tokio::time::interval(Duration::from_millis(200));
+            tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 let message = tokio::select! {
                     _ = tick.tick() => None,
@@ -326,26 +343,9 @@ impl WorkerSession for Service {
                 while this.script.lock().silent {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
-                let mut responses = Vec::new();
-                {
-                    let mut script = this.script.lock();
-                    match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
-                        Some((authority, Some(down::Body::Assignment(a)))) => {
-                            script.receive_assignment(authority, a, this.incarnation);
-                        }
-                        Some((_, Some(down::Body::Ping(ping)))) => {
-                            script.pings += 1;
-                            responses.push(up::Body::Pong(Pong { id: ping.id }));
-                        }
-                        Some((_, Some(down::Body::Question(question)))) => script.question = question.id,
-                        _ => {}
-                    }
-                    responses.push(up::Body::Report(script.report()));
-                }
-                for response in responses {
-                    if up.send(wrap(response)).await.is_err() {
-                        return;
-                    }
+                let response = this.script.lock().respond(message, this.incarnation);
+                if up.send(wrap(response)).await.is_err() {
+                    return;
                 }
             }
         });
