@@ -2,6 +2,7 @@
 use std::{
     fs::File,
     io::{Read as _, Seek as _, SeekFrom},
+    time::Duration,
 };
 
 use anyhow::Result;
@@ -12,7 +13,18 @@ use dm_proto::{
 use dm_tests::pairs;
 
 use super::regressions::assert_outcomes;
-use crate::fixture::WorkerFixture;
+use crate::{fixture::WorkerFixture, leader::Leader};
+
+/// Waits for the end of the healing. A task that gives up reports the table first, and its error once it has stopped.
+pub async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {
+    let report = leader.wait_until_healed().await?;
+    if !report.findings.iter().any(|finding| finding.message.contains("healing has failed twice")) {
+        return Ok(report);
+    }
+    leader
+        .wait_for_subtask("the task to stop", Duration::from_secs(60), |subtask| !subtask.errors.is_empty())
+        .await
+}
 
 /// Returns the task's error, or else its finding about a table that it has left to the user.
 pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {

@@ -475,7 +475,7 @@ impl<'a> Case<'a> {
         let mut error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
         let mut unverified = Vec::new();
         if self.heals {
-            let report = self.servers.leader.wait_until_healed().await;
+            let report = healing::wait_for_result(&self.servers.leader).await;
             self.script.extend(healing::read_remedies(&self.servers.fixture, &mut self.servers.log_offset)?);
             let report = report?;
             unverified = healing::unverified_tables(&report);
