@@ -21,6 +21,7 @@ mod inspect_source;
 mod inspect_task;
 mod limit_load;
 mod list_member;
+mod loop_candidates;
 mod offline_member;
 mod operate_document;
 mod operate_leader;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use dm_proto::{
     config::{SourceConfig, TaskConfig, TaskMode},
     error::{Code, Error},
-    worker::{CheckItem, CheckRequest, RunningSubtask, Stage},
+    worker::{CheckItem, CheckRequest, Stage},
 };
 use dm_state::Binding;
 use futures::future::try_join_all;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     check::{self, CheckNotRun},
+    loop_candidates::loop_candidates,
     shard_check::check_shards,
     shared_rules,
     source_access::SourceAccess,
@@ -128,32 +129,6 @@ pub async fn wait_for_owners(
     }
 }
 
-/// Lists the running subtasks of other tasks, with which a task could close a replication loop. Workers also detect a
-/// loop in the stream, so the list can omit subtasks that do not fit into a request or whose files cannot be decrypted.
-fn running_subtasks(ctx: &LeaderContext, task: &str) -> Vec<RunningSubtask> {
-    const MAX_BYTES: usize = 1 << 20;
-    let stored = ctx.state(|state| {
-        let others =
-            state.tasks.iter().filter(|(name, _)| *name != task).flat_map(|(_, other)| &other.subtasks);
-        let running = others.filter(|(_, subtask)| subtask.desired == Stage::Running);
-        let with_source = running.filter_map(|(id, subtask)| {
-            Some((id.clone(), state.sources.get(id)?.config.clone(), subtask.config.clone()))
-        });
-        with_source.collect::<Vec<_>>()
-    });
-    let opened = stored.into_iter().filter_map(|(source_id, source, task)| {
-        let (source_config, task_config) = (ctx.open_config(&source).ok()?, ctx.open_config(&task).ok()?);
-        Some(RunningSubtask { source_id, source_config, task_config })
-    });
-    let mut bytes = 0;
-    opened
-        .take_while(|subtask| {
-            bytes += subtask.source_config.len() + subtask.task_config.len();
-            bytes <= MAX_BYTES
-        })
-        .collect()
-}
-
 /// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and
 /// merges the results. Failed checks are returned as items; an error means that a worker could not run them.
 pub async fn pre_check(
@@ -183,7 +158,7 @@ pub async fn pre_check_on(
     (remove_meta, start_time): (bool, &str),
     sources: &[SourceAccess],
 ) -> Result<Vec<CheckItem>, HandlerError> {
-    let running = &running_subtasks(ctx, name);
+    let running = &loop_candidates(ctx, name, sources);
     let checks = sources.iter().map(|SourceAccess { id, config, worker }| async move {
         let source_config = config.clone();
         let task_config = task.to_owned();

@@ -21,6 +21,7 @@ mod gateway;
 mod http;
 mod leases;
 mod lifecycle;
+mod loop_candidates;
 mod openapi;
 mod recovery;
 mod relay;
