@@ -26,7 +26,7 @@ impl Demo {
         let scratch = Scratch::new("demo")?;
         let (output, temp) = (scratch.path().join("output"), scratch.path().join("tmp"));
         std::fs::create_dir(&temp)?;
-        // With fewer than the default rows, each table is a single batch and is never shown in progress.
+        // The demo runs at its default size. In a smaller demo, each table is one batch and is rarely shown in progress.
         let process = Program::new(dm_chaos())
             .args(["demo"])
             .args(args)
