@@ -23,7 +23,7 @@ use dm_worker_objects::release_names;
 use tracing::{info, warn};
 
 use super::{
-    adapt::{already_applied, conditional, decidable, rewrite::rewrite_for_target},
+    adapt::{remaining_steps, rewrite::rewrite_for_target},
     concurrency::{affected_tables, is_excluded},
     cross_source_guard::check_other_sources,
     kept_rows::row_removals,
@@ -423,16 +423,7 @@ impl<'a> DdlExecutor<'a> {
                 .iter()
                 .any(|done| done.txn.as_ref() == Some(txn) && done.ordinal == step.ordinal)
         });
-        let mut remaining = self
-            .runner
-            .run(state, |facts| {
-                let mut plan = plan.clone();
-                conditional::resolve_conditional_clauses(facts, &mut plan)?;
-                already_applied::remove_applied_steps(facts, &mut plan)?;
-                decidable::mark_decidable_steps(facts, &mut plan.steps)?;
-                Ok(plan)
-            })
-            .await?;
+        let mut remaining = self.runner.run(state, |facts| remaining_steps(facts, plan.clone())).await?;
         remaining.log_notes();
         Ok(remaining)
     }

@@ -13,7 +13,7 @@
 //! | [`kept_rows`] | finds the tables that keep rows because a statement is not replicated |
 //!
 //! Except for the shard coordinator, these modules consist of *rules*: pure functions of a statement and of
-//! [`facts`]. [`rule_runner`] queries the servers on their behalf.
+//! [`facts`]. [`rule_runner`] queries the servers on their behalf, and `rule_tests` tests them without servers.
 //!
 //! The parser splits an event into *parts*, one statement for each table. A *step* is one statement for the target.
 mod adapt;
@@ -29,6 +29,8 @@ mod origins;
 mod plan;
 mod planning;
 mod rule_runner;
+#[cfg(test)]
+mod rule_tests;
 mod session;
 mod shards;
 mod suspicions;

@@ -6,3 +6,16 @@ pub mod implicit_changes;
 pub mod json_columns;
 pub mod rewrite;
 pub mod suspended_checks;
+
+use super::{
+    facts::{Facts, RuleError},
+    plan::Plan,
+};
+
+/// Returns the plan without the steps and clauses that would have no effect on the target's current tables.
+pub fn remaining_steps(facts: &Facts<'_>, mut plan: Plan) -> Result<Plan, RuleError> {
+    conditional::resolve_conditional_clauses(facts, &mut plan)?;
+    already_applied::remove_applied_steps(facts, &mut plan)?;
+    decidable::mark_decidable_steps(facts, &mut plan.steps)?;
+    Ok(plan)
+}
