@@ -33,7 +33,7 @@ pub use cluster::{
 pub use compare::{Diff, TableDiff, compare, compare_databases};
 pub use database::{
     DataCopy, Database, DatabaseOptions, Flavor, Flush, SOURCE_GLOBAL_PRIVILEGES, SOURCE_PRIVILEGES,
-    SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER,
+    SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER, copy_tree,
 };
 pub use disk::Disk;
 pub use earlier_release::{InstalledPrograms, earliest_programs, previous_programs};

@@ -1,6 +1,7 @@
 //! Copies and restores a server's data directory, for example to roll a target back to an earlier state.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
@@ -75,4 +76,36 @@ impl Database {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
         copy_tree(&copy.scratch.path().join("data"), &data)
     }
+
+    /// Stops the server, and copies its binlog into the directory `to`.
+    pub async fn save_binlog(&mut self, to: &Path) -> Result<()> {
+        self.stop().await?;
+        fs::create_dir_all(to)?;
+        for file in binlog_and_uuid_files(&self.dir().join("data"))? {
+            fs::copy(file.path(), to.join(file.file_name()))?;
+        }
+        Ok(())
+    }
+
+    /// Restarts the server with a saved binlog, and on MySQL with the matching server UUID.
+    pub async fn restore_binlog(&mut self, from: &Path) -> Result<()> {
+        self.stop().await?;
+        let data = self.dir().join("data");
+        for file in binlog_and_uuid_files(&data)? {
+            fs::remove_file(file.path())?;
+        }
+        for file in binlog_and_uuid_files(from)? {
+            fs::write(data.join(file.file_name()), fs::read(file.path())?)?;
+        }
+        self.restart().await
+    }
+}
+
+fn binlog_and_uuid_files(dir: &Path) -> Result<Vec<fs::DirEntry>> {
+    let entries = fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))?;
+    let mut files = entries.collect::<Result<Vec<_>, _>>()?;
+    files.retain(|file| {
+        file.file_name() == "auto.cnf" || file.path().file_stem().is_some_and(|stem| stem == "binlog")
+    });
+    Ok(files)
 }

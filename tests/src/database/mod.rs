@@ -24,6 +24,7 @@ pub use accounts::{
 pub use config::{DatabaseOptions, Flush};
 pub use datadir::DataCopy;
 pub use server::{Flavor, Server, ServerChoice};
+pub use template::copy_tree;
 
 use self::accounts::PASSWORD;
 use crate::{ChildProcess, Scratch, free_port};

@@ -62,8 +62,8 @@ pub(super) fn remove_server_uuid(data: &Path) -> Result<()> {
 }
 
 /// Copies a directory with `cp`, sharing blocks where the file system can.
-pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    run(Command::new("cp").args(["-a", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to))
+pub fn copy_tree(from: &Path, to: &Path) -> Result<()> {
+    run(Command::new("cp").args(["-aT", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to))
 }
 
 /// Returns the template's directory. It is created under a lock, so that concurrent tests create it once.

@@ -9,6 +9,7 @@ use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    dump::TYPES,
     fixture::{WorkerFixture, assert_same_rows, query_rows},
     leader::Leader,
     load_resume::TIMEOUT,
@@ -23,7 +24,7 @@ const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
 const MYSQL: Case = ("mysql", Flavor::MySql, true);
 const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
 
-const RELEASES: [&str; 3] = ["9d37e4f", "d56c9fa", "91dfd19"];
+const RELEASES: [&str; 4] = ["9d37e4f", "d56c9fa", "91dfd19", "f0aa9b84"];
 
 /// The term of the last leader that the saved worker accepted.
 const TERM: u64 = 3;
@@ -161,7 +162,23 @@ async fn record_fixture(release: &str, case: Case) -> Result<()> {
     saved.clear()?;
     saved.save_target(&fixture.target, &["dm_meta", "shop", "big"]).await?;
     saved.save_worker(&fixture.scratch.path().join("data-w1"))?;
-    saved.save_binlog(&mut fixture.source).await
+    fixture.source.save_binlog(&saved.binlog_dir()).await
+}
+
+/// Saves a dump of the worker in `DM_BIN_DIR`, and the binlog that its position refers to.
+async fn record_dump(release: &str) -> Result<()> {
+    let mut fixture = start_servers(MARIADB, &[]).await?;
+    fixture.source.run(&TYPES).await?;
+    let dir = fixture.scratch.path().join("files");
+    fixture.dump_into(&dir);
+    fixture.start_worker()?;
+    let leader = fixture.leader(TERM).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
+    let saved = SavedFiles::named(release, "dump")?;
+    saved.clear()?;
+    saved.save_worker(&dir)?;
+    fixture.source.save_binlog(&saved.binlog_dir()).await
 }
 
 /// `RAFT_DM_RELEASE=COMMIT DM_BIN_DIR=PROGRAMS cargo test --test sync make_fixtures -- --ignored`
@@ -173,7 +190,7 @@ async fn make_fixtures() -> Result<()> {
     for case in [MARIADB, MYSQL, POSITIONS] {
         record_fixture(&release, case).await.context(case.0)?;
     }
-    Ok(())
+    record_dump(&release).await
 }
 
 async fn resume_from_each_release(case: Case) -> Result<()> {
@@ -187,7 +204,8 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
     let mut fixture =
         start_servers(case, &[&BEFORE_BINLOG[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
     let saved = SavedFiles::named(release, case.0)?;
-    tokio::try_join!(saved.restore_binlog(&mut fixture.source), saved.restore_target(&fixture.target))?;
+    let binlog = saved.binlog_dir();
+    tokio::try_join!(fixture.source.restore_binlog(&binlog), saved.restore_target(&fixture.target))?;
     let data = fixture.scratch.path().join("data-w1");
     saved.restore_worker(&data)?;
     fixture.source.run(&AFTER_KILL).await?;
@@ -196,8 +214,7 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
         ["'intent'"]
     );
     let chunks =
-        query_rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'")
-            .await?;
+        query_rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE table_name = 'k'").await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
     fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED_ROW}")]).await?;
     // A validation that started from scratch could not reach this count.
@@ -260,6 +277,23 @@ async fn mysql_resumes_by_gtid() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_resumes_by_position() -> Result<()> {
     resume_from_each_release(POSITIONS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_is_loaded_and_followed_from_its_position() -> Result<()> {
+    let mut fixture = start_servers(MARIADB, &TYPES).await?;
+    let saved = SavedFiles::named("f0aa9b84", "dump")?;
+    fixture.source.restore_binlog(&saved.binlog_dir()).await?;
+    fixture.source.run(&["INSERT INTO `odd names`._old_old (s) VALUES ('later')"]).await?;
+    let dir = fixture.scratch.path().join("files");
+    saved.restore_worker(&dir)?;
+    fixture.load_from("load&sync", &dir);
+    fixture.start_worker()?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.wait_caught_up().await?;
+    let diff = fixture.compare(&["odd names"]).await?;
+    assert!(diff.is_equal(), "{diff}");
+    Ok(())
 }
 
 mod smoke {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use dm_tests::Database;
+use dm_tests::{Database, copy_tree};
 use mysql_async::{Row, Value, prelude::Queryable};
 
 /// A longer run of the letter `x` is saved as a call of REPEAT.
@@ -57,51 +57,19 @@ impl SavedFiles {
         target.run(&sql.lines().collect::<Vec<_>>()).await
     }
 
-    /// Stops the source and saves its binlog.
-    pub async fn save_binlog(&self, source: &mut Database) -> Result<()> {
-        source.stop().await?;
-        copy_matching(&source.dir().join("data"), &self.0.join("source"), &is_binlog_or_uuid_file)
+    /// Returns the directory of the source's binlog.
+    pub fn binlog_dir(&self) -> PathBuf {
+        self.0.join("source")
     }
 
-    /// Restarts the source with the saved binlog, and on MySQL with the matching server UUID.
-    pub async fn restore_binlog(&self, source: &mut Database) -> Result<()> {
-        source.stop().await?;
-        let data = source.dir().join("data");
-        for entry in fs::read_dir(&data)? {
-            let path = entry?.path();
-            if is_binlog_or_uuid_file(&path) {
-                fs::remove_file(path)?;
-            }
-        }
-        copy_matching(&self.0.join("source"), &data, &is_binlog_or_uuid_file)?;
-        source.restart().await
+    /// Saves a directory that the worker has written.
+    pub fn save_worker(&self, dir: &Path) -> Result<()> {
+        copy_tree(dir, &self.0.join("worker"))
     }
 
-    pub fn save_worker(&self, data_dir: &Path) -> Result<()> {
-        copy_matching(data_dir, &self.0.join("worker"), &|_| true)
+    pub fn restore_worker(&self, dir: &Path) -> Result<()> {
+        copy_tree(&self.0.join("worker"), dir)
     }
-
-    pub fn restore_worker(&self, data_dir: &Path) -> Result<()> {
-        copy_matching(&self.0.join("worker"), data_dir, &|_| true)
-    }
-}
-
-fn is_binlog_or_uuid_file(path: &Path) -> bool {
-    path.file_stem().is_some_and(|stem| stem == "binlog") || path.ends_with("auto.cnf")
-}
-
-fn copy_matching(from: &Path, to: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<()> {
-    fs::create_dir_all(to)?;
-    for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
-        let entry = entry?;
-        let (path, to) = (entry.path(), to.join(entry.file_name()));
-        match (wanted(&path), path.is_dir()) {
-            (true, true) => copy_matching(&path, &to, wanted)?,
-            (true, false) => fs::write(to, fs::read(path)?)?,
-            (false, _) => {}
-        }
-    }
-    Ok(())
 }
 
 fn sql_literal(value: &Value) -> String {

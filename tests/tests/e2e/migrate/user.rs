@@ -128,7 +128,11 @@ impl User {
 }
 
 pub fn url(server: &Database, path: &str) -> String {
-    format!("mysql://mover:{ENCODED_PASSWORD}@127.0.0.1:{}/{path}", server.port())
+    url_at(server.port(), path)
+}
+
+pub fn url_at(port: u16, path: &str) -> String {
+    format!("mysql://mover:{ENCODED_PASSWORD}@127.0.0.1:{port}/{path}")
 }
 
 /// Runs a statement as one of the application's users, whose password is `app`.

@@ -2,7 +2,7 @@
 
 use std::{
     net::{Ipv4Addr, TcpListener},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::Command,
     time::Duration,
 };
@@ -87,14 +87,32 @@ impl ArchiveEnvironment {
     }
 }
 
-/// Returns the path of the archive with the data directory of `release`, which is a commit.
-pub fn archive_path(release: &str) -> Result<PathBuf> {
-    Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?)
-        .join(format!("tests/e2e/upgrade/master-{release}.tar.xz")))
+fn archive_path(name: &str) -> Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join(format!("tests/e2e/upgrade/{name}.tar.xz")))
+}
+
+/// Writes the archive `name` into the source tree, with these entries of `dir` but without logs.
+pub fn pack_archive(name: &str, dir: &Path, entries: &[&str]) -> Result<()> {
+    let archive = archive_path(name)?;
+    let plain = [
+        "--sort=name",
+        "--numeric-owner",
+        "--owner=0",
+        "--group=0",
+        "--mtime=@0",
+        "--sparse",
+        "--exclude=*.log",
+    ];
+    run_tar(|tar| tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(dir).args(entries))
+}
+
+pub fn unpack_archive(name: &str, into: &Path) -> Result<()> {
+    let archive = archive_path(name)?;
+    run_tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
 }
 
 /// Runs `tar` with the arguments that `configure` adds.
-pub fn run_tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
+fn run_tar(configure: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
     let output = configure(&mut Command::new("tar")).output()?;
     ensure!(output.status.success(), "tar: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())

@@ -7,8 +7,8 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, archive_path, call_api_ok,
-    master_responses, run_tar,
+    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, call_api_ok, master_responses,
+    pack_archive,
 };
 
 fn account() -> (String, String) {
@@ -124,13 +124,5 @@ async fn make_fixture() -> Result<()> {
     ensure!(exported.code == 0, "{exported:?}");
     cluster.write("answers.json", &format!("{:#}\n", master_responses(cluster).await?))?;
     cluster.kill9("m1")?;
-    let archive = archive_path(&release)?;
-    run_tar(|tar| {
-        let plain = ["--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@0", "--sparse"];
-        tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(cluster.dir()).args([
-            "m1",
-            "export",
-            "answers.json",
-        ])
-    })
+    pack_archive(&format!("master-{release}"), cluster.dir(), &["m1", "export", "answers.json"])
 }

@@ -11,13 +11,8 @@ use dm_tests::{Cluster, Fixture, Scratch, wait_until};
 use serde_json::Value as Json;
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, ROUNDS, TIMEOUT, archive_path, call_api_ok, master_responses, run_tar,
+    ACCOUNT, ArchiveEnvironment, ROUNDS, TIMEOUT, call_api_ok, master_responses, unpack_archive,
 };
-
-fn unpack_archive(release: &str, into: &Path) -> Result<()> {
-    let archive = archive_path(release)?;
-    run_tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
-}
 
 /// Reads the cluster state from a master's data directory, as `dm-master recover` does.
 fn read_stored_state(dir: &Path) -> Result<State> {
@@ -160,7 +155,7 @@ async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path) -> Result
 async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     let (environment, source, target) = ArchiveEnvironment::start().await?;
     let unpacked = environment.scratch.path();
-    unpack_archive(release, unpacked)?;
+    unpack_archive(&format!("master-{release}"), unpacked)?;
     assert_eq!(read_stored_state(&unpacked.join("m1"))?.cluster_version, cluster_version);
     environment.configure_secret_key()?;
     // The two clusters run one after the other, because both need the archive's ports.
@@ -176,7 +171,8 @@ mod smoke {
     #[tokio::test]
     async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
         // The archives use the same ports, so they are checked one after the other.
-        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10)] {
+        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10), ("f0aa9b84", 11)]
+        {
             Box::pin(check_archive(release, cluster_version)).await.context(release)?;
         }
         Ok(())
