@@ -61,6 +61,9 @@ enum Command {
         /// The target: a server as for `--sources`, where mysql means 8.4, or tidb-stand-in.
         #[arg(long, default_value = "mariadb")]
         target: Target,
+        /// Duplicate a row first, which the checks must find. Needs a test build whose fence is disabled.
+        #[arg(long, hide = true)]
+        force_duplicate: bool,
         /// The directory for `report.json` and `report.html`.
         #[arg(long, default_value = "chaos-report")]
         out: PathBuf,
@@ -228,6 +231,7 @@ async fn main() -> ExitCode {
             target_distance,
             sources,
             target,
+            force_duplicate,
             out,
         } => {
             let seed = seed.unwrap_or_else(rand::random);
@@ -241,6 +245,7 @@ async fn main() -> ExitCode {
                         faults,
                         distances,
                         target_distance,
+                        force_duplicate,
                         sources,
                         target,
                         out,

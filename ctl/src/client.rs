@@ -272,6 +272,20 @@ pub fn parse_addresses(text: &str) -> Result<Vec<String>, Failure> {
 mod tests {
     use super::*;
 
+    #[tokio::test(start_paused = true)]
+    async fn unresponsive_masters_are_dialled_concurrently() {
+        let frozen = [(); 4].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let addresses = frozen.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
+        let started = tokio::time::Instant::now();
+        assert!(connect_to_any(&Security::for_client(None).unwrap(), &addresses).await.is_err());
+        // The clock is simulated. The last dial has started before the first one timed out.
+        assert!(
+            (CONNECT_TIMEOUT..2 * CONNECT_TIMEOUT).contains(&started.elapsed()),
+            "{:?}",
+            started.elapsed()
+        );
+    }
+
     #[test]
     fn every_address_needs_a_port() {
         assert_eq!(parse_addresses(":8261, http://b:1").unwrap(), [":8261", "http://b:1"]);

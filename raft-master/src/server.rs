@@ -30,6 +30,7 @@ use crate::{
 const MAX_REQUEST_BYTES: usize = 16 << 20;
 /// The timeout of each step of a graceful shutdown. The sum stays below DM's 20 s.
 const SHUTDOWN_STEP_TIMEOUT: Duration = Duration::from_secs(4);
+const _: () = assert!(dm_consensus::SHUTDOWN_TIMEOUT.as_millis() < SHUTDOWN_STEP_TIMEOUT.as_millis());
 
 /// Why a master cannot start.
 #[derive(Debug, thiserror::Error)]

@@ -4,6 +4,7 @@ pub(crate) mod checks;
 mod ddl_writer;
 mod diffs;
 mod fault;
+mod forced_duplicate;
 mod history;
 mod inject;
 mod leaders;
@@ -95,6 +96,10 @@ async fn inject_and_check(
     let timeline = Timeline::start();
     if let Some(skip_notice) = skip_notice {
         timeline.record(skip_notice);
+    }
+    if options.force_duplicate {
+        forced_duplicate::force_duplicate(system).await?;
+        system.wait_healthy(HEALTHY_TIMEOUT).await?;
     }
     let load = within(SETUP_TIMEOUT, "start the writers", system.start_writers()).await?;
     let watch = Monitors::start(system, &load, timeline.clone());

@@ -89,6 +89,8 @@ pub struct Options {
     pub distances: Vec<u64>,
     /// The round trip to the target in milliseconds.
     pub target_distance: Option<u64>,
+    /// Whether the run starts with its negative control.
+    pub force_duplicate: bool,
     /// The directory for the report.
     pub out: PathBuf,
 }
@@ -110,6 +112,9 @@ impl Options {
         }
         if let Some(distance) = self.target_distance {
             command += &format!(" --target-distance {distance}");
+        }
+        if self.force_duplicate {
+            command += " --force-duplicate";
         }
         command
     }

@@ -138,6 +138,7 @@ impl System {
             worker_ports: ports.into_iter().zip(sessions.iter().map(|(_, s)| s.port())).collect(),
             disks: disks.then_some(DISK_MIB),
             clocks,
+            holds: options.force_duplicate,
             network,
             ..ClusterOptions::default()
         };

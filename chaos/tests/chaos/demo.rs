@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{ChildProcess, Program, Scratch, wait_until_value};
+use dm_tests::{ChildProcess, Program, Scratch, wait_until, wait_until_value};
 
 use crate::fixture::dm_chaos;
 
@@ -19,6 +19,8 @@ struct Demo {
     output: PathBuf,
     _scratch: Scratch,
     temp: PathBuf,
+    /// The files that hold the first batch of the load.
+    holds: PathBuf,
 }
 
 impl Demo {
@@ -26,14 +28,19 @@ impl Demo {
         let scratch = Scratch::new("demo")?;
         let (output, temp) = (scratch.path().join("output"), scratch.path().join("tmp"));
         std::fs::create_dir(&temp)?;
-        // The demo runs at its default size. In a smaller demo, each table is one batch and is rarely shown in progress.
+        let holds = scratch.path().join("holds");
+        for worker in ["w1", "w2"] {
+            std::fs::create_dir_all(holds.join(worker))?;
+            std::fs::write(holds.join(worker).join("before_chunk"), "task")?;
+        }
         let process = Program::new(dm_chaos())
             .args(["demo"])
             .args(args)
             .env("TMPDIR", &temp)
+            .env("RAFT_DM_HOLD_DIR", &holds)
             .output_to(&output)
             .start()?;
-        Ok(Self { process, output, _scratch: scratch, temp })
+        Ok(Self { process, output, _scratch: scratch, temp, holds })
     }
 
     fn printed(&self) -> Result<String> {
@@ -45,23 +52,28 @@ impl Demo {
         outcome.with_context(|| self.printed().unwrap_or_else(|e| format!("no output: {e:#}")))
     }
 
-    /// Checks that the output shows the load's progress, both failovers, the diff and the cutover in 80 columns.
+    /// Waits until the output has a rate and an ETA for the whole load and for one table, and then lets the load end.
+    async fn check_load_progress(&self) -> Result<()> {
+        for subject in ["load ", "shop."] {
+            let shows_progress = |line: &str| {
+                let rate = number_before(line, " rows/s, ETA ");
+                line.trim_start().starts_with(subject)
+                    && line.ends_with(" s")
+                    && rate.is_ok_and(|rate| rate > 0)
+            };
+            let is_shown = async || Ok(self.printed()?.lines().any(shows_progress));
+            wait_until(DEMO_TIMEOUT, &format!("a rate and an ETA for {subject:?}"), is_shown).await?;
+        }
+        Ok(std::fs::remove_dir_all(&self.holds)?)
+    }
+
+    /// Checks that the output shows both failovers, the diff and the cutover in 80 columns.
     fn check_output(&self) -> Result<()> {
         let text = self.printed()?;
         let line = |words: &[&str]| {
             let found = text.lines().find(|line| words.iter().all(|w| line.contains(w)));
             found.with_context(|| format!("no line with {words:?}"))
         };
-        // Expect a rate for the whole load and for one table. The first lines may not have one yet.
-        for what in ["load ", "shop."] {
-            let shown = text.lines().map(str::trim_start);
-            let moves = |part: &&str| {
-                let rate = number_before(part, " rows/s, ETA ");
-                part.starts_with(what) && rate.is_ok_and(|rate| rate > 0)
-            };
-            let shown = shown.filter(|part| part.ends_with(" s")).find(moves);
-            println!("{}", shown.with_context(|| format!("no rate and ETA in any line of: {what}"))?);
-        }
         let mut rest = text.as_str();
         for part in [
             "members  leader m",
@@ -123,6 +135,7 @@ fn number_before(text: &str, words: &str) -> Result<u64> {
 async fn demo_migrates_survives_kills_and_compares() -> Result<()> {
     let mut demo = Demo::start(&[])?;
     let outcome = async {
+        demo.check_load_progress().await?;
         let status = demo.process.wait_for_exit(DEMO_TIMEOUT).await?;
         ensure!(status.success(), "the demo exited with {status}");
         let text = demo.printed()?;
@@ -142,6 +155,7 @@ mod extended {
     async fn demo_keeps_running_and_says_how_to_connect() -> Result<()> {
         let mut demo = Demo::start(&["--keep"])?;
         let outcome = async {
+            demo.check_load_progress().await?;
             let (output, process) = (demo.output.clone(), &mut demo.process);
             let began = Instant::now();
             let typed = wait_until_value(DEMO_TIMEOUT, "the command to type", || {

@@ -56,51 +56,31 @@ async fn run(
     Ok((ended.code(), text, report))
 }
 
-/// Injects faults into every component. For a longer run, use `dm-chaos run --minutes 30`.
+/// The first faults of `extended::mixed_faults_find_nothing`.
 #[tokio::test(flavor = "multi_thread")]
-async fn mixed_faults_find_nothing() -> Result<()> {
-    let (code, text, report) = run("mixed", 20_261_125, 15, &[], "").await?;
+async fn a_short_run_finds_nothing() -> Result<()> {
+    let (code, text, report) = run("mixed", 20_261_125, 3, &[], "").await?;
     println!("{text}");
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     let injected = report["injected"].as_array().context("no faults")?;
-    ensure!(injected.len() >= 15, "only {} faults", injected.len());
-    ensure!(injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
-    let between_masters =
-        injected.iter().filter(|i| i["fault"].as_str().is_some_and(|f| f.starts_with("masters-")));
-    ensure!(between_masters.count() >= 1, "nothing between masters: {text}");
-    let count = |what: &str| report["summary"][what].as_u64().unwrap_or(0);
-    ensure!(
-        count("transactions") > 10_000
-            && count("rows") > 10_000
-            && count("lane_writes") > 1_000
-            && count("ddls") > 50
-            && count("silences") > 0
-            && count("transfers") > 0
-            && report["summary"]["operations"][0].as_u64().is_some_and(|answered| answered > 200),
-        "{text}"
-    );
+    ensure!(injected.len() >= 3 && injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
+    for counter in ["transactions", "rows", "lane_writes", "ddls"] {
+        ensure!(report["summary"][counter].as_u64() > Some(0), "no {counter}: {text}");
+    }
     Ok(())
 }
 
 /// Only the target's fence stops a thawed worker from repeating its successor's writes, so a run without the
-/// fence must find duplicates. Several seeds are tried, because a freeze may happen when no request is in
-/// flight.
+/// fence must find duplicates.
 #[tokio::test(flavor = "multi_thread")]
 async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
     let broken = "no_epoch,no_seq,no_kill,no_ddl_kill,no_ddl_wait";
-    for seed in 6..9 {
-        let (code, text, report) = run("worker-asleep", seed, 4, &[], broken).await?;
-        println!("{text}");
-        let findings = report["findings"].as_array().context("no findings")?;
-        ensure!(code == Some(i32::from(!findings.is_empty())), "exit code {code:?}: {text}");
-        // The checker itself must find the damage. A diff alone may have seen rows that were overwritten later.
-        let disagreements = report["summary"]["diffs"]["disagreements"].as_array().map_or(0, Vec::len);
-        if findings.len() > disagreements {
-            ensure!(disagreements == 0, "{text}");
-            return Ok(());
-        }
-    }
-    anyhow::bail!("three runs without a fence found nothing")
+    let (code, text, report) = run("worker-asleep", 6, 0, &["--force-duplicate"], broken).await?;
+    println!("{text}");
+    // The checker itself must find the damage, and `dmctl diff` must agree with it.
+    ensure!(code == Some(1) && report["findings"].to_string().contains("duplicated"), "{text}");
+    ensure!(report["summary"]["diffs"]["disagreements"] == Json::Array(Vec::new()), "{text}");
+    Ok(())
 }
 
 mod extended {
@@ -135,6 +115,32 @@ mod extended {
         let (code, text, report) = run("worker", 4000, 4, &["--target=tidb-stand-in"], "").await?;
         ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
         ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
+        Ok(())
+    }
+
+    /// Injects faults into every component. For a longer run, use `dm-chaos run --minutes 30`.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mixed_faults_find_nothing() -> Result<()> {
+        let (code, text, report) = run("mixed", 20_261_125, 15, &[], "").await?;
+        println!("{text}");
+        ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+        let injected = report["injected"].as_array().context("no faults")?;
+        ensure!(injected.len() >= 15, "only {} faults", injected.len());
+        ensure!(injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
+        let between_masters =
+            injected.iter().filter(|i| i["fault"].as_str().is_some_and(|f| f.starts_with("masters-")));
+        ensure!(between_masters.count() >= 1, "nothing between masters: {text}");
+        let count = |what: &str| report["summary"][what].as_u64().unwrap_or(0);
+        ensure!(
+            count("transactions") > 10_000
+                && count("rows") > 10_000
+                && count("lane_writes") > 1_000
+                && count("ddls") > 50
+                && count("silences") > 0
+                && count("transfers") > 0
+                && report["summary"]["operations"][0].as_u64().is_some_and(|answered| answered > 200),
+            "{text}"
+        );
         Ok(())
     }
 }

@@ -34,7 +34,7 @@ mod transfer;
 mod types;
 
 pub use config::ConsensusConfig;
-pub use consensus::{Consensus, PeerProbe, Proposed};
+pub use consensus::{Consensus, PeerProbe, Proposed, SHUTDOWN_TIMEOUT};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};
 pub use machine::{Incompatible, Machine, RestoreError};
 pub use member::{Leadership, Member};

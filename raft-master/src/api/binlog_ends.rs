@@ -51,11 +51,15 @@ impl BinlogEnds {
             }
             let id = ctx.leader.workers.request_binlog_end(&observation, source);
             request_ids.insert(source.clone(), id.ok_or(observation.link));
-            let silent = observation.report.as_ref().is_none_or(|(_, at)| at.elapsed() > MAX_REPORT_AGE);
-            if let Some(id) = id.filter(|_| !silent) {
-                let took = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
-                let deadline = started + (took * 2).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT);
-                pending.push((source, binding, id, deadline));
+            let report_age = observation.report.as_ref().map_or(Duration::MAX, |(_, at)| at.elapsed());
+            let last_response_time = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
+            if let Some(id) = id {
+                pending.push((
+                    source,
+                    binding,
+                    id,
+                    started + response_timeout(report_age, last_response_time),
+                ));
             }
         }
         loop {
@@ -99,7 +103,29 @@ impl BinlogEnds {
     }
 }
 
+/// Returns how long a status request waits for the end position of a source.
+fn response_timeout(report_age: Duration, last_response_time: Duration) -> Duration {
+    if report_age > MAX_REPORT_AGE {
+        return Duration::ZERO;
+    }
+    (last_response_time * 2).clamp(MIN_RESPONSE_TIMEOUT, MAX_RESPONSE_TIMEOUT)
+}
+
 /// Returns true if `report` contains the response to binlog end request `id` or to a later one.
 fn answers_request(report: &SourceReport, id: u64) -> bool {
     report.end.as_ref().is_some_and(|end| end.question >= id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_waits_briefly_for_a_source_and_not_at_all_for_a_silent_worker() {
+        let ms = Duration::from_millis;
+        assert_eq!(response_timeout(ms(1000), ms(1)), ms(250));
+        assert_eq!(response_timeout(ms(1000), ms(400)), ms(800));
+        assert_eq!(response_timeout(ms(1000), ms(60_000)), ms(2000));
+        assert_eq!(response_timeout(ms(2000), ms(400)), Duration::ZERO);
+    }
 }

@@ -17,6 +17,10 @@ use crate::{files, wait::until};
 
 pub use dm_tests::free_port;
 
+/// A lease that outlasts every test, so that nothing which a test observes can be due to its expiry.
+pub const ENDLESS_LEASE: Duration = Duration::from_secs(3600);
+const CONFIG_FILE: &str = "master.toml";
+
 pub struct Master {
     pub client: String,
     args: Vec<String>,
@@ -182,6 +186,14 @@ impl Drop for Cluster {
     }
 }
 
+fn create_dir() -> tempfile::TempDir {
+    tempfile::Builder::new().prefix("dm-master-").tempdir().unwrap()
+}
+
+fn write_lease(dir: &Path, lease: Duration) {
+    std::fs::write(dir.join(CONFIG_FILE), format!("lease-ttl = \"{}ms\"", lease.as_millis())).unwrap();
+}
+
 impl Cluster {
     pub async fn start(n: usize) -> Self {
         Self::start_with(n, &[]).await
@@ -189,7 +201,23 @@ impl Cluster {
 
     /// Starts `n` masters with extra command-line arguments, and waits for a leader.
     pub async fn start_with(n: usize, extra_args: &[&str]) -> Self {
-        let dir = tempfile::Builder::new().prefix("dm-master-").tempdir().unwrap();
+        Self::start_in(create_dir(), n, extra_args).await
+    }
+
+    /// Starts `n` masters with this `lease-ttl`, and waits for a leader.
+    pub async fn start_with_lease(n: usize, lease: Duration) -> Self {
+        let dir = create_dir();
+        write_lease(dir.path(), lease);
+        let config = format!("--config={}", dir.path().join(CONFIG_FILE).display());
+        Self::start_in(dir, n, &[&config]).await
+    }
+
+    /// Changes the lease of [`Self::start_with_lease`] for the masters' next start.
+    pub fn set_lease(&self, lease: Duration) {
+        write_lease(self.dir.as_ref().unwrap().path(), lease);
+    }
+
+    async fn start_in(dir: tempfile::TempDir, n: usize, extra_args: &[&str]) -> Self {
         let ports: Vec<(u16, u16)> = (0..n).map(|_| (free_port(), free_port())).collect();
         let members: Vec<String> =
             ports.iter().enumerate().map(|(i, p)| format!("m{}=http://127.0.0.1:{}", i + 1, p.1)).collect();

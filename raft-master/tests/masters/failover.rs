@@ -6,7 +6,12 @@ use dm_proto::{
     worker::{ProcessError, ShardReport, ShardTable},
 };
 
-use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
+use crate::{
+    cluster::{Cluster, ENDLESS_LEASE},
+    fake_worker::FakeWorker,
+    files,
+    wait::until,
+};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_the_leader_moves_no_source() {
@@ -73,17 +78,13 @@ async fn start_task_succeeds_if_the_leader_is_killed_while_it_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_worker_is_replaced_at_once_and_a_restarted_one_keeps_its_source() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_with_lease(3, ENDLESS_LEASE).await;
     let mut one = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     let two = FakeWorker::join(&cluster, "w2", 102).await;
     let first = one.epoch("s1").unwrap();
     one.kill();
-    let killed = Instant::now();
     let second = two.wait_epoch_above("s1", first).await;
-    let took = killed.elapsed();
-    println!("rebound {} ms after the kill", took.as_millis());
-    assert!(took < Duration::from_millis(2500), "faster than any lease: {took:?}");
     // A worker that restarts immediately with the same name and address keeps its source under a new epoch.
     let (address, mut two) = (two.address.clone(), two);
     two.kill();
@@ -177,14 +178,20 @@ async fn stop_task_warns_of_a_commit_in_flight_to_an_unreachable_target() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_leader_reserves_worker_names_for_one_lease() {
-    let mut cluster = Cluster::start(1).await;
+    let mut cluster = Cluster::start_with_lease(1, ENDLESS_LEASE).await;
     let frozen = FakeWorker::join(&cluster, "w1", 101).await;
     frozen.with(|s| s.silent = true);
     cluster.masters[0].kill9();
-    let restarted = Instant::now();
     cluster.masters[0].restart();
     cluster.leader().await;
     let other = FakeWorker::start("w1", None, 999);
+    let refused = other.register(&cluster).await;
+    assert!(!refused.result && refused.msg.contains("code=51021"), "{refused:?}");
+
+    cluster.masters[0].kill9();
+    cluster.set_lease(Duration::from_secs(1));
+    cluster.masters[0].restart();
+    cluster.leader().await;
     until("the name to be free", || async {
         let response = other.register(&cluster).await;
         assert!(
@@ -194,8 +201,6 @@ async fn a_new_leader_reserves_worker_names_for_one_lease() {
         response.result.then_some(())
     })
     .await;
-    let took = restarted.elapsed();
-    assert!(took >= Duration::from_secs(3), "a lease had not passed: {took:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

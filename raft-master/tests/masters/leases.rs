@@ -9,10 +9,10 @@ const CONFIGURED_LEASE: Duration = Duration::from_secs(4);
 
 /// Starts a master with `lease-ttl` if one is given, the worker w1 that runs a task, and the idle worker w2.
 async fn start(lease_ttl: Option<Duration>) -> (Cluster, FakeWorker, FakeWorker) {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let settings = lease_ttl.map(|lease| format!("lease-ttl = \"{}s\"", lease.as_secs()));
-    std::fs::write(&file, settings.unwrap_or_default()).unwrap();
-    let cluster = Cluster::start_with(1, &[&format!("--config={}", file.path().display())]).await;
+    let cluster = match lease_ttl {
+        Some(lease) => Cluster::start_with_lease(1, lease).await,
+        None => Cluster::start(1).await,
+    };
     let owner = FakeWorker::join(&cluster, "w1", 101).await;
     cluster.run_task().await;
     let idle = FakeWorker::join(&cluster, "w2", 102).await;

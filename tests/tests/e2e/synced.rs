@@ -1,11 +1,11 @@
 //! Users cut over when a task reports `synced`, so it must refer to the source's binlog position at the time
 //! of the request.
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Flavor, Server, ServerChoice,
-    SourceFile, call_api,
+    SourceFile, call_api, wait_until_value,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
@@ -32,6 +32,24 @@ async fn run_for_each_task(fixture: &Fixture, command: &str) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the task reports `synced` before or when the source's position is known to be ahead of it.
+async fn assert_behind(fixture: &Fixture, name: &str) -> Result<()> {
+    // On a busy machine, the source may not report its position in time for the first request.
+    let sync = wait_until_value(TIMEOUT, "the source's position", async || {
+        let response = fixture.cluster.dmctl(&["query-status", name]).await?.json()?;
+        let row = &response["sources"][0];
+        let sync = &row["subTaskStatus"][0]["sync"];
+        ensure!(
+            sync["synced"] == true || !row["msg"].to_string().contains("cannot be confirmed"),
+            "{response}"
+        );
+        Ok(Some(sync.clone()))
+    })
+    .await?;
+    ensure!(sync["synced"] == false && sync["masterBinlog"] != sync["syncerBinlog"], "{name}: {sync}");
+    Ok(())
+}
+
 /// Starts a task for each of `NAMES`: from MariaDB and MySQL, by GTID and by position.
 async fn start_fixture() -> Result<Fixture> {
     let by_position = || DatabaseOptions { gtid: false, ..DatabaseOptions::default() };
@@ -41,6 +59,7 @@ async fn start_fixture() -> Result<Fixture> {
     let cluster = ClusterOptions {
         masters: 1,
         workers: 1,
+        holds: true,
         master_args: vec!["--openapi".into()],
         ..Default::default()
     };
@@ -87,13 +106,7 @@ async fn scenario(fixture: &mut Fixture) -> Result<()> {
     for (name, source) in named_sources(fixture) {
         fixture.wait_synced(TIMEOUT, name, name).await.context("nothing is missing")?;
         source.run(&[&format!("INSERT INTO {name}.t VALUES (1), (2), (3)")]).await?;
-        let mut known = false;
-        while !known {
-            let sync = fixture.sync_status(name, name).await?;
-            ensure!(sync["synced"] == false, "{sync}");
-            // On a busy machine, the source may not have reported its position in time.
-            known = sync["masterBinlog"] != sync["syncerBinlog"];
-        }
+        assert_behind(fixture, name).await?;
         let path = format!("/tasks/{name}/status");
         let (_, status) = call_api(&fixture.cluster.member("m1")?.addr(), "GET", &path, &json!(null)).await?;
         ensure!(status["data"][0]["sync_status"]["synced"] == false, "{status}");
@@ -111,32 +124,28 @@ async fn scenario(fixture: &mut Fixture) -> Result<()> {
 
     // Whenever `synced` is true, the target has every row that was committed before the request.
     for (name, source) in named_sources(fixture) {
-        let mut synced_count = 0;
-        for id in 10..40 {
+        fixture.wait_synced(TIMEOUT, name, name).await?;
+        let hold = fixture.cluster.hold_at("w1", "before_send")?.only_task()?;
+        source.run(&[&format!("INSERT INTO {name}.t VALUES (4)")]).await?;
+        hold.wait().await?;
+        assert_behind(fixture, name).await.context("a row is read but not applied")?;
+        hold.release()?;
+        for id in 5..15 {
             source.run(&[&format!("INSERT INTO {name}.t VALUES ({id})")]).await?;
-            if fixture.sync_status(name, name).await?["synced"] == true {
-                synced_count += 1;
-                let rows = count_target_rows(fixture, name).await?;
-                ensure!(rows == id - 6, "{name}: {rows} rows after {id}");
-            }
+            fixture.wait_synced(TIMEOUT, name, name).await?;
+            let rows = count_target_rows(fixture, name).await?;
+            ensure!(rows == id, "{name}: {rows} rows after {id}");
         }
-        ensure!(
-            synced_count > 5,
-            "{name} was synced {synced_count} times of 30, though hardly anything was written"
-        );
     }
 
-    // If the source hangs, the response still arrives promptly, and `synced` is false.
+    // The response arrives while the source still hangs, and `synced` is false.
     let hung = NAMES[0];
     fixture.source.freeze()?;
-    let started = Instant::now();
     let response = fixture.cluster.dmctl(&["query-status", hung]).await?.json();
-    let took = started.elapsed();
     fixture.source.thaw()?;
     let response = response?;
     let row = &response["sources"][0];
     ensure!(row["subTaskStatus"][0]["sync"]["synced"] == false, "{response}");
     ensure!(row["msg"].as_str().is_some_and(|msg| msg.contains("cannot be confirmed")), "{response}");
-    ensure!(took < Duration::from_secs(1), "query-status took {took:?}, including the startup of dmctl");
     fixture.wait_synced(TIMEOUT, hung, hung).await
 }

@@ -40,7 +40,7 @@ use crate::{
 /// Timeout for admitting a new member, which includes waiting for it to catch up.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of the entire shutdown: a hung disk must not keep the process alive.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A committed command's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,10 +1,10 @@
 //! When the disk hangs, the member must exit, and a graceful shutdown must not wait for the disk.
 use std::{
     sync::atomic::{AtomicU8, Ordering},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use dm_consensus::{Consensus, FatalError, StartError};
+use dm_consensus::{Consensus, FatalError, SHUTDOWN_TIMEOUT, StartError};
 use dm_tests::Disk;
 
 use crate::ledger::Ledger;
@@ -47,12 +47,13 @@ async fn a_stop_does_not_wait_for_a_hung_disk() {
     let node = leader(&[start(&config).await]).await;
     put(std::slice::from_ref(&node), b"kept").await;
     let proposing = proposing_to_a_frozen_disk(&node, &disk).await;
-    let begun = Instant::now();
-    tokio::time::timeout(Duration::from_secs(20), node.shutdown())
-        .await
-        .expect("the shutdown waits for the disk");
-    // The master allows four seconds for this shutdown.
-    assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
+    // This timer starts after the shutdown's own, and is polled after it, so a stalled machine cannot reorder them.
+    let later_timer = async { tokio::time::sleep(SHUTDOWN_TIMEOUT.mul_f32(1.25)).await };
+    tokio::select! {
+        biased;
+        () = node.shutdown() => {}
+        () = later_timer => panic!("the shutdown waits for the disk beyond its timeout"),
+    }
     disk.thaw().unwrap();
     proposing.await.unwrap();
     drop(node);

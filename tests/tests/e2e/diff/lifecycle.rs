@@ -1,6 +1,6 @@
 //! Tests how a diff starts, stops and resumes, in each stage of its task.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Migration, TARGET_USER, wait_until};
@@ -112,12 +112,22 @@ async fn a_diff_waits_for_the_load_and_can_be_throttled_and_stopped() -> Result<
         let stopped = m.wait_status("the diff to stop", |report| report.json["stage"] == "stopped").await?;
         ensure!(stopped.code == 2 && stopped.json["state"] != "equal", "{stopped}");
 
-        // The rows take four seconds at this rate. A busy machine can only lengthen that time.
-        m.throttle(5_000).await?;
+        // At this rate, the rows take a quarter of an hour. A chunk has one second's rows, and is read before its wait.
+        const ROWS_PER_SECOND: u64 = 20;
+        m.throttle(ROWS_PER_SECOND).await?;
         let started = Instant::now();
-        m.diff(&[]).await?.assert_equal()?;
-        ensure!(started.elapsed() > Duration::from_secs(2), "the diff took only {:?}", started.elapsed());
-        Ok(())
+        m.detach(&[]).await?;
+        let throttled = m
+            .wait_status("three chunks", |report| report.json["rows"].as_u64() > Some(2 * ROWS_PER_SECOND))
+            .await?;
+        let allowance = ROWS_PER_SECOND * (started.elapsed().as_secs() + 2);
+        ensure!(
+            throttled.json["rows"].as_u64() <= Some(allowance),
+            "more than {allowance} rows: {throttled}"
+        );
+        throttled.assert_stage("running")?;
+        m.throttle(0).await?;
+        m.wait_result().await?.assert_equal()
     })
     .await
 }

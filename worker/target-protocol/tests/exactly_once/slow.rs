@@ -1,6 +1,6 @@
 //! Tests slow and retried requests.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dm_target::{Attachment, Batch, PartMark, TargetError};
 use dm_tests::{Flavor, wait_until};
@@ -16,6 +16,7 @@ async fn a_lane_that_waits_for_another_stays_connected() {
     let db = start_target(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
     prepare(&db, "idle", mode).await;
+    db.run(&["CREATE TABLE idle.settings (wait_timeout INT)"]).await.unwrap();
     let spec = spec(&db, "idle", 1, mode);
     let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
     attachment.begin(empty_start_point(&spec)).await.unwrap();
@@ -25,18 +26,22 @@ async fn a_lane_that_waits_for_another_stays_connected() {
         conn.query_drop(format!("UPDATE idle.acc SET n = n WHERE id = {id}")).await.unwrap();
     }
     attachment.submit(account_batch(mode, "idle", 1, 1)).await.unwrap();
-    attachment.submit(account_batch(mode, "idle", 2, 2)).await.unwrap();
+    let mut independent = account_batch(mode, "idle", 2, 2);
+    independent.push_statement(b"INSERT INTO idle.settings VALUES (@@wait_timeout)", Some(1), true);
+    attachment.submit(independent).await.unwrap();
     // This batch shares the second batch's lane, and depends on the first batch on another lane.
     let mut both = account_batch(mode, "idle", 3, 2);
     both.tokens.push(1);
     attachment.submit(both).await.unwrap();
     second.query_drop("ROLLBACK").await.unwrap();
     wait_until(TEST_TIMEOUT, "the second", async || Ok(attachment.stats().transactions > 0)).await.unwrap();
-    // The sessions' wait_timeout is ten seconds.
-    let idle = Instant::now();
-    wait_until(TEST_TIMEOUT, "wait_timeout to pass", async || {
+    // The server closes this session only after it would have closed an idle lane.
+    let mut control = db.conn().await.unwrap();
+    control.query_drop("SET wait_timeout = (SELECT wait_timeout + 1 FROM idle.settings)").await.unwrap();
+    let is_connected = format!("SELECT 1 FROM information_schema.PROCESSLIST WHERE ID = {}", control.id());
+    wait_until(TEST_TIMEOUT, "the server to close an idle session", async || {
         assert_eq!(attachment.failure(), None);
-        Ok(idle.elapsed() > Duration::from_secs(12))
+        Ok(db.conn().await?.query_first::<u8, _>(&is_connected).await?.is_none())
     })
     .await
     .unwrap();
