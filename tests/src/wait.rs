@@ -40,8 +40,8 @@ where
 
 /// Polls `observe` until it returns `Ok(Some(value))`, and returns that value.
 ///
-/// The interval grows with the time already spent. A poll often starts a process or opens a connection, and would
-/// otherwise take the processor from the work that it waits for.
+/// The interval grows with the time already spent, and with the time that a poll takes. A poll often starts a process
+/// or opens a connection, and would otherwise take the processor from the work that it waits for.
 pub async fn wait_until_value<F, Fut, T>(
     timeout: Duration,
     description: impl Display,
@@ -56,6 +56,7 @@ where
     let mut last_error = None;
     loop {
         let remaining = end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+        let polled = Instant::now();
         last_error = match tokio::time::timeout(remaining, observe()).await {
             Ok(Ok(Some(value))) => return Ok(value),
             Ok(Ok(None)) => None,
@@ -74,7 +75,8 @@ where
                 None => bail!("timed out after {timeout:?} waiting for: {description}"),
             }
         }
-        tokio::time::sleep((started.elapsed() / 5).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+        let interval = (started.elapsed() / 5).max(2 * polled.elapsed());
+        tokio::time::sleep(interval.clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
 }
 

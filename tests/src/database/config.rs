@@ -9,6 +9,22 @@ use super::installation::Installation;
 use super::{Flavor, Server, accounts};
 use crate::Certificate;
 
+/// Settings that save CPU time where many servers share a few cores. MySQL 8 spins while it waits for each new thread,
+/// and starts threads for every index that it builds and every `COUNT(*)`. It also fills its redo log at its start.
+const SHARED_MACHINE_OPTIONS: [&str; 11] = [
+    "innodb-read-io-threads=1",
+    "innodb-write-io-threads=1",
+    "innodb-purge-threads=1",
+    "loose-innodb-ddl-threads=1",
+    "loose-innodb-parallel-read-threads=1",
+    "innodb-sync-spin-loops=0",
+    "loose-innodb-log-spin-cpu-pct-hwm=0",
+    "loose-innodb-redo-log-capacity=32M",
+    "innodb-log-buffer-size=4M",
+    "innodb-buffer-pool-load-at-startup=0",
+    "innodb-buffer-pool-dump-at-shutdown=0",
+];
+
 /// The durability of acknowledged commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
@@ -133,6 +149,10 @@ pub(super) fn write(
     if flavor == Flavor::MySql {
         // The redo log's own threads wait by spinning, which only takes time from the other servers on the machine.
         lines.extend(lines_of("loose-mysqlx=0 log-error-verbosity=3 loose-innodb-log-writer-threads=OFF"));
+    }
+    // The benchmarks are release builds, and measure servers with their usual threads.
+    if cfg!(debug_assertions) {
+        lines.extend(SHARED_MACHINE_OPTIONS.map(str::to_owned));
     }
     if options.binlog {
         lines.extend(lines_of("log-bin=binlog binlog-format=ROW binlog-row-image=FULL"));
