@@ -52,11 +52,6 @@ async fn worker_killed(servers: Pair) -> Result<()> {
     fixture.finish("worker killed, twice").await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn worker_killed_from_mariadb_to_mariadb() -> Result<()> {
-    worker_killed(pairs::MARIADB_TO_MARIADB).await
-}
-
 /// A worker is frozen past its lease and thawed after the takeover. It must be fenced, and must later be able
 /// to serve the source again.
 #[tokio::test(flavor = "multi_thread")]
@@ -114,5 +109,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
         worker_killed(pairs::MYSQL_80_TO_84).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn worker_killed_from_mariadb_to_mariadb() -> Result<()> {
+        worker_killed(pairs::MARIADB_TO_MARIADB).await
     }
 }

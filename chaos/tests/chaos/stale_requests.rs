@@ -161,11 +161,6 @@ async fn stale_request_is_rejected_by_mariadb() -> Result<()> {
     retry_if_too_slow(async || check_stale_request_rejected(pairs::MARIADB_TO_MARIADB).await).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn stale_request_is_rejected_from_mysql_84_to_80() -> Result<()> {
-    retry_if_too_slow(async || check_stale_request_rejected(pairs::MYSQL_84_TO_80).await).await
-}
-
 /// With all safeguards enabled, the new owner has already killed the stale request's connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_request_fails_on_a_killed_connection() -> Result<()> {
@@ -203,4 +198,13 @@ async fn without_the_fence_a_stale_request_is_detected() -> Result<()> {
         Ok(true)
     })
     .await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn stale_request_is_rejected_from_mysql_84_to_80() -> Result<()> {
+        retry_if_too_slow(async || check_stale_request_rejected(pairs::MYSQL_84_TO_80).await).await
+    }
 }

@@ -57,35 +57,32 @@ async fn start_time_overrides_an_invalid_or_empty_meta() -> Result<()> {
     Ok(())
 }
 
+async fn skip_at_the_reported_position(flavor: Flavor) -> Result<()> {
+    let (source, target, cluster) = start_servers(flavor, DatabaseOptions::default()).await?;
+    cluster.create_source(&SourceFile::new("s", &source)).await?;
+    cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
+    cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
+    target.run(&["INSERT INTO shop.t VALUES (1, 'a'), (2, 'a')"]).await?;
+    source.run(&["ALTER TABLE shop.t ADD UNIQUE (name)", "INSERT INTO shop.t VALUES (3, 'b')"]).await?;
+    let stopped = cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Paused", "Sync")).await?;
+    let error = stopped["result"]["errors"][0].to_string();
+    ensure!(error.matches("startLocation").count() == 1 && error.contains("Error 1062 (23000)"), "{error}");
+    let position = error.split_once("startLocation: [position: (").and_then(|(_, rest)| rest.split_once(')'));
+    let (file, pos) = position.and_then(|(position, _)| position.split_once(", ")).context("no position")?;
+    let mut conn = source.conn().await?;
+    let event: Option<Row> =
+        conn.query_first(format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1")).await?;
+    conn.disconnect().await?;
+    let text: String = event.and_then(|event| event.get("Info")).context("no event")?;
+    ensure!(text.contains("ADD UNIQUE"), "the event at {pos} is {text}");
+    cluster.dmctl(&["binlog", "skip", "t", "-b", &format!("{file}:{pos}")]).await?.success()?;
+    wait_for_row_count(&target, "shop.t", 3).await?;
+    Ok(())
+}
+
 #[tokio::test]
 async fn the_position_in_an_error_identifies_the_statement_and_works_with_binlog_skip() -> Result<()> {
-    for flavor in [Flavor::MySql, Flavor::MariaDb] {
-        let (source, target, cluster) = start_servers(flavor, DatabaseOptions::default()).await?;
-        cluster.create_source(&SourceFile::new("s", &source)).await?;
-        cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
-        cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
-        target.run(&["INSERT INTO shop.t VALUES (1, 'a'), (2, 'a')"]).await?;
-        source.run(&["ALTER TABLE shop.t ADD UNIQUE (name)", "INSERT INTO shop.t VALUES (3, 'b')"]).await?;
-        let stopped = cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Paused", "Sync")).await?;
-        let error = stopped["result"]["errors"][0].to_string();
-        ensure!(
-            error.matches("startLocation").count() == 1 && error.contains("Error 1062 (23000)"),
-            "{error}"
-        );
-        let position =
-            error.split_once("startLocation: [position: (").and_then(|(_, rest)| rest.split_once(')'));
-        let (file, pos) =
-            position.and_then(|(position, _)| position.split_once(", ")).context("no position")?;
-        let mut conn = source.conn().await?;
-        let event: Option<Row> =
-            conn.query_first(format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1")).await?;
-        conn.disconnect().await?;
-        let text: String = event.and_then(|event| event.get("Info")).context("no event")?;
-        ensure!(text.contains("ADD UNIQUE"), "the event at {pos} is {text}");
-        cluster.dmctl(&["binlog", "skip", "t", "-b", &format!("{file}:{pos}")]).await?.success()?;
-        wait_for_row_count(&target, "shop.t", 3).await?;
-    }
-    Ok(())
+    skip_at_the_reported_position(Flavor::MariaDb).await
 }
 
 #[tokio::test]
@@ -175,5 +172,14 @@ mod smoke {
             Ok(status["sources"][0]["sourceStatus"]["relayStatus"]["relayCatchUpMaster"] == true)
         })
         .await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn skip_at_the_reported_position_on_mysql() -> Result<()> {
+        skip_at_the_reported_position(Flavor::MySql).await
     }
 }

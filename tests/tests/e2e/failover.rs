@@ -124,11 +124,6 @@ async fn wait_for_bound_worker(cluster: &Cluster, excluded: Option<&str>) -> Res
     .await
 }
 
-#[tokio::test]
-async fn migration_survives_kills_from_mysql_to_mysql() -> Result<()> {
-    run_failover_test(Flavor::MySql, Flavor::MySql).await
-}
-
 mod smoke {
     use super::*;
 
@@ -149,5 +144,10 @@ mod extended {
     #[tokio::test]
     async fn migration_survives_kills_from_mysql_to_mariadb() -> Result<()> {
         run_failover_test(Flavor::MySql, Flavor::MariaDb).await
+    }
+
+    #[tokio::test]
+    async fn migration_survives_kills_from_mysql_to_mysql() -> Result<()> {
+        run_failover_test(Flavor::MySql, Flavor::MySql).await
     }
 }

@@ -93,35 +93,32 @@ async fn start_equal_servers(a: Flavor, b: Flavor) -> Result<(Database, Database
     Ok((source, target))
 }
 
+async fn check_workload_counts(flavor: Flavor) -> Result<()> {
+    let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
+    let load = Workload::start(db.opts(), WorkloadOptions::default()).await?;
+    wait_until(Duration::from_secs(60), "200 transactions", async || Ok(load.committed() >= 200)).await?;
+    db.kill9()?;
+    db.restart().await?;
+    let before = load.committed();
+    wait_until(Duration::from_secs(60), "more transactions", async || Ok(load.committed() >= before + 200))
+        .await?;
+    let counts = load.stop().await?;
+    println!("{}: {counts:?}", flavor.name());
+    assert_eq!(check_workload(db.opts(), "work").await?, Vec::<String>::new());
+    let mut conn = db.conn().await?;
+    let rows: u64 = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?.unwrap();
+    assert_eq!(rows, counts.ledger.iter().sum::<u64>());
+    // A commit whose response was lost is in the ledger, but is not counted as acknowledged.
+    assert!(rows >= counts.transactions);
+    db.run(&["UPDATE work.accounts SET balance=balance+1 LIMIT 1", "DELETE FROM work.ledger WHERE serial=3"])
+        .await?;
+    assert_eq!(check_workload(db.opts(), "work").await?.len(), 1 + counts.ledger.len());
+    Ok(())
+}
+
 #[tokio::test]
 async fn workload_counts_match_the_written_rows() -> Result<()> {
-    for flavor in Flavor::ALL {
-        let mut db = Database::start(flavor, DatabaseOptions::default()).await?;
-        let load = Workload::start(db.opts(), WorkloadOptions::default()).await?;
-        wait_until(Duration::from_secs(60), "200 transactions", async || Ok(load.committed() >= 200)).await?;
-        db.kill9()?;
-        db.restart().await?;
-        let before = load.committed();
-        wait_until(Duration::from_secs(60), "more transactions", async || {
-            Ok(load.committed() >= before + 200)
-        })
-        .await?;
-        let counts = load.stop().await?;
-        println!("{}: {counts:?}", flavor.name());
-        assert_eq!(check_workload(db.opts(), "work").await?, Vec::<String>::new());
-        let mut conn = db.conn().await?;
-        let rows: u64 = conn.query_first("SELECT COUNT(*) FROM work.ledger").await?.unwrap();
-        assert_eq!(rows, counts.ledger.iter().sum::<u64>());
-        // A commit whose response was lost is in the ledger, but is not counted as acknowledged.
-        assert!(rows >= counts.transactions);
-        db.run(&[
-            "UPDATE work.accounts SET balance=balance+1 LIMIT 1",
-            "DELETE FROM work.ledger WHERE serial=3",
-        ])
-        .await?;
-        assert_eq!(check_workload(db.opts(), "work").await?.len(), 1 + counts.ledger.len());
-    }
-    Ok(())
+    check_workload_counts(Flavor::MariaDb).await
 }
 
 #[tokio::test]
@@ -246,5 +243,14 @@ mod smoke {
         assert_eq!(diff.only_in_target, ["c.more"]);
         assert!(diff.tables[0].columns.is_some(), "{diff}");
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn check_workload_counts_on_mysql() -> Result<()> {
+        check_workload_counts(Flavor::MySql).await
     }
 }

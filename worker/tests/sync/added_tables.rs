@@ -136,11 +136,6 @@ async fn an_extended_allow_list_on_a_mariadb_source() -> Result<()> {
     extend_allow_list(Flavor::MariaDb, false).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_extended_allow_list_on_a_mysql_source() -> Result<()> {
-    extend_allow_list(Flavor::MySql, true).await
-}
-
 /// A checkpoint of the first release does not record the rules with which the task ran.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_of_an_older_build() -> Result<()> {
@@ -209,4 +204,13 @@ async fn a_finished_full_task_rejects_added_tables() -> Result<()> {
     select_databases(&mut fixture, "shop", "");
     leader.assign(fixture.bound_sources(3, MetaStage::MetaCreated)).await?;
     leader.wait_for_stage(Stage::Finished).await.map(drop)
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_extended_allow_list_on_a_mysql_source() -> Result<()> {
+        extend_allow_list(Flavor::MySql, true).await
+    }
 }

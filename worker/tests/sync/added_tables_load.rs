@@ -80,11 +80,6 @@ async fn add_tables_to_lagging_task(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn added_tables_join_a_stream_by_position() -> Result<()> {
-    add_tables_to_lagging_task(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     let (mut fixture, _) = start_paused_task(Flavor::MariaDb, true).await?;
     fixture.source.run(&["CREATE TABLE late.keyless (v INT)", "CREATE TABLE shop.keyless (v INT)"]).await?;
@@ -224,5 +219,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn added_tables_join_a_stream_by_gtid() -> Result<()> {
         add_tables_to_lagging_task(Flavor::MySql, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn added_tables_join_a_stream_by_position() -> Result<()> {
+        add_tables_to_lagging_task(Flavor::MariaDb, false).await
     }
 }

@@ -126,21 +126,6 @@ async fn other_tables_continue((source, target): Pair, gtid: bool) -> Result<()>
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_57_to_80_gtid_rows_of_other_tables_continue() -> Result<()> {
-    other_tables_continue(pairs::MYSQL_57_TO_80, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_80_to_mariadb_position_rows_of_other_tables_continue() -> Result<()> {
-    other_tables_continue(pairs::MYSQL_80_TO_MARIADB, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
-    other_tables_continue(pairs::MARIADB_TO_80, false).await
-}
-
 /// Readers of the target do not see the DDL's effect, however recent the rows of other tables are.
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()> {
@@ -210,11 +195,6 @@ async fn failed_ddl_stops_at_its_position((source, target): Pair, gtid: bool) ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_84_to_80_gtid_an_error_stops_at_its_position() -> Result<()> {
-    failed_ddl_stops_at_its_position(pairs::MYSQL_84_TO_80, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_mariadb_position_an_error_stops_at_its_position() -> Result<()> {
     failed_ddl_stops_at_its_position(pairs::MARIADB_TO_MARIADB, false).await
 }
@@ -273,11 +253,6 @@ async fn mysql_80_to_57_gtid_killed_at_each_step() -> Result<()> {
     killed_at_each_step(pairs::MYSQL_80_TO_57, true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_mariadb_position_killed_at_each_step() -> Result<()> {
-    killed_at_each_step(pairs::MARIADB_TO_MARIADB, false).await
-}
-
 /// Kills the worker between the intent and the completion of statements that generate index names or swap
 /// columns. The table definition must show whether each statement was executed.
 async fn recover_ddl_from_definition(flavor: Flavor) -> Result<()> {
@@ -330,11 +305,6 @@ async fn recover_ddl_from_definition(flavor: Flavor) -> Result<()> {
     assert_eq!(stopped.errors[0].code, 51011, "{stopped:?}");
     assert!(stopped.errors[0].workaround.contains("dmctl binlog skip"), "{stopped:?}");
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_interrupted_ddl_is_recovered_from_the_definition() -> Result<()> {
-    recover_ddl_from_definition(Flavor::MySql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -397,5 +367,39 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_to_mariadb_gtid_rows_of_other_tables_continue() -> Result<()> {
         other_tables_continue(pairs::MARIADB_TO_MARIADB, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_to_80_gtid_rows_of_other_tables_continue() -> Result<()> {
+        other_tables_continue(pairs::MYSQL_57_TO_80, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_80_to_mariadb_position_rows_of_other_tables_continue() -> Result<()> {
+        other_tables_continue(pairs::MYSQL_80_TO_MARIADB, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
+        other_tables_continue(pairs::MARIADB_TO_80, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_84_to_80_gtid_an_error_stops_at_its_position() -> Result<()> {
+        failed_ddl_stops_at_its_position(pairs::MYSQL_84_TO_80, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_mariadb_position_killed_at_each_step() -> Result<()> {
+        killed_at_each_step(pairs::MARIADB_TO_MARIADB, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_interrupted_ddl_is_recovered_from_the_definition() -> Result<()> {
+        recover_ddl_from_definition(Flavor::MySql).await
     }
 }

@@ -73,11 +73,6 @@ async fn replacement_runs_before_its_operator_is_done(flavor: Flavor, gtid: bool
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_replacement_runs_before_its_operator_is_done() -> Result<()> {
-    replacement_runs_before_its_operator_is_done(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_a_replacement_runs_before_its_operator_is_done() -> Result<()> {
     replacement_runs_before_its_operator_is_done(Flavor::MariaDb, false).await
 }
@@ -109,11 +104,20 @@ async fn skip_is_kept_while_its_ddl_runs(flavor: Flavor, gtid: bool) -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_skip_is_kept_while_its_ddl_runs() -> Result<()> {
-    skip_is_kept_while_its_ddl_runs(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_position_a_skip_is_kept_while_its_ddl_runs() -> Result<()> {
     skip_is_kept_while_its_ddl_runs(Flavor::MariaDb, false).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_a_replacement_runs_before_its_operator_is_done() -> Result<()> {
+        replacement_runs_before_its_operator_is_done(Flavor::MySql, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_a_skip_is_kept_while_its_ddl_runs() -> Result<()> {
+        skip_is_kept_while_its_ddl_runs(Flavor::MySql, true).await
+    }
 }

@@ -87,16 +87,6 @@ async fn mysql_gtid_the_stream_reconnects_during_the_ddl() -> Result<()> {
 }
 
 #[tokio::test]
-async fn mariadb_gtid_the_stream_reconnects_during_the_ddl() -> Result<()> {
-    stream_reconnects_during_ddl(Flavor::MariaDb, true).await
-}
-
-#[tokio::test]
-async fn mariadb_position_the_stream_reconnects_during_the_ddl() -> Result<()> {
-    stream_reconnects_during_ddl(Flavor::MariaDb, false).await
-}
-
-#[tokio::test]
 async fn the_ddl_completes_while_the_source_is_unreachable() -> Result<()> {
     let mut altering = BlockedAlter::start(Flavor::MariaDb, true).await?;
     altering.source_proxy.cut();
@@ -125,4 +115,18 @@ async fn a_binlog_reset_during_the_ddl_stops_the_task() -> Result<()> {
     altering.wait_for_log("the binlogs were reset, or the source was restored", 1).await?;
     assert_eq!(query_rows(&altering.fixture.target, SELECT_B).await?, [""; 0]);
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn mariadb_gtid_the_stream_reconnects_during_the_ddl() -> Result<()> {
+        stream_reconnects_during_ddl(Flavor::MariaDb, true).await
+    }
+
+    #[tokio::test]
+    async fn mariadb_position_the_stream_reconnects_during_the_ddl() -> Result<()> {
+        stream_reconnects_during_ddl(Flavor::MariaDb, false).await
+    }
 }

@@ -140,11 +140,6 @@ async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
     assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
-    assert_narrower_columns_checked(Flavor::MySql).await
-}
-
 /// The source is altered while the task is stopped. The sync will apply that ALTER to the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_ddl_does_not_fail_the_pre_check_of_a_stopped_task() -> Result<()> {
@@ -218,11 +213,6 @@ async fn assert_members_mapped_by_name(source: Flavor, target: Flavor) -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn members_keep_their_names_where_the_lists_differ_mariadb_to_mysql() -> Result<()> {
     assert_members_mapped_by_name(Flavor::MariaDb, Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn members_keep_their_names_where_the_lists_differ_mysql_to_mariadb() -> Result<()> {
-    assert_members_mapped_by_name(Flavor::MySql, Flavor::MariaDb).await
 }
 
 /// The member list has changed since the rows were written, and the binlog does not record the old list.
@@ -317,11 +307,6 @@ async fn shards_of_other_types_keep_their_order_from_mariadb() -> Result<()> {
     assert_shard_order_kept(Flavor::MariaDb).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn shards_of_other_types_keep_their_order_from_mysql() -> Result<()> {
-    assert_shard_order_kept(Flavor::MySql).await
-}
-
 /// The pre-check reports types that the target does not support.
 #[tokio::test(flavor = "multi_thread")]
 async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> {
@@ -376,5 +361,24 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_narrower_column_takes_what_fits_on_mariadb() -> Result<()> {
         assert_narrower_columns_checked(Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
+        assert_narrower_columns_checked(Flavor::MySql).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn members_keep_their_names_where_the_lists_differ_mysql_to_mariadb() -> Result<()> {
+        assert_members_mapped_by_name(Flavor::MySql, Flavor::MariaDb).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shards_of_other_types_keep_their_order_from_mysql() -> Result<()> {
+        assert_shard_order_kept(Flavor::MySql).await
     }
 }

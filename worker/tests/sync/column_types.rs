@@ -185,16 +185,6 @@ async fn assert_every_type_migrates((source, target): Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mysql_80_to_84() -> Result<()> {
-    assert_every_type_migrates(pairs::MYSQL_80_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
-    assert_every_type_migrates(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn every_type_from_mariadb_to_80() -> Result<()> {
     assert_every_type_migrates(pairs::MARIADB_TO_80).await
 }
@@ -224,5 +214,15 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn every_type_from_mariadb_to_mariadb() -> Result<()> {
         assert_every_type_migrates(pairs::MARIADB_TO_MARIADB).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_type_from_mysql_80_to_84() -> Result<()> {
+        assert_every_type_migrates(pairs::MYSQL_80_TO_84).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
+        assert_every_type_migrates(pairs::MYSQL_80_TO_MARIADB).await
     }
 }

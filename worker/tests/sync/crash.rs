@@ -89,11 +89,6 @@ pub async fn kill_repeatedly_during_writes(mut fixture: WorkerFixture) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_57_to_84_gtid_killed_while_writing() -> Result<()> {
-    killed_while_writing(pairs::MYSQL_57_TO_84, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_graceful_shutdown_is_reported_to_the_leader() -> Result<()> {
     let (mut fixture, leader) = WorkerFixture::start_replicating().await?;
     let mut reports = leader.reports.clone();
@@ -135,5 +130,10 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
         killed_while_writing(pairs::MARIADB_TO_80, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_to_84_gtid_killed_while_writing() -> Result<()> {
+        killed_while_writing(pairs::MYSQL_57_TO_84, true).await
     }
 }

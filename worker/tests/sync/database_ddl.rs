@@ -105,70 +105,64 @@ async fn database_ddl_follows_rules((source, target): Pair) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_to_mariadb() -> Result<()> {
-    database_ddl_follows_rules(pairs::MARIADB_TO_MARIADB).await
+async fn drop_database_with_foreign_objects(flavor: Flavor) -> Result<()> {
+    let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    // Only with these optional privileges does the account see routines and events.
+    fixture.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
+    for database in [&fixture.source, &fixture.target] {
+        // The stream carries no row change for any table of this database.
+        database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;
+    }
+    fixture.mark_start().await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE TABLE IF NOT EXISTS shop.t (id INT PRIMARY KEY)",
+            "CREATE DATABASE alone",
+            "CREATE TABLE alone.t (id INT PRIMARY KEY)",
+        ])
+        .await?;
+    fixture.wait_caught_up().await?;
+    fixture
+        .target
+        .run(&[
+            "CREATE TABLE shop.of_others (id INT PRIMARY KEY)",
+            "CREATE VIEW shop.seen AS SELECT 1 AS a",
+            "CREATE PROCEDURE shop.work() SELECT 1",
+            "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DISABLE DO SELECT 1",
+        ])
+        .await?;
+    fixture.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
+    let at = wait_for_stop_point(&leader, 36067).await?;
+    let report = leader.wait_for_stage(dm_proto::worker::Stage::Paused).await?;
+    let error = &report.errors[0];
+    for word in ["table `of_others`", "view `seen`", "procedure `work`", "event `nightly`"] {
+        assert!(error.message.contains(word), "{word}: {error:?}");
+    }
+    assert!(!error.message.contains("`older`") && !error.message.contains("`t`"), "{error:?}");
+    let advised = "DROP TABLE `shop`.`older`, `shop`.`t`";
+    assert!(error.workaround.contains(advised), "{error:?}");
+    assert_eq!(target_databases(&fixture).await?, ["'shop'"]);
+    set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[advised])).await?;
+    wait_for_operator_consumed(&leader, 1).await?;
+    fixture.wait_caught_up().await?;
+    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
+    // The operator can still choose to drop everything.
+    fixture.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
+    let at = wait_for_stop_point(&leader, 36067).await?;
+    set_operator(&leader, binlog_operator(2, OperatorKind::OperatorReplace, &at, &["DROP DATABASE shop"]))
+        .await?;
+    wait_for_operator_consumed(&leader, 2).await?;
+    fixture.wait_caught_up().await?;
+    assert!(target_databases(&fixture).await?.is_empty());
+    Ok(())
 }
 
 /// The target database also has an unrelated table, view, routine and event, so the operator has to decide.
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_database_keeps_objects_outside_the_task() -> Result<()> {
-    for flavor in [Flavor::MariaDb, Flavor::MySql] {
-        let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
-        // Only with these optional privileges does the account see routines and events.
-        fixture.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
-        for database in [&fixture.source, &fixture.target] {
-            // The stream carries no row change for any table of this database.
-            database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;
-        }
-        fixture.mark_start().await?;
-        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        fixture
-            .source
-            .run(&[
-                "CREATE TABLE IF NOT EXISTS shop.t (id INT PRIMARY KEY)",
-                "CREATE DATABASE alone",
-                "CREATE TABLE alone.t (id INT PRIMARY KEY)",
-            ])
-            .await?;
-        fixture.wait_caught_up().await?;
-        fixture
-            .target
-            .run(&[
-                "CREATE TABLE shop.of_others (id INT PRIMARY KEY)",
-                "CREATE VIEW shop.seen AS SELECT 1 AS a",
-                "CREATE PROCEDURE shop.work() SELECT 1",
-                "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DISABLE DO SELECT 1",
-            ])
-            .await?;
-        fixture.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
-        let at = wait_for_stop_point(&leader, 36067).await?;
-        let report = leader.wait_for_stage(dm_proto::worker::Stage::Paused).await?;
-        let error = &report.errors[0];
-        for word in ["table `of_others`", "view `seen`", "procedure `work`", "event `nightly`"] {
-            assert!(error.message.contains(word), "{word}: {error:?}");
-        }
-        assert!(!error.message.contains("`older`") && !error.message.contains("`t`"), "{error:?}");
-        let advised = "DROP TABLE `shop`.`older`, `shop`.`t`";
-        assert!(error.workaround.contains(advised), "{error:?}");
-        assert_eq!(target_databases(&fixture).await?, ["'shop'"]);
-        set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[advised])).await?;
-        wait_for_operator_consumed(&leader, 1).await?;
-        fixture.wait_caught_up().await?;
-        assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
-        // The operator can still choose to drop everything.
-        fixture.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
-        let at = wait_for_stop_point(&leader, 36067).await?;
-        set_operator(
-            &leader,
-            binlog_operator(2, OperatorKind::OperatorReplace, &at, &["DROP DATABASE shop"]),
-        )
-        .await?;
-        wait_for_operator_consumed(&leader, 2).await?;
-        fixture.wait_caught_up().await?;
-        assert!(target_databases(&fixture).await?.is_empty());
-    }
-    Ok(())
+    drop_database_with_foreign_objects(Flavor::MariaDb).await
 }
 
 /// Checks that the load creates databases without tables, so that the stream can create their first table.
@@ -222,5 +216,20 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn statements_on_databases_follow_the_rules_of_their_tables_from_mysql_57_to_84() -> Result<()> {
         database_ddl_follows_rules(pairs::MYSQL_57_TO_84).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_to_mariadb() -> Result<()>
+    {
+        database_ddl_follows_rules(pairs::MARIADB_TO_MARIADB).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn drop_database_with_foreign_objects_on_mysql() -> Result<()> {
+        drop_database_with_foreign_objects(Flavor::MySql).await
     }
 }

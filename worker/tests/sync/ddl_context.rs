@@ -123,11 +123,6 @@ async fn system_zones_convert_alike(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_runs_in_the_system_zone_from_mysql_80_to_mariadb() -> Result<()> {
-    system_zones_convert_alike(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() -> Result<()> {
     let (fixture, leader) = start(pairs::MYSQL_57_TO_80).await?;
     load_zone(&fixture.source, true).await?;
@@ -380,5 +375,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn ddl_runs_in_the_system_zone_from_mysql_57_to_80() -> Result<()> {
         system_zones_convert_alike(pairs::MYSQL_57_TO_80).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ddl_runs_in_the_system_zone_from_mysql_80_to_mariadb() -> Result<()> {
+        system_zones_convert_alike(pairs::MYSQL_80_TO_MARIADB).await
     }
 }

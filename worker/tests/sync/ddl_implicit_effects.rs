@@ -107,11 +107,6 @@ async fn implicit_results_of_ddl_from_mariadb_to_mariadb() -> Result<()> {
     assert_implicit_effects_replicate(pairs::MARIADB_TO_MARIADB).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn implicit_results_of_ddl_from_mysql_80_to_mariadb() -> Result<()> {
-    assert_implicit_effects_replicate(pairs::MYSQL_80_TO_MARIADB).await
-}
-
 /// The load explicitly creates the indexes that the source generated for foreign keys, so the target does not
 /// replace them automatically.
 #[tokio::test(flavor = "multi_thread")]
@@ -377,4 +372,13 @@ async fn binary_defaults_arrive_with_minimal_row_images() -> Result<()> {
         assert!(diff.is_equal(), "{source:?}: {diff}");
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn implicit_results_of_ddl_from_mysql_80_to_mariadb() -> Result<()> {
+        assert_implicit_effects_replicate(pairs::MYSQL_80_TO_MARIADB).await
+    }
 }

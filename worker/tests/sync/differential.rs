@@ -29,7 +29,7 @@ mod script;
 mod side_effects;
 mod snapshot;
 
-use std::{collections::BTreeMap, time::Instant};
+use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{Pair, pairs};
@@ -89,15 +89,20 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
             .map(parse)
             .collect();
     }
-    let mut seeds: Vec<u64> = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
+    let seeds: Vec<u64> = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
         Ok(range) => {
             let (first, end) = range.split_once("..").context("expected seeds as FIRST..END")?;
             (first.parse::<u64>()?..end.parse()?).collect()
         }
         Err(_) => FIXED_SEEDS.to_vec(),
     };
+    Ok(inputs_for_seeds(seeds))
+}
+
+/// Returns the cases in an order in which those with the same servers are adjacent.
+fn inputs_for_seeds(mut seeds: Vec<u64>) -> Vec<(Setup, Input)> {
     seeds.sort_by_cached_key(|seed| format!("{:?}", setup_for_seed(*seed)));
-    Ok(seeds.into_iter().map(|seed| (setup_for_seed(seed), Input::Seed(seed))).collect())
+    seeds.into_iter().map(|seed| (setup_for_seed(seed), Input::Seed(seed))).collect()
 }
 
 /// Runs one expansion of a rule, and another one if the source rejects it.
@@ -178,14 +183,29 @@ async fn the_same_migrations_with_healing() -> Result<()> {
 }
 
 async fn run_inputs(heals: bool) -> Result<()> {
+    let results = run_cases(&inputs()?, heals).await?;
+    let failed = check_shares(&results, heals)?;
+    ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {failed:?}");
+    Ok(())
+}
+
+/// How one case has ended.
+struct CaseResult {
+    name: String,
+    /// The name under which the outcome is counted.
+    label: String,
+    /// Whether the case has found a difference or is incomplete.
+    has_failed: bool,
+}
+
+/// Runs the cases one after the other, and prints their scripts.
+async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseResult>> {
     let grammar = match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
         Some(path) => std::fs::read_to_string(path)?,
         None => include_str!("differential/grammar.txt").to_owned(),
     };
-    let (inputs, started) = (inputs()?, Instant::now());
     let mut running: Option<(Setup, Servers)> = None;
-    let mut counts = BTreeMap::<String, usize>::new();
-    let mut failed = Vec::new();
+    let mut results = Vec::new();
     for (number, (setup, input)) in inputs.iter().enumerate() {
         let &((source, target), gtid) = setup;
         let mut servers = match running.take().filter(|(previous, _)| previous == setup) {
@@ -207,25 +227,34 @@ async fn run_inputs(heals: bool) -> Result<()> {
             Err(error) => ("INCOMPLETE".to_owned(), format!("INCOMPLETE: {error:#}")),
         };
         println!("-- {name}, {source} to {target}: {}\n", details.replace('\n', "\n-- "));
-        *counts.entry(label).or_default() += 1;
-        if matches!(outcome, Ok(Outcome::Different(_)) | Err(_)) {
-            failed.push(name);
-        }
+        results.push(CaseResult {
+            name,
+            label,
+            has_failed: matches!(outcome, Ok(Outcome::Different(_)) | Err(_)),
+        });
         // An incomplete case has not restored its servers.
         running = outcome.is_ok().then_some((*setup, servers));
     }
-    println!("-- {} cases in {:.0?}: {counts:?}", inputs.len(), started.elapsed());
-    ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {}", failed.join(", "));
+    Ok(results)
+}
+
+/// Checks the shares of stopped and of equal cases, and returns the names of the failed cases.
+fn check_shares(results: &[CaseResult], heals: bool) -> Result<Vec<&str>> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for result in results {
+        *counts.entry(result.label.clone()).or_default() += 1;
+    }
+    println!("-- {} cases: {counts:?}", results.len());
     let stops: usize =
         counts.iter().filter(|(label, _)| label.starts_with("stopped")).map(|(_, count)| count).sum();
-    let is_significant = heals && inputs.len() >= MIN_CASES_FOR_STOP_RATE;
-    ensure!(!is_significant || stops * 100 < inputs.len() * MAX_STOP_PERCENT, "too many stops: {counts:?}");
+    let is_significant = heals && results.len() >= MIN_CASES_FOR_STOP_RATE;
+    ensure!(!is_significant || stops * 100 < results.len() * MAX_STOP_PERCENT, "too many stops: {counts:?}");
     let equal = counts.get(&Outcome::Equal.label()).copied().unwrap_or(0);
     ensure!(
-        equal > 0 && equal * 100 >= inputs.len() * MIN_EQUAL_PERCENT,
+        equal > 0 && equal * 100 >= results.len() * MIN_EQUAL_PERCENT,
         "too few cases ended equal: {counts:?}"
     );
-    Ok(())
+    Ok(results.iter().filter(|result| result.has_failed).map(|result| result.name.as_str()).collect())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -251,4 +280,22 @@ async fn the_oracle_sees_a_damaged_row_and_a_damaged_definition() -> Result<()> 
         );
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    /// A long run also finds the differences that `docs/reference/values.md` lists, and statements that crash a server.
+    const MAX_FAILED_PERCENT: usize = 1;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn few_migrations_with_healing_stop() -> Result<()> {
+        let inputs = inputs_for_seeds((40_000..).take(MIN_CASES_FOR_STOP_RATE).collect());
+        let parts = inputs.chunks(inputs.len().div_ceil(6)).map(|part| Box::pin(run_cases(part, true)));
+        let results: Vec<CaseResult> =
+            futures::future::try_join_all(parts).await?.into_iter().flatten().collect();
+        let failed = check_shares(&results, true)?;
+        ensure!(failed.len() * 100 < results.len() * MAX_FAILED_PERCENT, "too many cases failed: {failed:?}");
+        Ok(())
+    }
 }

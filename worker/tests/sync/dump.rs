@@ -101,16 +101,20 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dump_of_mysql_is_loaded_by_other_tools() -> Result<()> {
-    a_dump_is_loaded_by_other_tools(Flavor::MySql).await
-}
-
 mod smoke {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_dump_of_mariadb_is_loaded_by_other_tools() -> Result<()> {
         a_dump_is_loaded_by_other_tools(Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dump_of_mysql_is_loaded_by_other_tools() -> Result<()> {
+        a_dump_is_loaded_by_other_tools(Flavor::MySql).await
     }
 }

@@ -99,7 +99,11 @@ async fn duplicate_rows_from_a_mariadb_source_are_explained() -> Result<()> {
     assert_duplicates_explained(Flavor::MariaDb, false).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn duplicate_rows_from_a_mysql_source_are_explained() -> Result<()> {
-    assert_duplicates_explained(Flavor::MySql, true).await
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn duplicate_rows_from_a_mysql_source_are_explained() -> Result<()> {
+        assert_duplicates_explained(Flavor::MySql, true).await
+    }
 }

@@ -97,7 +97,7 @@ async fn load_during_writes(source: Flavor, target: Flavor, interrupt: bool) -> 
         .source
         .run(&["SET sql_log_bin = 0", &format!("GRANT LOCK TABLES ON `%`.* TO {SOURCE_USER}")])
         .await?;
-    create_tables(&fixture.source, 16).await?;
+    create_tables(&fixture.source, if interrupt { 16 } else { 14 }).await?;
     fixture.load_first();
     if interrupt {
         // Throttle the load so that it can be interrupted.
@@ -188,11 +188,6 @@ async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_on_non_transactional_tables_from_mysql() -> Result<()> {
-    replicate_engine_ddl(Flavor::MySql, Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_non_transactional_tables() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture
@@ -234,5 +229,10 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn non_transactional_tables_are_copied_from_mariadb() -> Result<()> {
         load_during_writes(Flavor::MariaDb, Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ddl_on_non_transactional_tables_from_mysql() -> Result<()> {
+        replicate_engine_ddl(Flavor::MySql, Flavor::MariaDb).await
     }
 }

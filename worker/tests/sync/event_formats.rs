@@ -118,11 +118,6 @@ async fn replicate_compressed(
 const ZSTD: [&str; 1] = ["SET GLOBAL binlog_transaction_compression = ON"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn compressed_transactions_of_mysql_by_position_into_mariadb() -> Result<()> {
-    replicate_compressed(Flavor::MySql, Flavor::MariaDb, false, &ZSTD, &["Transaction_payload"]).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn compressed_events_of_mariadb() -> Result<()> {
     let settings = ["SET GLOBAL log_bin_compress = ON", "SET GLOBAL log_bin_compress_min_len = 10"];
     let expected_events = ["Query_compressed", "Write_rows_compressed_v1", "Update_rows_compressed_v1"];
@@ -211,11 +206,6 @@ async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn partial_json_into_mysql() -> Result<()> {
-    partial_json(Flavor::MySql, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn partial_json_in_compressed_transactions() -> Result<()> {
     partial_json(Flavor::MySql, true).await
 }
@@ -277,5 +267,19 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn partial_json_into_mariadb() -> Result<()> {
         partial_json(Flavor::MariaDb, false).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn compressed_transactions_of_mysql_by_position_into_mariadb() -> Result<()> {
+        replicate_compressed(Flavor::MySql, Flavor::MariaDb, false, &ZSTD, &["Transaction_payload"]).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn partial_json_into_mysql() -> Result<()> {
+        partial_json(Flavor::MySql, false).await
     }
 }

@@ -129,11 +129,6 @@ async fn merge_two_sources(first: Flavor, second: Flavor, target: Flavor) -> Res
     wait_for_merged_rows(&fixture, &second).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn shards_of_two_sources_merge_into_one_mysql_table() -> Result<()> {
-    merge_two_sources(Flavor::MySql, Flavor::MariaDb, Flavor::MySql).await
-}
-
 /// The operator has to create the target table. A rename that would change the extracted values stops the
 /// task.
 #[tokio::test(flavor = "multi_thread")]
@@ -245,5 +240,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn shards_of_two_sources_merge_into_one_mariadb_table() -> Result<()> {
         merge_two_sources(Flavor::MariaDb, Flavor::MySql, Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shards_of_two_sources_merge_into_one_mysql_table() -> Result<()> {
+        merge_two_sources(Flavor::MySql, Flavor::MariaDb, Flavor::MySql).await
     }
 }

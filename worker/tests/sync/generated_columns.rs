@@ -34,25 +34,27 @@ async fn write_in_zones(fixture: &WorkerFixture, first: usize) -> Result<()> {
     Ok(())
 }
 
+async fn replicate_zone_dependent_columns((source, target): Pair) -> Result<()> {
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    run_as_utf8mb4(&fixture.source, &GENERATED_TABLES).await?;
+    write_in_zones(&fixture, 0).await?;
+    fixture.load_first();
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    write_in_zones(&fixture, 100).await?;
+    for table in ["simple", "mixed"] {
+        let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
+        let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
+        fixture.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
+    }
+    fixture.wait_caught_up().await?;
+    assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
+    assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_them() -> Result<()> {
-    for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
-        let mut fixture = WorkerFixture::start(source, target, true).await?;
-        run_as_utf8mb4(&fixture.source, &GENERATED_TABLES).await?;
-        write_in_zones(&fixture, 0).await?;
-        fixture.load_first();
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        write_in_zones(&fixture, 100).await?;
-        for table in ["simple", "mixed"] {
-            let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
-            let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
-            fixture.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
-        }
-        fixture.wait_caught_up().await?;
-        assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
-        assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
-    }
-    Ok(())
+    replicate_zone_dependent_columns(pairs::MYSQL_57_TO_80).await
 }
 
 /// Writes one row before the load and one afterwards. Each has to stop the task before it reaches the target, and to
@@ -174,45 +176,42 @@ async fn assert_equal_values_pass(mut fixture: WorkerFixture, source: Server) ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_values_of_every_type_pass_the_check() -> Result<()> {
-    for (source, target) in [pairs::MYSQL_57_TO_84, pairs::MARIADB_TO_80, pairs::MYSQL_80_TO_MARIADB] {
-        assert_equal_values_pass(WorkerFixture::start(source, target, true).await?, source)
-            .await
-            .context(source)?;
+    let (source, target) = pairs::MYSQL_57_TO_84;
+    assert_equal_values_pass(WorkerFixture::start(source, target, true).await?, source).await
+}
+
+async fn replicate_with_advised_globals((source, target): Pair) -> Result<()> {
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    let globals = "SET GLOBAL lc_time_names = 'de_DE', GLOBAL div_precision_increment = 20, GLOBAL default_week_format = 3";
+    fixture.source.run(&[globals]).await?;
+    let items = run_pre_check(&fixture).await?.items.into_iter();
+    let warnings: Vec<_> =
+        items.filter(|item| item.name == "target_session" && item.state == "warning").collect();
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    for warning in warnings {
+        fixture.target.run(&[warning.instruction.split('`').nth(1).context("no statement")?]).await?;
     }
-    let (fixture, _tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
-    assert_equal_values_pass(fixture, Server::MariaDb).await
+    let create = "CREATE TABLE d.t (id INT PRIMARY KEY, c DATE DEFAULT '2025-07-01', m VARCHAR(20) AS (MONTHNAME(c)) STORED, \
+                  q DECIMAL(30,20) AS (id / 7) STORED, w INT AS (WEEK(c)) STORED)";
+    fixture
+        .source
+        .run(&["CREATE DATABASE d", create, "INSERT INTO d.t (id) VALUES (1)", "FLUSH LOCAL TABLES"])
+        .await?;
+    fixture.load_first();
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.wait_caught_up().await?;
+    fixture.source.run(&["INSERT INTO d.t (id) VALUES (8)"]).await?;
+    fixture.wait_caught_up().await?;
+    assert_same(&fixture, "SELECT * FROM d.t").await?;
+    let query = "SELECT COUNT(*) FROM d.t WHERE q - id DIV 7 = 0.14285714285714285714 AND m <> 'July'";
+    assert_eq!(query_rows(&fixture.source, query).await?, ["'2'"]);
+    Ok(())
 }
 
 /// The worker's sessions must not change a value on either server.
 #[tokio::test(flavor = "multi_thread")]
 async fn values_follow_the_global_variables_of_the_source() -> Result<()> {
-    for (source, target) in [pairs::MYSQL_84_TO_80, pairs::MYSQL_57_TO_80] {
-        let mut fixture = WorkerFixture::start(source, target, true).await?;
-        let globals = "SET GLOBAL lc_time_names = 'de_DE', GLOBAL div_precision_increment = 20, GLOBAL default_week_format = 3";
-        fixture.source.run(&[globals]).await?;
-        let items = run_pre_check(&fixture).await?.items.into_iter();
-        let warnings: Vec<_> =
-            items.filter(|item| item.name == "target_session" && item.state == "warning").collect();
-        assert_eq!(warnings.len(), 3, "{warnings:?}");
-        for warning in warnings {
-            fixture.target.run(&[warning.instruction.split('`').nth(1).context("no statement")?]).await?;
-        }
-        let create = "CREATE TABLE d.t (id INT PRIMARY KEY, c DATE DEFAULT '2025-07-01', m VARCHAR(20) AS (MONTHNAME(c)) STORED, \
-                      q DECIMAL(30,20) AS (id / 7) STORED, w INT AS (WEEK(c)) STORED)";
-        fixture
-            .source
-            .run(&["CREATE DATABASE d", create, "INSERT INTO d.t (id) VALUES (1)", "FLUSH LOCAL TABLES"])
-            .await?;
-        fixture.load_first();
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.wait_caught_up().await?;
-        fixture.source.run(&["INSERT INTO d.t (id) VALUES (8)"]).await?;
-        fixture.wait_caught_up().await?;
-        assert_same(&fixture, "SELECT * FROM d.t").await?;
-        let query = "SELECT COUNT(*) FROM d.t WHERE q - id DIV 7 = 0.14285714285714285714 AND m <> 'July'";
-        assert_eq!(query_rows(&fixture.source, query).await?, ["'2'"]);
-    }
-    Ok(())
+    replicate_with_advised_globals(pairs::MYSQL_57_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,5 +284,35 @@ mod smoke {
             }
         }
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicate_zone_dependent_columns_from_mariadb_to_mariadb() -> Result<()> {
+        replicate_zone_dependent_columns(pairs::MARIADB_TO_MARIADB).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicate_zone_dependent_columns_from_mysql_80_to_57() -> Result<()> {
+        replicate_zone_dependent_columns(pairs::MYSQL_80_TO_57).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replicate_with_advised_globals_from_mysql_84_to_80() -> Result<()> {
+        replicate_with_advised_globals(pairs::MYSQL_84_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn equal_values_of_every_type_pass_the_check_between_families() -> Result<()> {
+        for (source, target) in [pairs::MARIADB_TO_80, pairs::MYSQL_80_TO_MARIADB] {
+            assert_equal_values_pass(WorkerFixture::start(source, target, true).await?, source)
+                .await
+                .context(source)?;
+        }
+        let (fixture, _tidb) = tidb_fixture(Server::MariaDb, &[]).await?;
+        assert_equal_values_pass(fixture, Server::MariaDb).await
     }
 }

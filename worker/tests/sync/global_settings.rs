@@ -162,16 +162,20 @@ async fn awkward_settings_change_nothing_from_mysql_80_to_84() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn awkward_settings_change_nothing_from_mysql_57_to_80() -> Result<()> {
-    migrates_with_awkward_settings(MYSQL_57_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn awkward_settings_change_nothing_from_mysql_80_to_57() -> Result<()> {
-    migrates_with_awkward_settings(MYSQL_80_TO_57).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn awkward_settings_change_nothing_between_mariadb_servers() -> Result<()> {
     migrates_with_awkward_settings(MARIADB_TO_MARIADB).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn awkward_settings_change_nothing_from_mysql_57_to_80() -> Result<()> {
+        migrates_with_awkward_settings(MYSQL_57_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn awkward_settings_change_nothing_from_mysql_80_to_57() -> Result<()> {
+        migrates_with_awkward_settings(MYSQL_80_TO_57).await
+    }
 }

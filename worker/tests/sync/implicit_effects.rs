@@ -116,11 +116,6 @@ async fn replicate_cascades(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn foreign_keys_cascade_as_on_the_source_on_mysql() -> Result<()> {
-    replicate_cascades(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_of_loaded_tables_follow_a_route() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     fixture
@@ -301,5 +296,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn foreign_keys_cascade_as_on_the_source_on_mariadb() -> Result<()> {
         replicate_cascades(Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn foreign_keys_cascade_as_on_the_source_on_mysql() -> Result<()> {
+        replicate_cascades(Flavor::MySql).await
     }
 }

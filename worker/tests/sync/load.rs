@@ -78,11 +78,6 @@ async fn assert_interrupted_load_resumes((source, target): Pair) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
-    assert_interrupted_load_resumes(pairs::MYSQL_57_TO_84).await
-}
-
 /// `task-mode: full` ends with the load. A worker that takes the source over later must not apply the binlog,
 /// because the target may be in use by then.
 #[tokio::test(flavor = "multi_thread")]
@@ -139,11 +134,6 @@ async fn copied_without_replication_privileges((source, target): Pair) -> Result
     leader.wait_for_stage(Stage::Finished).await?;
     assert_eq!(crate::fixture::query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), 1);
     Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn tables_are_copied_without_replication_privileges_from_mysql_84_to_80() -> Result<()> {
-    copied_without_replication_privileges(pairs::MYSQL_84_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -241,5 +231,19 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn an_interrupted_load_resumes_from_mariadb_to_mariadb() -> Result<()> {
         assert_interrupted_load_resumes(pairs::MARIADB_TO_MARIADB).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
+        assert_interrupted_load_resumes(pairs::MYSQL_57_TO_84).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn tables_are_copied_without_replication_privileges_from_mysql_84_to_80() -> Result<()> {
+        copied_without_replication_privileges(pairs::MYSQL_84_TO_80).await
     }
 }

@@ -39,11 +39,6 @@ async fn a_dump_is_loaded_and_followed(source: Flavor, target: Flavor) -> Result
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
-    a_dump_is_loaded_and_followed(Flavor::MySql, Flavor::MySql).await
-}
-
 /// The data files name neither columns nor character sets, so the target table must have the same definition.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_not_loaded_into_different_columns() -> Result<()> {
@@ -135,5 +130,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_dump_of_mariadb_is_loaded_and_followed() -> Result<()> {
         a_dump_is_loaded_and_followed(Flavor::MariaDb, Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
+        a_dump_is_loaded_and_followed(Flavor::MySql, Flavor::MySql).await
     }
 }

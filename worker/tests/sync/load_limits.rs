@@ -39,36 +39,38 @@ async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
     Ok(())
 }
 
+async fn load_with_a_long_history(source: Flavor) -> Result<()> {
+    let mut fixture = load_fixture(source, true, ROWS, 10).await?;
+    limit_history_length(&mut fixture).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
+    // Enough updates to exceed the limit once, but not twice on a slow source.
+    let updates: Vec<String> =
+        (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
+    fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    wait_until(TIMEOUT, "the snapshot to be closed", || async {
+        Ok(std::fs::read_to_string(fixture.log_path())?.contains("is above max-history-length"))
+    })
+    .await?;
+    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+    wait_until(TIMEOUT, "another snapshot", || async {
+        // The server purges its history only after further transactions.
+        fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
+        Ok(std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count() > 1)
+    })
+    .await?;
+    wait_for_sync_unit(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, KEYED, KEYED).await?;
+    fixture.worker().kill9()?;
+    Ok(())
+}
+
 /// The source keeps every old row version while the load's snapshot is open.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
-    for source in [Flavor::MariaDb, Flavor::MySql] {
-        let mut fixture = load_fixture(source, true, ROWS, 10).await?;
-        limit_history_length(&mut fixture).await?;
-        let leader = assign_task(&fixture, 1).await?;
-        let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
-        leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
-        // Enough updates to exceed the limit once, but not twice on a slow source.
-        let updates: Vec<String> =
-            (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
-        fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-        wait_until(TIMEOUT, "the snapshot to be closed", || async {
-            Ok(std::fs::read_to_string(fixture.log_path())?.contains("is above max-history-length"))
-        })
-        .await?;
-        leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
-        wait_until(TIMEOUT, "another snapshot", || async {
-            // The server purges its history only after further transactions.
-            fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
-            Ok(std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count() > 1)
-        })
-        .await?;
-        wait_for_sync_unit(&leader).await?;
-        fixture.wait_caught_up().await?;
-        assert_same_rows(&fixture, KEYED, KEYED).await?;
-        fixture.worker().kill9()?;
-    }
-    Ok(())
+    load_with_a_long_history(Flavor::MySql).await
 }
 
 /// A keyless table restarts with each snapshot, so the load would never finish.
@@ -175,5 +177,14 @@ mod smoke {
         assert_eq!(log.matches("subtask starts").count(), 1, "the load restarted");
         assert_same_rows(&fixture, KEYED, KEYED).await?;
         assert_same_rows(&fixture, KEYLESS, KEYLESS).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn load_with_a_long_history_on_mariadb() -> Result<()> {
+        load_with_a_long_history(Flavor::MariaDb).await
     }
 }

@@ -338,56 +338,58 @@ async fn assert_load_survives_lost_connections(of_target: bool) -> Result<()> {
     Ok(())
 }
 
+async fn alter_between_snapshots(source: Flavor) -> Result<()> {
+    let mut fixture = load_fixture(source, true, 33000, 2000).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE TABLE shop.y (id INT PRIMARY KEY)",
+            "INSERT INTO shop.y VALUES (1)",
+            "CREATE TABLE shop.z (id INT PRIMARY KEY, v INT)",
+            "INSERT INTO shop.z VALUES (1, 1), (2, 2)",
+        ])
+        .await?;
+    interrupt_load(&mut fixture).await?;
+    fixture
+        .source
+        .run(&[
+            "UPDATE shop.k SET v = 'before' WHERE id < 1000",
+            // These statements imitate gh-ost.
+            "CREATE TABLE shop._k_gho LIKE shop.k",
+            "ALTER TABLE shop._k_gho ADD COLUMN more INT NOT NULL DEFAULT 7 AFTER id",
+            "INSERT INTO shop._k_gho SELECT id, 7, u, v FROM shop.k",
+            "RENAME TABLE shop.k TO shop._k_del, shop._k_gho TO shop.k",
+            "DROP TABLE shop._k_del",
+            "UPDATE shop.k SET more = id WHERE id < 2000",
+            "ALTER TABLE shop.z ADD COLUMN w INT DEFAULT 5",
+            "INSERT INTO shop.z VALUES (3, 3, 3)",
+            "DROP TABLE shop.y",
+            "CREATE TABLE shop.made (id INT PRIMARY KEY)",
+            "INSERT INTO shop.made VALUES (1), (2)",
+        ])
+        .await?;
+    fixture.start_worker()?;
+    let leader = assign_task(&fixture, 2).await?;
+    wait_for_sync_unit(&leader).await?;
+    fixture.source.run(&["UPDATE shop.k SET more = 1 WHERE id > 60000"]).await?;
+    fixture.wait_caught_up().await?;
+    for sql in ["SELECT * FROM shop.k", KEYLESS, "SELECT * FROM shop.z", "SELECT * FROM shop.made"] {
+        assert_same_rows(&fixture, sql, sql).await?;
+    }
+    let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
+    assert_same_rows(&fixture, names, names).await?;
+    // The online schema change leaves no state behind.
+    fixture.source.run(&["DROP TABLE shop.k"]).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, names, names).await?;
+    fixture.worker().kill9()?;
+    Ok(())
+}
+
 /// Tables are altered, dropped and created while no snapshot is open.
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_change_between_two_snapshots() -> Result<()> {
-    for source in [Flavor::MySql, Flavor::MariaDb] {
-        let mut fixture = load_fixture(source, true, 33000, 2000).await?;
-        fixture
-            .source
-            .run(&[
-                "CREATE TABLE shop.y (id INT PRIMARY KEY)",
-                "INSERT INTO shop.y VALUES (1)",
-                "CREATE TABLE shop.z (id INT PRIMARY KEY, v INT)",
-                "INSERT INTO shop.z VALUES (1, 1), (2, 2)",
-            ])
-            .await?;
-        interrupt_load(&mut fixture).await?;
-        fixture
-            .source
-            .run(&[
-                "UPDATE shop.k SET v = 'before' WHERE id < 1000",
-                // These statements imitate gh-ost.
-                "CREATE TABLE shop._k_gho LIKE shop.k",
-                "ALTER TABLE shop._k_gho ADD COLUMN more INT NOT NULL DEFAULT 7 AFTER id",
-                "INSERT INTO shop._k_gho SELECT id, 7, u, v FROM shop.k",
-                "RENAME TABLE shop.k TO shop._k_del, shop._k_gho TO shop.k",
-                "DROP TABLE shop._k_del",
-                "UPDATE shop.k SET more = id WHERE id < 2000",
-                "ALTER TABLE shop.z ADD COLUMN w INT DEFAULT 5",
-                "INSERT INTO shop.z VALUES (3, 3, 3)",
-                "DROP TABLE shop.y",
-                "CREATE TABLE shop.made (id INT PRIMARY KEY)",
-                "INSERT INTO shop.made VALUES (1), (2)",
-            ])
-            .await?;
-        fixture.start_worker()?;
-        let leader = assign_task(&fixture, 2).await?;
-        wait_for_sync_unit(&leader).await?;
-        fixture.source.run(&["UPDATE shop.k SET more = 1 WHERE id > 60000"]).await?;
-        fixture.wait_caught_up().await?;
-        for sql in ["SELECT * FROM shop.k", KEYLESS, "SELECT * FROM shop.z", "SELECT * FROM shop.made"] {
-            assert_same_rows(&fixture, sql, sql).await?;
-        }
-        let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
-        assert_same_rows(&fixture, names, names).await?;
-        // The online schema change leaves no state behind.
-        fixture.source.run(&["DROP TABLE shop.k"]).await?;
-        fixture.wait_caught_up().await?;
-        assert_same_rows(&fixture, names, names).await?;
-        fixture.worker().kill9()?;
-    }
-    Ok(())
+    alter_between_snapshots(Flavor::MariaDb).await
 }
 
 /// Binlog operators apply while the load is unfinished.
@@ -470,5 +472,10 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_to_mariadb_gtid_killed_at_every_step() -> Result<()> {
         killed_at_every_step(pairs::MARIADB_TO_MARIADB, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn alter_between_snapshots_on_mysql() -> Result<()> {
+        alter_between_snapshots(Flavor::MySql).await
     }
 }

@@ -79,11 +79,6 @@ async fn ddl_runs_at_once_on_mysql_80() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn ddl_runs_at_once_on_mysql_57() -> Result<()> {
-    ddl_runs_at_once_and_keeps_the_copied_ranges(pairs::MYSQL_57_TO_80, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_large_keyless_table_is_named_and_gives_way_too() -> Result<()> {
     let fixture = load_fixture(Flavor::MariaDb, true, 0, 0).await?;
     fixture
@@ -453,4 +448,13 @@ async fn a_full_task_that_cannot_read_the_binlog_starts_again_after_ddl() -> Res
     leader.wait_for_stage(Stage::Finished).await?;
     assert!(fixture.compare(&["shop"]).await?.is_equal());
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ddl_runs_at_once_on_mysql_57() -> Result<()> {
+        ddl_runs_at_once_and_keeps_the_copied_ranges(pairs::MYSQL_57_TO_80, false).await
+    }
 }

@@ -183,11 +183,6 @@ async fn mariadb_purges_its_binlogs_while_a_load_runs() -> Result<()> {
     binlogs_are_released(Flavor::MariaDb).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_purges_its_binlogs_while_a_load_runs() -> Result<()> {
-    binlogs_are_released(Flavor::MySql).await
-}
-
 /// `LOAD DATA` alone does not identify the row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rejected_row_is_named() -> Result<()> {
@@ -268,4 +263,13 @@ async fn ddl_between_the_snapshot_and_the_definitions_forces_another_snapshot() 
         assert_same_rows(&fixture, sql, sql).await?;
     }
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_purges_its_binlogs_while_a_load_runs() -> Result<()> {
+        binlogs_are_released(Flavor::MySql).await
+    }
 }

@@ -134,16 +134,6 @@ async fn assert_ghost_changes_replicate(flavor: Flavor, gtid: bool) -> Result<()
     assert_equal_without_shadow_tables(&fixture).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn ghost_on_mysql() -> Result<()> {
-    assert_ghost_changes_replicate(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn ghost_by_position() -> Result<()> {
-    assert_ghost_changes_replicate(Flavor::MySql, false).await
-}
-
 /// Starts a workload that writes to `shop.t` until `stop` is set and tolerates new columns.
 pub fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u32>> {
     let (stop, opts) = (Arc::clone(stop), source.opts());
@@ -217,11 +207,6 @@ async fn assert_percona_change_replicates(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn percona_on_mysql() -> Result<()> {
-    assert_percona_change_replicates(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn percona_on_mariadb() -> Result<()> {
     assert_percona_change_replicates(Flavor::MariaDb).await
 }
@@ -287,11 +272,6 @@ async fn mariadb_killed_at_every_step() -> Result<()> {
     kill_at_every_step(Flavor::MariaDb, true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_step_by_position() -> Result<()> {
-    kill_at_every_step(Flavor::MariaDb, false).await
-}
-
 mod smoke {
     use super::*;
 
@@ -307,5 +287,25 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn mysql_killed_at_every_step() -> Result<()> {
         kill_at_every_step(Flavor::MySql, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ghost_on_mysql() -> Result<()> {
+        assert_ghost_changes_replicate(Flavor::MySql, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn ghost_by_position() -> Result<()> {
+        assert_ghost_changes_replicate(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn percona_on_mysql() -> Result<()> {
+        assert_percona_change_replicates(Flavor::MySql).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killed_at_every_step_by_position() -> Result<()> {
+        kill_at_every_step(Flavor::MariaDb, false).await
     }
 }

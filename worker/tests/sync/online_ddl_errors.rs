@@ -141,11 +141,6 @@ async fn start_task_after_tool(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tool_that_began_before_the_task_on_mysql() -> Result<()> {
-    start_task_after_tool(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_tool_that_began_before_the_task_on_mariadb() -> Result<()> {
     start_task_after_tool(Flavor::MariaDb).await
 }
@@ -216,4 +211,13 @@ async fn the_second_shard_finds_its_change_already_applied() -> Result<()> {
     fixture.wait_caught_up().await?;
     let both = "SELECT * FROM shop.t_1 UNION ALL SELECT * FROM shop.t_2";
     assert_same_rows(&fixture, both, "SELECT * FROM shop.t").await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_tool_that_began_before_the_task_on_mysql() -> Result<()> {
+        start_task_after_tool(Flavor::MySql).await
+    }
 }

@@ -222,11 +222,6 @@ async fn run_with_shadow_tables(servers: (Server, Server)) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shadow_tables_from_mysql_57_to_80() -> Result<()> {
-    run_with_shadow_tables(pairs::MYSQL_57_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn replayed_from_mysql_80_to_84() -> Result<()> {
     run_cases(pairs::MYSQL_80_TO_84, "", CASES).await
 }
@@ -234,11 +229,6 @@ async fn replayed_from_mysql_80_to_84() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn shadow_tables_from_mariadb_to_mariadb() -> Result<()> {
     run_with_shadow_tables(pairs::MARIADB_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn replayed_from_mariadb_to_mysql() -> Result<()> {
-    run_cases(pairs::MARIADB_TO_80, "", CASES).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -450,5 +440,15 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn shadow_tables_from_mysql_to_mariadb() -> Result<()> {
         run_with_shadow_tables(pairs::MYSQL_80_TO_MARIADB).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn shadow_tables_from_mysql_57_to_80() -> Result<()> {
+        run_with_shadow_tables(pairs::MYSQL_57_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replayed_from_mariadb_to_mysql() -> Result<()> {
+        run_cases(pairs::MARIADB_TO_80, "", CASES).await
     }
 }

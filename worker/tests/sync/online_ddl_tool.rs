@@ -93,16 +93,16 @@ async fn percona_toolkit_on_mariadb_by_position() -> Result<()> {
     alter_twice_under_writes(Flavor::MariaDb, false).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn percona_toolkit_on_mysql() -> Result<()> {
-    alter_twice_under_writes(Flavor::MySql, true).await
-}
-
 mod extended {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn percona_toolkit_on_mariadb() -> Result<()> {
         alter_twice_under_writes(Flavor::MariaDb, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn percona_toolkit_on_mysql() -> Result<()> {
+        alter_twice_under_writes(Flavor::MySql, true).await
     }
 }

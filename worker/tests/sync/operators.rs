@@ -147,23 +147,8 @@ async fn assert_skip_outlives_operator(source: Flavor, gtid: bool) -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
-    assert_skip_outlives_operator(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_a_skip_outlives_its_operator() -> Result<()> {
-    assert_skip_outlives_operator(Flavor::MySql, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_a_statement_is_skipped_by_its_gtid() -> Result<()> {
     skip_statement(Flavor::MariaDb, true, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_a_statement_is_skipped_by_its_position() -> Result<()> {
-    skip_statement(Flavor::MySql, true, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -392,5 +377,24 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_gtid_a_skip_outlives_its_operator() -> Result<()> {
         assert_skip_outlives_operator(Flavor::MariaDb, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_a_skip_outlives_its_operator() -> Result<()> {
+        assert_skip_outlives_operator(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_a_skip_outlives_its_operator() -> Result<()> {
+        assert_skip_outlives_operator(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_gtid_a_statement_is_skipped_by_its_position() -> Result<()> {
+        skip_statement(Flavor::MySql, true, false).await
     }
 }

@@ -88,16 +88,6 @@ async fn mysql_minimal() -> Result<()> {
     replicate_partial_images(Flavor::MySql, "MINIMAL", true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_noblob() -> Result<()> {
-    replicate_partial_images(Flavor::MySql, "NOBLOB", true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_noblob() -> Result<()> {
-    replicate_partial_images(Flavor::MariaDb, "NOBLOB", false).await
-}
-
 /// Runs the statements and asserts that the task stops because the row image lacks `column`.
 async fn assert_image_rejected(fixture: WorkerFixture, statements: &[&str], column: &str) -> Result<()> {
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
@@ -169,5 +159,19 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_minimal() -> Result<()> {
         replicate_partial_images(Flavor::MariaDb, "MINIMAL", false).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_noblob() -> Result<()> {
+        replicate_partial_images(Flavor::MySql, "NOBLOB", true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_noblob() -> Result<()> {
+        replicate_partial_images(Flavor::MariaDb, "NOBLOB", false).await
     }
 }

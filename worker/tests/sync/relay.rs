@@ -173,18 +173,8 @@ async fn wait_for_heartbeats(fixture: &WorkerFixture) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_relay_feeds_its_tasks() -> Result<()> {
-    assert_relay_feeds_task(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_relay_feeds_its_tasks() -> Result<()> {
     assert_relay_feeds_task(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_relay_feeds_its_tasks() -> Result<()> {
-    assert_relay_feeds_task(Flavor::MySql, false).await
 }
 
 async fn killed_while_writing(source: Flavor, gtid: bool) -> Result<()> {
@@ -200,11 +190,6 @@ async fn killed_while_writing(source: Flavor, gtid: bool) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_relay_killed_while_writing() -> Result<()> {
     killed_while_writing(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_relay_killed_while_writing() -> Result<()> {
-    killed_while_writing(Flavor::MySql, false).await
 }
 
 /// Kills the worker before, during and after a write to the relay log.
@@ -263,11 +248,6 @@ async fn outlives_the_sources_binlog(source: Flavor, gtid: bool) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_relay_outlives_the_sources_binlog() -> Result<()> {
     outlives_the_sources_binlog(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_relay_outlives_the_sources_binlog() -> Result<()> {
-    outlives_the_sources_binlog(Flavor::MySql, false).await
 }
 
 /// A lagging task continues with the events in the relay log.
@@ -435,5 +415,29 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_gtid_relay_feeds_its_tasks() -> Result<()> {
         assert_relay_feeds_task(Flavor::MariaDb, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_relay_feeds_its_tasks() -> Result<()> {
+        assert_relay_feeds_task(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_relay_feeds_its_tasks() -> Result<()> {
+        assert_relay_feeds_task(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_relay_killed_while_writing() -> Result<()> {
+        killed_while_writing(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_relay_outlives_the_sources_binlog() -> Result<()> {
+        outlives_the_sources_binlog(Flavor::MySql, false).await
     }
 }

@@ -86,21 +86,6 @@ async fn mariadb_to_mariadb_with_gtids() -> Result<()> {
     replicate_all_types(pairs::MARIADB_TO_MARIADB, true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_84_to_80_with_gtids() -> Result<()> {
-    replicate_all_types(pairs::MYSQL_84_TO_80, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_80_to_mariadb_by_position() -> Result<()> {
-    replicate_all_types(pairs::MYSQL_80_TO_MARIADB, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_80_by_position() -> Result<()> {
-    replicate_all_types(pairs::MARIADB_TO_80, false).await
-}
-
 const RESUMED_AT_POSITION_LOG: &str = "reading the binlog from the last applied position";
 
 /// Resumes the task and waits until it has caught up. Returns how often the stream has resumed by file
@@ -144,11 +129,6 @@ async fn a_stream_by_gtid_resumes_at_its_position_from_mariadb_to_mariadb() -> R
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_57_to_84() -> Result<()> {
     gtid_stream_resumes_at_position(pairs::MYSQL_57_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_84_to_80() -> Result<()> {
-    gtid_stream_resumes_at_position(pairs::MYSQL_84_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -207,5 +187,29 @@ mod smoke {
                       OR (TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'orders')";
         assert!(crate::fixture::query_rows(&fixture.target, hidden).await?.is_empty());
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_84_to_80_with_gtids() -> Result<()> {
+        replicate_all_types(pairs::MYSQL_84_TO_80, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_80_to_mariadb_by_position() -> Result<()> {
+        replicate_all_types(pairs::MYSQL_80_TO_MARIADB, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_to_80_by_position() -> Result<()> {
+        replicate_all_types(pairs::MARIADB_TO_80, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_84_to_80() -> Result<()> {
+        gtid_stream_resumes_at_position(pairs::MYSQL_84_TO_80).await
     }
 }

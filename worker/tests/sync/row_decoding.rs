@@ -268,11 +268,15 @@ async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_ddl_in_gbk() -> Result<()> {
-    ddl_in_gbk(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_ddl_in_gbk() -> Result<()> {
     ddl_in_gbk(Flavor::MariaDb).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_ddl_in_gbk() -> Result<()> {
+        ddl_in_gbk(Flavor::MySql).await
+    }
 }

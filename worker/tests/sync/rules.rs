@@ -210,6 +210,79 @@ async fn conflicts_are_rejected_and_ignored_checks_are_reported() -> Result<()> 
     Ok(())
 }
 
+async fn filter_rows_and_ddl(flavor: Flavor) -> Result<()> {
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
+    fixture.set_rules(
+        "    filter-rules: [deletes, texts, forbidden]\n",
+        "filters:\n  deletes: {schema-pattern: d, table-pattern: 't*', events: [delete, drop column, drop table], \
+         action: Ignore}\n  texts: {schema-pattern: 'd*', sql-pattern: ['^truncate', 'modify\\s+b'], action: \
+         Ignore}\n  forbidden: {schema-pattern: d, table-pattern: stop, events: [update], action: Error}\n",
+    );
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE DATABASE d",
+            "CREATE TABLE d.t1 (id INT PRIMARY KEY, a INT, b VARCHAR(20), c INT)",
+            "CREATE TABLE d.other (id INT PRIMARY KEY)",
+            "CREATE TABLE d.stop (id INT PRIMARY KEY, a INT)",
+            "INSERT INTO d.t1 VALUES (1, 1, 'x', 1), (2, 2, 'y', 2), (3, 3, 'z', 3)",
+            "INSERT INTO d.other VALUES (1), (2)",
+            "DELETE FROM d.t1 WHERE id < 3",
+            "DELETE FROM d.other WHERE id = 1",
+            // This statement is skipped, so the source has one column fewer than the target.
+            "ALTER TABLE d.t1 DROP COLUMN a",
+            "INSERT INTO d.t1 VALUES (4, 'four', 4)",
+            "UPDATE d.t1 SET b = 'new' WHERE id = 3",
+            "ALTER TABLE d.t1 MODIFY b VARCHAR(10)",
+        ])
+        .await?;
+    fixture.wait_caught_up().await?;
+    // The definitions tracked from the binlog survive a restart.
+    fixture.worker().kill9()?;
+    drop(leader);
+    fixture.start_worker()?;
+    let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture
+        .source
+        .run(&[
+            "INSERT INTO d.t1 VALUES (5, 'five', 5)",
+            "DELETE FROM d.t1 WHERE id = 5",
+            "TRUNCATE TABLE d.other",
+            "INSERT INTO d.other VALUES (9)",
+            "CREATE TABLE d.t2 (id INT PRIMARY KEY)",
+            "INSERT INTO d.t2 VALUES (1)",
+            "DROP TABLE d.t2",
+        ])
+        .await?;
+    fixture.wait_caught_up().await?;
+    assert_eq!(
+        query_rows(&fixture.target, "SELECT id, a, b, c FROM d.t1").await?,
+        [
+            "'1', '1', 'x', '1'",
+            "'2', '2', 'y', '2'",
+            "'3', '3', 'new', '3'",
+            "'4', Null, 'four', '4'",
+            "'5', Null, 'five', '5'"
+        ]
+    );
+    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.other").await?, ["'2'", "'9'"]);
+    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t2").await?, ["'1'"]);
+    let length = "SELECT CHARACTER_MAXIMUM_LENGTH FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd' AND \
+                  TABLE_NAME = 't1' AND COLUMN_NAME = 'b'";
+    assert_eq!(query_rows(&fixture.target, length).await?, ["'20'"]);
+    leader
+        .wait_for_subtask("skipped rows are counted", TIMEOUT, |s| {
+            s.sync.as_ref().is_some_and(|s| s.rows_filtered == 1 && s.rows_missed == 0)
+        })
+        .await?;
+    fixture.source.run(&["INSERT INTO d.stop VALUES (1, 1)", "UPDATE d.stop SET a = 2"]).await?;
+    let seen = leader.wait_for_stage(Stage::Paused).await?;
+    assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
+    assert!(seen.errors[0].message.contains("`forbidden`"), "{seen:?}");
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 
@@ -217,77 +290,15 @@ mod smoke {
     /// definition.
     #[tokio::test(flavor = "multi_thread")]
     async fn event_filters_skip_rows_and_ddl_and_the_source_definition_follows() -> Result<()> {
-        for flavor in [Flavor::MySql, Flavor::MariaDb] {
-            let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
-            fixture.set_rules(
-                "    filter-rules: [deletes, texts, forbidden]\n",
-                "filters:\n  deletes: {schema-pattern: d, table-pattern: 't*', events: [delete, drop column, drop table], \
-                 action: Ignore}\n  texts: {schema-pattern: 'd*', sql-pattern: ['^truncate', 'modify\\s+b'], action: \
-                 Ignore}\n  forbidden: {schema-pattern: d, table-pattern: stop, events: [update], action: Error}\n",
-            );
-            let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-            fixture
-                .source
-                .run(&[
-                    "CREATE DATABASE d",
-                    "CREATE TABLE d.t1 (id INT PRIMARY KEY, a INT, b VARCHAR(20), c INT)",
-                    "CREATE TABLE d.other (id INT PRIMARY KEY)",
-                    "CREATE TABLE d.stop (id INT PRIMARY KEY, a INT)",
-                    "INSERT INTO d.t1 VALUES (1, 1, 'x', 1), (2, 2, 'y', 2), (3, 3, 'z', 3)",
-                    "INSERT INTO d.other VALUES (1), (2)",
-                    "DELETE FROM d.t1 WHERE id < 3",
-                    "DELETE FROM d.other WHERE id = 1",
-                    // This statement is skipped, so the source has one column fewer than the target.
-                    "ALTER TABLE d.t1 DROP COLUMN a",
-                    "INSERT INTO d.t1 VALUES (4, 'four', 4)",
-                    "UPDATE d.t1 SET b = 'new' WHERE id = 3",
-                    "ALTER TABLE d.t1 MODIFY b VARCHAR(10)",
-                ])
-                .await?;
-            fixture.wait_caught_up().await?;
-            // The definitions tracked from the binlog survive a restart.
-            fixture.worker().kill9()?;
-            drop(leader);
-            fixture.start_worker()?;
-            let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
-            fixture
-                .source
-                .run(&[
-                    "INSERT INTO d.t1 VALUES (5, 'five', 5)",
-                    "DELETE FROM d.t1 WHERE id = 5",
-                    "TRUNCATE TABLE d.other",
-                    "INSERT INTO d.other VALUES (9)",
-                    "CREATE TABLE d.t2 (id INT PRIMARY KEY)",
-                    "INSERT INTO d.t2 VALUES (1)",
-                    "DROP TABLE d.t2",
-                ])
-                .await?;
-            fixture.wait_caught_up().await?;
-            assert_eq!(
-                query_rows(&fixture.target, "SELECT id, a, b, c FROM d.t1").await?,
-                [
-                    "'1', '1', 'x', '1'",
-                    "'2', '2', 'y', '2'",
-                    "'3', '3', 'new', '3'",
-                    "'4', Null, 'four', '4'",
-                    "'5', Null, 'five', '5'"
-                ]
-            );
-            assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.other").await?, ["'2'", "'9'"]);
-            assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t2").await?, ["'1'"]);
-            let length = "SELECT CHARACTER_MAXIMUM_LENGTH FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd' AND \
-                          TABLE_NAME = 't1' AND COLUMN_NAME = 'b'";
-            assert_eq!(query_rows(&fixture.target, length).await?, ["'20'"]);
-            leader
-                .wait_for_subtask("skipped rows are counted", TIMEOUT, |s| {
-                    s.sync.as_ref().is_some_and(|s| s.rows_filtered == 1 && s.rows_missed == 0)
-                })
-                .await?;
-            fixture.source.run(&["INSERT INTO d.stop VALUES (1, 1)", "UPDATE d.stop SET a = 2"]).await?;
-            let seen = leader.wait_for_stage(Stage::Paused).await?;
-            assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
-            assert!(seen.errors[0].message.contains("`forbidden`"), "{seen:?}");
-        }
-        Ok(())
+        filter_rows_and_ddl(Flavor::MariaDb).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn filter_rows_and_ddl_on_mysql() -> Result<()> {
+        filter_rows_and_ddl(Flavor::MySql).await
     }
 }

@@ -161,49 +161,51 @@ async fn a_parent_is_replaced_without_its_children() -> Result<()> {
     Ok(())
 }
 
+async fn replay_with_foreign_key_checks(flavor: Flavor) -> Result<()> {
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    let tables = &[
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.p (id INT PRIMARY KEY, u INT UNIQUE, v INT)",
+        "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)",
+        "CREATE TABLE shop.r (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id))",
+    ];
+    fixture.source.run(tables).await?;
+    fixture.target.run(tables).await?;
+    fixture.mark_start().await?;
+    fixture.target_lines = "  session: {foreign_key_checks: 1}\n";
+    fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let changes = &[
+        "INSERT INTO shop.p VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)",
+        "INSERT INTO shop.c VALUES (1, 1), (2, 2), (3, 3)",
+        "INSERT INTO shop.r VALUES (1, 1), (3, 3)",
+        "UPDATE shop.p SET v = 10",
+        "UPDATE shop.p SET u = 30 WHERE id = 3",
+        "UPDATE shop.c SET p = 1 WHERE id = 3",
+        "DELETE FROM shop.p WHERE id = 2",
+    ];
+    fixture.source.run(changes).await?;
+    fixture.target.run(changes).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.wait_caught_up().await?;
+    fixture
+        .source
+        .run(&[
+            "UPDATE shop.p SET v = 11",
+            "DELETE FROM shop.r WHERE id = 3",
+            "DELETE FROM shop.p WHERE id = 3",
+        ])
+        .await?;
+    fixture.wait_caught_up().await?;
+    for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.r"] {
+        assert_same_rows(&fixture, table, table).await?;
+    }
+    Ok(())
+}
+
 /// With `foreign_key_checks` on, replaying a parent row neither deletes its children nor is blocked by them.
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_mode_works_with_foreign_key_checks() -> Result<()> {
-    for flavor in Flavor::ALL {
-        let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
-        let tables = &[
-            "CREATE DATABASE shop",
-            "CREATE TABLE shop.p (id INT PRIMARY KEY, u INT UNIQUE, v INT)",
-            "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)",
-            "CREATE TABLE shop.r (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id))",
-        ];
-        fixture.source.run(tables).await?;
-        fixture.target.run(tables).await?;
-        fixture.mark_start().await?;
-        fixture.target_lines = "  session: {foreign_key_checks: 1}\n";
-        fixture.set_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-        let changes = &[
-            "INSERT INTO shop.p VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)",
-            "INSERT INTO shop.c VALUES (1, 1), (2, 2), (3, 3)",
-            "INSERT INTO shop.r VALUES (1, 1), (3, 3)",
-            "UPDATE shop.p SET v = 10",
-            "UPDATE shop.p SET u = 30 WHERE id = 3",
-            "UPDATE shop.c SET p = 1 WHERE id = 3",
-            "DELETE FROM shop.p WHERE id = 2",
-        ];
-        fixture.source.run(changes).await?;
-        fixture.target.run(changes).await?;
-        let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        fixture.wait_caught_up().await?;
-        fixture
-            .source
-            .run(&[
-                "UPDATE shop.p SET v = 11",
-                "DELETE FROM shop.r WHERE id = 3",
-                "DELETE FROM shop.p WHERE id = 3",
-            ])
-            .await?;
-        fixture.wait_caught_up().await?;
-        for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.r"] {
-            assert_same_rows(&fixture, table, table).await?;
-        }
-    }
-    Ok(())
+    replay_with_foreign_key_checks(Flavor::MariaDb).await
 }
 
 /// Starts a safe mode task that replays a change whose row image omits a column.
@@ -267,5 +269,14 @@ mod smoke {
             assert!(std::fs::read_to_string(fixture.log_path())?.contains("[\"safe mode\"]"));
         }
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn replay_with_foreign_key_checks_on_mysql() -> Result<()> {
+        replay_with_foreign_key_checks(Flavor::MySql).await
     }
 }

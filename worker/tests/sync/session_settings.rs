@@ -103,11 +103,6 @@ async fn assert_settings_change_no_value(source: Flavor, target: Flavor) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_change_no_value_from_mysql_to_mariadb() -> Result<()> {
-    assert_settings_change_no_value(Flavor::MySql, Flavor::MariaDb).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn sessions_change_no_value_from_mariadb_to_mysql() -> Result<()> {
     assert_settings_change_no_value(Flavor::MariaDb, Flavor::MySql).await
 }
@@ -158,4 +153,13 @@ async fn foreign_keys_are_checked_if_configured() -> Result<()> {
         leader.wait_for_subtask("the target's refusal", CATCH_UP_TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert!(format!("{refused:?}").contains("foreign key constraint fails"), "{refused:?}");
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sessions_change_no_value_from_mysql_to_mariadb() -> Result<()> {
+        assert_settings_change_no_value(Flavor::MySql, Flavor::MariaDb).await
+    }
 }

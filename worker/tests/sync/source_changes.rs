@@ -85,18 +85,8 @@ async fn assert_reset_stops_task(source: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_reset_with_more_transactions_by_position() -> Result<()> {
-    assert_reset_stops_task(Flavor::MariaDb, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mysql_reset_with_more_transactions_by_gtid() -> Result<()> {
     assert_reset_stops_task(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_reset_with_more_transactions_by_position() -> Result<()> {
-    assert_reset_stops_task(Flavor::MySql, false).await
 }
 
 /// Resets the binlog while the task runs. The server keeps the stream open on the deleted file. Covers a new
@@ -162,11 +152,6 @@ async fn mariadb_restored_from_a_copy_by_gtid() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_restored_from_a_copy_by_gtid() -> Result<()> {
     assert_restore_stops_task(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_restored_from_a_copy_by_position() -> Result<()> {
-    assert_restore_stops_task(Flavor::MariaDb, false).await
 }
 
 /// Rotates the binlog and purges the files before `new`. Retries, because the dump thread of a closed
@@ -334,5 +319,20 @@ mod extended {
     async fn mariadb_reset_under_a_running_task() -> Result<()> {
         reset_while_running(Flavor::MariaDb, true).await?;
         reset_while_running(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_reset_with_more_transactions_by_position() -> Result<()> {
+        assert_reset_stops_task(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_reset_with_more_transactions_by_position() -> Result<()> {
+        assert_reset_stops_task(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_restored_from_a_copy_by_position() -> Result<()> {
+        assert_restore_stops_task(Flavor::MariaDb, false).await
     }
 }

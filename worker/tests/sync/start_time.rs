@@ -80,11 +80,6 @@ async fn a_start_time_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
     assert_purged_start_time_rejected(Flavor::MariaDb).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_start_time_before_all_binlogs_of_a_mysql_source() -> Result<()> {
-    assert_purged_start_time_rejected(Flavor::MySql).await
-}
-
 mod smoke {
     use super::*;
 
@@ -149,5 +144,14 @@ mod smoke {
             }
         }
         Ok(())
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_start_time_before_all_binlogs_of_a_mysql_source() -> Result<()> {
+        assert_purged_start_time_rejected(Flavor::MySql).await
     }
 }

@@ -52,11 +52,6 @@ async fn load_and_sync(source: Flavor, target: Flavor) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_is_loaded_and_followed_over_tls() -> Result<()> {
-    load_and_sync(Flavor::MySql, Flavor::MariaDb).await
-}
-
 /// The pre-check detects each misconfiguration and explains what to change.
 #[tokio::test(flavor = "multi_thread")]
 async fn tls_misconfigurations_are_explained() -> Result<()> {
@@ -107,5 +102,14 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_is_loaded_and_followed_over_tls() -> Result<()> {
         load_and_sync(Flavor::MariaDb, Flavor::MySql).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_is_loaded_and_followed_over_tls() -> Result<()> {
+        load_and_sync(Flavor::MySql, Flavor::MariaDb).await
     }
 }

@@ -159,16 +159,6 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_on_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
-    altered_rows_are_found(pairs::MYSQL_57_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_on_the_target_are_found_from_mysql_80_to_57() -> Result<()> {
-    altered_rows_are_found(pairs::MYSQL_80_TO_57).await
-}
-
 /// The next worker validates the rows that were pending when the worker was killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn pending_rows_are_validated_after_a_crash() -> Result<()> {
@@ -258,5 +248,19 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn rows_altered_on_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
         altered_rows_are_found(pairs::MARIADB_TO_MARIADB).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_altered_on_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
+        altered_rows_are_found(pairs::MYSQL_57_TO_84).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn rows_altered_on_the_target_are_found_from_mysql_80_to_57() -> Result<()> {
+        altered_rows_are_found(pairs::MYSQL_80_TO_57).await
     }
 }

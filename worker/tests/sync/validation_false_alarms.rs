@@ -113,11 +113,6 @@ async fn a_busy_source_causes_no_false_alarm_from_mariadb_to_mariadb() -> Result
     validate_busy_source(pairs::MARIADB_TO_MARIADB).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_busy_source_causes_no_false_alarm_from_mysql_84_to_80() -> Result<()> {
-    validate_busy_source(pairs::MYSQL_84_TO_80).await
-}
-
 /// Asserts that the validator treats correctly replicated values of every type as equal.
 async fn validate_all_types((source, target): Pair) -> Result<()> {
     let mut fixture = WorkerFixture::start(source, target, true).await?;
@@ -138,28 +133,8 @@ async fn validate_all_types((source, target): Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mysql_57_to_80() -> Result<()> {
-    validate_all_types(pairs::MYSQL_57_TO_80).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn all_types_are_equal_from_mysql_80_to_84() -> Result<()> {
     validate_all_types(pairs::MYSQL_80_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_types_of_mysql_97_are_equal() -> Result<()> {
-    validate_all_types((Server::MySql97, Server::MySql97)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mysql_80_to_mariadb() -> Result<()> {
-    validate_all_types(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mariadb_to_80() -> Result<()> {
-    validate_all_types(pairs::MARIADB_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,4 +204,33 @@ async fn pausing_a_task_pauses_its_validation() -> Result<()> {
     assert_no_errors(&done);
     assert!(done.processed.unwrap_or_default().inserted >= 2);
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_busy_source_causes_no_false_alarm_from_mysql_84_to_80() -> Result<()> {
+        validate_busy_source(pairs::MYSQL_84_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_types_are_equal_from_mysql_57_to_80() -> Result<()> {
+        validate_all_types(pairs::MYSQL_57_TO_80).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_types_of_mysql_97_are_equal() -> Result<()> {
+        validate_all_types((Server::MySql97, Server::MySql97)).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_types_are_equal_from_mysql_80_to_mariadb() -> Result<()> {
+        validate_all_types(pairs::MYSQL_80_TO_MARIADB).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn all_types_are_equal_from_mariadb_to_80() -> Result<()> {
+        validate_all_types(pairs::MARIADB_TO_80).await
+    }
 }

@@ -63,40 +63,42 @@ async fn rows_of_merged_tables_are_distinguished() -> Result<()> {
     Ok(())
 }
 
+async fn validate_minimal_images(flavor: Flavor) -> Result<()> {
+    let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
+    let options = options.line("binlog-row-image=MINIMAL");
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (k VARCHAR(20), n INT, v INT DEFAULT 3, w INT, PRIMARY KEY (k, n)) CHARSET=utf8mb4",
+            "INSERT INTO shop.t VALUES ('loaded', 1, 1, 1), ('loaded', 2, 2, 2), ('it''s', 3, 3, 3)",
+        ])
+        .await?;
+    configure_validator(&mut fixture, "full");
+    fixture.load_first();
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&[
+            "UPDATE shop.t SET v = 5 WHERE n = 1",
+            "UPDATE shop.t SET k = 'Loaded' WHERE n = 2",
+            "DELETE FROM shop.t WHERE n = 3",
+            "INSERT INTO shop.t (k, n) VALUES ('é', 4)",
+        ])
+        .await?;
+    assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
+    fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE n = 2"]).await?;
+    fixture.source.run(&["UPDATE shop.t SET w = 7"]).await?;
+    let found = wait_for_row_errors(&leader, 1).await?;
+    assert_eq!(found.rows[0].source_data, "[Loaded, 2, 2, 7]");
+    assert_eq!(found.rows[0].target_data, "[Loaded, 2, 9, 7]");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn minimal_row_images_are_validated_by_key() -> Result<()> {
-    for flavor in [Flavor::MariaDb, Flavor::MySql] {
-        let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
-        let options = options.line("binlog-row-image=MINIMAL");
-        let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
-        fixture
-            .source
-            .run(&[
-                "CREATE DATABASE shop",
-                "CREATE TABLE shop.t (k VARCHAR(20), n INT, v INT DEFAULT 3, w INT, PRIMARY KEY (k, n)) CHARSET=utf8mb4",
-                "INSERT INTO shop.t VALUES ('loaded', 1, 1, 1), ('loaded', 2, 2, 2), ('it''s', 3, 3, 3)",
-            ])
-            .await?;
-        configure_validator(&mut fixture, "full");
-        fixture.load_first();
-        let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        fixture
-            .source
-            .run(&[
-                "UPDATE shop.t SET v = 5 WHERE n = 1",
-                "UPDATE shop.t SET k = 'Loaded' WHERE n = 2",
-                "DELETE FROM shop.t WHERE n = 3",
-                "INSERT INTO shop.t (k, n) VALUES ('é', 4)",
-            ])
-            .await?;
-        assert_eq!(wait_until_validated(&fixture, &leader).await?.errors_new, 0);
-        fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE n = 2"]).await?;
-        fixture.source.run(&["UPDATE shop.t SET w = 7"]).await?;
-        let found = wait_for_row_errors(&leader, 1).await?;
-        assert_eq!(found.rows[0].source_data, "[Loaded, 2, 2, 7]");
-        assert_eq!(found.rows[0].target_data, "[Loaded, 2, 9, 7]");
-    }
-    Ok(())
+    validate_minimal_images(Flavor::MariaDb).await
 }
 
 /// The ENUM error value, which non-strict mode stores for an invalid member, reads as `''`. That can also be
@@ -155,4 +157,13 @@ async fn values_are_equal_exactly_if_the_diff_finds_them_equal() -> Result<()> {
     let table = found.tables.iter().find(|table| table.source == "`shop`.`t`").unwrap();
     assert_eq!(table.columns, ["id", "t", "s", "v", "g"]);
     Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn validate_minimal_images_on_mysql() -> Result<()> {
+        validate_minimal_images(Flavor::MySql).await
+    }
 }

@@ -160,16 +160,6 @@ async fn mysql_gtid_xa_decided_after_restarts() -> Result<()> {
     decided_after_restarts(Flavor::MySql, true).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_xa_decided_after_restarts() -> Result<()> {
-    decided_after_restarts(Flavor::MySql, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_xa_decided_after_restarts() -> Result<()> {
-    decided_after_restarts(Flavor::MariaDb, false).await
-}
-
 /// A large prepared transaction is spooled to disk, and the worker is killed while applying its parts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result<()> {
@@ -240,5 +230,19 @@ mod smoke {
     #[tokio::test(flavor = "multi_thread")]
     async fn mariadb_gtid_xa_decided_after_restarts() -> Result<()> {
         decided_after_restarts(Flavor::MariaDb, true).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_xa_decided_after_restarts() -> Result<()> {
+        decided_after_restarts(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_xa_decided_after_restarts() -> Result<()> {
+        decided_after_restarts(Flavor::MariaDb, false).await
     }
 }

@@ -97,18 +97,8 @@ async fn mysql_gtid_xa_commit_is_skipped() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_xa_commit_is_skipped() -> Result<()> {
-    commit_skipped(Flavor::MySql, false).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_gtid_xa_commit_is_skipped() -> Result<()> {
     commit_skipped(Flavor::MariaDb, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_xa_commit_is_skipped() -> Result<()> {
-    commit_skipped(Flavor::MariaDb, false).await
 }
 
 /// Replaces an XA COMMIT and kills the worker at `failpoint`: either when the XA PREPARE is in the executed
@@ -167,11 +157,6 @@ async fn injected_before_commit(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_statements_are_injected_before_an_xa_commit() -> Result<()> {
-    injected_before_commit(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_statements_are_injected_before_an_xa_commit() -> Result<()> {
     injected_before_commit(Flavor::MariaDb).await
 }
@@ -225,11 +210,6 @@ async fn set_operators_on_xa_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_operators_at_an_xa_prepare() -> Result<()> {
-    set_operators_on_xa_prepare(Flavor::MySql, true).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_operators_at_an_xa_prepare() -> Result<()> {
     set_operators_on_xa_prepare(Flavor::MariaDb, false).await
 }
@@ -267,11 +247,35 @@ async fn prepare_many_transactions(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_many_are_prepared() -> Result<()> {
-    prepare_many_transactions(Flavor::MySql).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_many_are_prepared() -> Result<()> {
     prepare_many_transactions(Flavor::MariaDb).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_position_xa_commit_is_skipped() -> Result<()> {
+        commit_skipped(Flavor::MySql, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_position_xa_commit_is_skipped() -> Result<()> {
+        commit_skipped(Flavor::MariaDb, false).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_statements_are_injected_before_an_xa_commit() -> Result<()> {
+        injected_before_commit(Flavor::MySql).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_operators_at_an_xa_prepare() -> Result<()> {
+        set_operators_on_xa_prepare(Flavor::MySql, true).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_many_are_prepared() -> Result<()> {
+        prepare_many_transactions(Flavor::MySql).await
+    }
 }

@@ -10,7 +10,7 @@
 //! real. The product syncs them before it continues, so a crash cannot lose them.
 //!
 //! Each seed runs in its own process, so that global state cannot make two runs differ. `RAFT_DM_SIM_SEEDS`
-//! sets the number of seeds (40 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
+//! sets the number of seeds (12 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
 mod hosts;
@@ -28,7 +28,7 @@ mod world;
 use runner::{Outcome, replay_line, run_all, run_one};
 use switch::Switch;
 
-const DEFAULT_SEEDS: u64 = 40;
+const DEFAULT_SEEDS: u64 = 12;
 
 fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
@@ -153,7 +153,7 @@ mod extended {
 
     #[test]
     fn further_seeds_keep_the_invariants() {
-        assert_invariants_hold(DEFAULT_SEEDS + 1, 160);
+        assert_invariants_hold(DEFAULT_SEEDS + 1, 200 - DEFAULT_SEEDS);
     }
 
     #[test]

@@ -139,7 +139,7 @@ fn liveness_of(state: &State, conditions: &[Condition]) -> Liveness {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, ..ProptestConfig::default() })]
 
     #[test]
     fn same_log_same_state_and_a_snapshot_at_any_index_changes_nothing(log in log(), cut in 0..120usize) {

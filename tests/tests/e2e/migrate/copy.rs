@@ -63,11 +63,6 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_accounts_migrate_between_mariadb_servers() -> Result<()> {
-    Box::pin(new_accounts_migrate_a_busy_source(Server::MariaDb, Server::MariaDb, true)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_target_that_differs_is_neither_done_nor_ready() -> Result<()> {
     let user = User::new().await?;
     let table = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, note VARCHAR(200))";
@@ -196,5 +191,10 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn new_accounts_migrate_from_mysql_80_to_84() -> Result<()> {
         Box::pin(new_accounts_migrate_a_busy_source(Server::MySql80, Server::MySql84, true)).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn new_accounts_migrate_between_mariadb_servers() -> Result<()> {
+        Box::pin(new_accounts_migrate_a_busy_source(Server::MariaDb, Server::MariaDb, true)).await
     }
 }

@@ -64,11 +64,15 @@ async fn a_replica_may_lack_only_earlier_gtids_on_mysql_57() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_may_lack_only_earlier_gtids_on_mysql_80() -> Result<()> {
-    Box::pin(move_to_replica(Server::MySql80)).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_replica_may_lack_only_earlier_gtids_on_mariadb() -> Result<()> {
     Box::pin(move_to_replica(Server::MariaDb)).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_replica_may_lack_only_earlier_gtids_on_mysql_80() -> Result<()> {
+        Box::pin(move_to_replica(Server::MySql80)).await
+    }
 }

@@ -84,11 +84,6 @@ async fn values_are_exact(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test]
-async fn values_are_exact_with_column_metadata() -> Result<()> {
-    values_are_exact(pairs::MYSQL_80_TO_MARIADB).await
-}
-
-#[tokio::test]
 async fn the_advice_continues_after_a_filtered_column_is_dropped() -> Result<()> {
     let mut task = Task::prepare(pairs::MARIADB_TO_MARIADB).await?;
     run(&task.source, "CREATE TABLE t (id INT PRIMARY KEY, a INT)").await?;
@@ -114,5 +109,14 @@ mod smoke {
     #[tokio::test]
     async fn values_are_exact_without_column_metadata() -> Result<()> {
         values_are_exact(pairs::MYSQL_57_TO_80).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn values_are_exact_with_column_metadata() -> Result<()> {
+        values_are_exact(pairs::MYSQL_80_TO_MARIADB).await
     }
 }

@@ -25,24 +25,26 @@ pub async fn create_tables(fixture: &Fixture, count: u64) -> Result<()> {
     fixture.source.run(&[&(0..count).map(table).collect::<Vec<_>>().join(";")]).await
 }
 
+async fn load_small_tables(pair: Pair) -> Result<()> {
+    let fixture = start_with_tables(pair, 1).await?;
+    load(&fixture).await?;
+    let (source, target) = (&fixture.source, &fixture.target);
+    assert_eq!(logged(source, "COUNT(*)", "SELECT %HIGH_PRIORITY % FROM `shop`.%").await?, 2 * TABLES);
+    // Each of the four readers commits once or twice for each of the two batches of CREATE TABLE.
+    let commits = logged(target, "COUNT(*)", "%SET `pieces` = `pieces` + 1%").await?;
+    assert!((5..=16).contains(&commits), "{commits}");
+    // The intent record contains the statements too.
+    let creators = "COUNT(DISTINCT IF(argument LIKE '%intent%', NULL, thread_id))";
+    assert_eq!(logged(target, creators, &format!("%{CREATE}%")).await?, 4);
+    let sql = "SELECT COUNT(*) FROM information_schema.TABLES WHERE HEX(TABLE_COMMENT) = 'C3A93B'";
+    assert_eq!(query_number(target, sql).await?, TABLES);
+    fixture.wait_equal(TIMEOUT, &["shop"]).await?;
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn small_tables_are_opened_twice_and_created_concurrently() -> Result<()> {
-    for pair in [pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
-        let fixture = start_with_tables(pair, 1).await?;
-        load(&fixture).await?;
-        let (source, target) = (&fixture.source, &fixture.target);
-        assert_eq!(logged(source, "COUNT(*)", "SELECT %HIGH_PRIORITY % FROM `shop`.%").await?, 2 * TABLES);
-        // Each of the four readers commits once or twice for each of the two batches of CREATE TABLE.
-        let commits = logged(target, "COUNT(*)", "%SET `pieces` = `pieces` + 1%").await?;
-        assert!((5..=16).contains(&commits), "{commits}");
-        // The intent record contains the statements too.
-        let creators = "COUNT(DISTINCT IF(argument LIKE '%intent%', NULL, thread_id))";
-        assert_eq!(logged(target, creators, &format!("%{CREATE}%")).await?, 4);
-        let sql = "SELECT COUNT(*) FROM information_schema.TABLES WHERE HEX(TABLE_COMMENT) = 'C3A93B'";
-        assert_eq!(query_number(target, sql).await?, TABLES);
-        fixture.wait_equal(TIMEOUT, &["shop"]).await?;
-    }
-    Ok(())
+    load_small_tables(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,4 +157,13 @@ async fn an_extra_connection_retries_a_locked_table_and_names_a_rejected_table()
     fixture.target.run(&["DROP DATABASE other"]).await?;
     fixture.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
     fixture.wait_equal(TIMEOUT, &["shop"]).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn load_small_tables_from_mysql_80_to_57() -> Result<()> {
+        load_small_tables(pairs::MYSQL_80_TO_57).await
+    }
 }

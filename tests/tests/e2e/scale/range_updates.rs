@@ -80,11 +80,6 @@ async fn replicate_range_updates(pair: Pair) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_80_to_84() -> Result<()> {
-    replicate_range_updates(pairs::MYSQL_80_TO_84).await
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_mariadb() -> Result<()> {
     replicate_range_updates(pairs::MARIADB_TO_MARIADB).await
 }
@@ -100,5 +95,10 @@ mod extended {
     #[tokio::test(flavor = "multi_thread")]
     async fn mysql_80_to_57() -> Result<()> {
         replicate_range_updates(pairs::MYSQL_80_TO_57).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_80_to_84() -> Result<()> {
+        replicate_range_updates(pairs::MYSQL_80_TO_84).await
     }
 }

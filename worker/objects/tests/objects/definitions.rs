@@ -49,11 +49,6 @@ async fn mysql_57_to_84() -> Result<()> {
     migrate_and_reverse(pairs::MYSQL_57_TO_84).await
 }
 
-#[tokio::test]
-async fn mariadb_to_mysql_80() -> Result<()> {
-    migrate_and_reverse(pairs::MARIADB_TO_80).await
-}
-
 async fn migrate_and_reverse(pair: Pair) -> Result<()> {
     with_migration(pair, 1, async |m| {
         let source = &m.source;
@@ -242,4 +237,13 @@ async fn views_on_system_databases_are_equal() -> Result<()> {
         Ok(())
     })
     .await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn mariadb_to_mysql_80() -> Result<()> {
+        migrate_and_reverse(pairs::MARIADB_TO_80).await
+    }
 }

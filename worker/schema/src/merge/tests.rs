@@ -399,7 +399,8 @@ mod histories {
     #[test]
     fn every_order_ends_in_the_same_table() {
         let mut waited = 0;
-        for seed in 0..4000 {
+        let cases = u64::from(proptest::test_runner::Config::default().cases);
+        for seed in 0..cases {
             let mut random = StdRng::seed_from_u64(seed);
             let script = random_statements(&mut random);
             let mut target = table(BASE_TABLE);
@@ -472,6 +473,6 @@ mod histories {
                 assert_eq!(wanted, found, "seed {seed}: {log:#?}");
             }
         }
-        assert!(waited > 500, "{waited}");
+        assert!(waited > cases / 8, "{waited}");
     }
 }

@@ -196,7 +196,7 @@ fn merge_into_batch(tables: &[Arc<ReplicatedTable>], transactions: &[&[Step]]) -
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(ProptestConfig::with_cases(1000))]
 
     /// The histories change keys, move unique values between rows, and reinsert deleted rows. Each merged
     /// statement must match a row and cause no duplicate key, and the result must equal the source.

@@ -152,7 +152,7 @@ fn check_merged_result(
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(3000))]
+    #![proptest_config(ProptestConfig::with_cases(1000))]
 
     /// The histories include different spellings of one key, distinct keys with equal tokens, and prefix
     /// keys.

@@ -55,18 +55,8 @@ async fn killed_at_every_step(flavor: Flavor, mode: TxnIdMode) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_step_on_mariadb() {
-    killed_at_every_step(Flavor::MariaDb, TxnIdMode::MariaDbGtid).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn killed_at_every_step_on_mysql() {
     killed_at_every_step(Flavor::MySql, TxnIdMode::MySqlGtid).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_every_step_with_positions() {
-    killed_at_every_step(Flavor::MariaDb, TxnIdMode::Position).await;
 }
 
 async fn killed_at_random(flavor: Flavor) {
@@ -94,11 +84,6 @@ async fn killed_at_random_moments_on_mariadb() {
     killed_at_random(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn killed_at_random_moments_on_mysql() {
-    killed_at_random(Flavor::MySql).await;
-}
-
 /// Negative control: an applier that commits rows without recording them is detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_without_record_are_caught() {
@@ -112,4 +97,23 @@ async fn rows_without_record_are_caught() {
     child.epoch += 1;
     child.run(&db).await;
     assert_ne!(read_tables(&db, "unsaid").await, History::new(7, 300, NO_KEYS).expected);
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killed_at_every_step_on_mariadb() {
+        killed_at_every_step(Flavor::MariaDb, TxnIdMode::MariaDbGtid).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killed_at_every_step_with_positions() {
+        killed_at_every_step(Flavor::MariaDb, TxnIdMode::Position).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn killed_at_random_moments_on_mysql() {
+        killed_at_random(Flavor::MySql).await;
+    }
 }

@@ -67,11 +67,6 @@ async fn frozen_worker(flavor: Flavor) {
     assert!(output.contains("RESULT superseded epoch=2"), "{output}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_worker_is_rejected_on_mysql() {
-    frozen_worker(Flavor::MySql).await;
-}
-
 async fn frozen_before_ddl(flavor: Flavor) {
     // The first DDL of the history is a TRUNCATE: sent late, it would remove rows that came after it.
     let (output, right) = freeze_and_take_over(flavor, "target::before_ddl:1", "", "").await;
@@ -245,5 +240,14 @@ mod smoke {
         let (output, right) =
             freeze_and_take_over(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
         assert!(!right, "{output}");
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_frozen_worker_is_rejected_on_mysql() {
+        frozen_worker(Flavor::MySql).await;
     }
 }

@@ -50,11 +50,6 @@ async fn four_lanes_equal_serial_execution_on_mariadb() {
     serial_equality(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn four_lanes_equal_serial_execution_on_mysql() {
-    serial_equality(Flavor::MySql).await;
-}
-
 /// Returns transaction `i` as a batch that increments account `id`.
 pub fn account_batch(mode: TxnIdMode, schema: &str, i: u64, id: u64) -> Batch {
     let mut batch = Batch::new();
@@ -98,11 +93,6 @@ async fn lock_wait_is_retried(flavor: Flavor) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_wait_retries_the_same_request_on_mariadb() {
     lock_wait_is_retried(Flavor::MariaDb).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lock_wait_retries_the_same_request_on_mysql() {
-    lock_wait_is_retried(Flavor::MySql).await;
 }
 
 /// Checks that a truncated DECIMAL aborts the request, although no `sql_mode` makes it an error.
@@ -270,4 +260,18 @@ async fn a_transaction_is_not_complete_before_its_parts() {
     assert!(attachment.executed().contains(&large));
     attachment.close().await.unwrap();
     assert_eq!(read_tables(&db, "parts").await.accounts[&1], 2);
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn four_lanes_equal_serial_execution_on_mysql() {
+        serial_equality(Flavor::MySql).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_lock_wait_retries_the_same_request_on_mysql() {
+        lock_wait_is_retried(Flavor::MySql).await;
+    }
 }

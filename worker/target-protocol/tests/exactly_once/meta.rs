@@ -72,11 +72,6 @@ async fn missing_or_foreign_meta_stops_on_mariadb() {
     meta_stages(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn missing_or_foreign_meta_stops_on_mysql() {
-    meta_stages(Flavor::MySql).await;
-}
-
 /// MySQL 5.6, and tables in the format COMPACT, allow keys of 767 bytes a column.
 #[tokio::test(flavor = "multi_thread")]
 async fn meta_tables_fit_the_767_byte_key_limit() {
@@ -143,7 +138,16 @@ async fn previous_progress_is_removed_on_mariadb() {
     check_remove_meta(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn previous_progress_is_removed_on_mysql() {
-    check_remove_meta(Flavor::MySql).await;
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn missing_or_foreign_meta_stops_on_mysql() {
+        meta_stages(Flavor::MySql).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn previous_progress_is_removed_on_mysql() {
+        check_remove_meta(Flavor::MySql).await;
+    }
 }

@@ -47,11 +47,6 @@ async fn a_target_killed_with_relaxed_flush_catches_up_on_mariadb() {
     loses_commits(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_target_killed_with_relaxed_flush_catches_up_on_mysql() {
-    loses_commits(Flavor::MySql).await;
-}
-
 async fn check_restore_from_backup(flavor: Flavor) {
     let mut db = Database::start_target(flavor, DatabaseOptions::default()).await.unwrap();
     let mode = gtid_mode(flavor);
@@ -79,7 +74,16 @@ async fn a_target_put_back_to_an_older_copy_catches_up_on_mariadb() {
     check_restore_from_backup(Flavor::MariaDb).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_target_put_back_to_an_older_copy_catches_up_on_mysql() {
-    check_restore_from_backup(Flavor::MySql).await;
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_target_killed_with_relaxed_flush_catches_up_on_mysql() {
+        loses_commits(Flavor::MySql).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_target_put_back_to_an_older_copy_catches_up_on_mysql() {
+        check_restore_from_backup(Flavor::MySql).await;
+    }
 }

@@ -96,10 +96,12 @@ async fn cascading_deletes_share_statements(pair: Pair) -> Result<()> {
     assert_eq!(counter(&fixture, "Com_delete_multi").await? - before, 3);
     assert_applied_at_once(&fixture, "shop").await
 }
-on_pairs!(cascading_deletes_share_statements);
+on_pairs!(cascading_deletes_share_statements: into_84 = MYSQL_80_TO_84);
 
 mod extended {
     use super::*;
 
     on_pairs!(random_backlogs_produce_the_source_rows: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+
+    on_pairs!(cascading_deletes_share_statements: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
 }

@@ -32,7 +32,7 @@ async fn a_batch_costs_one_scan_and_keeps_identical_rows(pair: Pair) -> Result<(
     assert!(!std::fs::read_to_string(fixture.log_path())?.contains("the target warned"));
     Ok(())
 }
-on_pairs!(a_batch_costs_one_scan_and_keeps_identical_rows);
+on_pairs!(a_batch_costs_one_scan_and_keeps_identical_rows: into_84 = MYSQL_80_TO_84);
 
 async fn an_index_replaces_the_scan(pair: Pair) -> Result<()> {
     let (fixture, _leader) = start_strict(pair).await?;
@@ -54,7 +54,7 @@ async fn an_index_replaces_the_scan(pair: Pair) -> Result<()> {
     }
     assert_applied_at_once(&fixture, "shop").await
 }
-on_pairs!(an_index_replaces_the_scan);
+on_pairs!(an_index_replaces_the_scan: into_mariadb = MARIADB_TO_MARIADB);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_surplus_copy_does_not_hide_a_missing_row() -> Result<()> {
@@ -99,4 +99,8 @@ mod extended {
         }
         Ok(())
     }
+
+    on_pairs!(a_batch_costs_one_scan_and_keeps_identical_rows: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+
+    on_pairs!(an_index_replaces_the_scan: into_57 = MYSQL_80_TO_57, into_84 = MYSQL_80_TO_84);
 }

@@ -67,8 +67,5 @@ macro_rules! on_pairs {
             })+
         }
     };
-    ($check:ident) => {
-        super::on_pairs!($check: into_57 = MYSQL_80_TO_57, into_84 = MYSQL_80_TO_84, into_mariadb = MARIADB_TO_MARIADB);
-    };
 }
 use on_pairs;

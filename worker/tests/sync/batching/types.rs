@@ -112,9 +112,7 @@ async fn check_json_numbers(fixture: &WorkerFixture) -> Result<()> {
     Ok(())
 }
 
-on_pairs!(every_type_in_every_form:
-    from_57_to_80 = MYSQL_57_TO_80, from_80_to_84 = MYSQL_80_TO_84, from_80_to_57 = MYSQL_80_TO_57,
-    from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
+on_pairs!(every_type_in_every_form: from_80_to_84 = MYSQL_80_TO_84);
 
 /// The target's expression gives another value in one row of a statement.
 async fn one_wrong_generated_value_stops_the_task(pair: Pair) -> Result<()> {
@@ -145,7 +143,7 @@ async fn one_wrong_generated_value_stops_the_task(pair: Pair) -> Result<()> {
     }
     fixture.wait_caught_up().await
 }
-on_pairs!(one_wrong_generated_value_stops_the_task);
+on_pairs!(one_wrong_generated_value_stops_the_task: into_57 = MYSQL_80_TO_57);
 
 /// A route makes each change compare the entire row, and a key that differs in case has another checksum.
 async fn a_row_that_differs_on_the_target_gets_no_other_values(pair: Pair) -> Result<()> {
@@ -185,7 +183,7 @@ async fn a_row_that_differs_on_the_target_gets_no_other_values(pair: Pair) -> Re
     assert!(log.contains("'k7'") && !log.contains("secret"), "{log}");
     Ok(())
 }
-on_pairs!(a_row_that_differs_on_the_target_gets_no_other_values);
+on_pairs!(a_row_that_differs_on_the_target_gets_no_other_values: into_mariadb = MARIADB_TO_MARIADB);
 
 /// Values that share their first column cost MySQL's range optimizer the most memory.
 async fn long_lists_of_keys_use_the_index(pair: Pair) -> Result<()> {
@@ -227,7 +225,12 @@ mod extended {
 
     on_pairs!(every_type_in_every_form:
         from_57_to_84 = MYSQL_57_TO_84, from_mariadb_to_80 = MARIADB_TO_80, from_84_to_80 = MYSQL_84_TO_80,
-        from_80_to_mariadb = MYSQL_80_TO_MARIADB);
+        from_80_to_mariadb = MYSQL_80_TO_MARIADB, from_57_to_80 = MYSQL_57_TO_80, from_80_to_57 = MYSQL_80_TO_57,
+        from_mariadb_to_mariadb = MARIADB_TO_MARIADB);
 
     on_pairs!(long_lists_of_keys_use_the_index: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+
+    on_pairs!(one_wrong_generated_value_stops_the_task: into_84 = MYSQL_80_TO_84, into_mariadb = MARIADB_TO_MARIADB);
+
+    on_pairs!(a_row_that_differs_on_the_target_gets_no_other_values: into_57 = MYSQL_80_TO_57, into_84 = MYSQL_80_TO_84);
 }

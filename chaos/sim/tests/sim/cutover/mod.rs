@@ -22,7 +22,8 @@ use operator::run_seed;
 use servers::Violation;
 use world::Defect;
 
-const DEFAULT_SEEDS: u64 = 2000;
+const DEFAULT_SEEDS: u64 = 400;
+const EXTENDED_SEEDS: u64 = 2000;
 
 /// Each stage, and the stages that can follow it without `--force`.
 const TRANSITIONS: [(CutoverStage, &[CutoverStage]); 11] = [
@@ -43,6 +44,10 @@ const TRANSITIONS: [(CutoverStage, &[CutoverStage]); 11] = [
 fn invariants_hold_through_every_transition() {
     let from = env_number("RAFT_DM_SIM_FROM", 1);
     let count = env_number("RAFT_DM_SIM_CUTOVER_SEEDS", DEFAULT_SEEDS);
+    assert_invariants_hold(from, count);
+}
+
+fn assert_invariants_hold(from: u64, count: u64) {
     let (mut transitions, mut takeovers) = (Vec::new(), BTreeSet::new());
     for seed in from..from + count {
         let history = run_seed(seed, None);
@@ -75,7 +80,7 @@ fn a_seed_always_produces_the_same_history() {
 }
 
 fn assert_caught(defect: Defect, violation: Violation) {
-    let seed = (1..=DEFAULT_SEEDS).find(|seed| run_seed(*seed, Some(defect)).violation == Some(violation));
+    let seed = (1..=EXTENDED_SEEDS).find(|seed| run_seed(*seed, Some(defect)).violation == Some(violation));
     println!("{defect:?}: {violation:?} with seed {}", seed.expect("the defect was not noticed"));
 }
 
@@ -112,4 +117,13 @@ fn a_seal_that_does_not_fence_is_caught() {
 #[test]
 fn closing_without_a_committed_intent_is_caught() {
     assert_caught(Defect::IntentNotStored, Violation::NoWritableSide);
+}
+
+mod extended {
+    use super::*;
+
+    #[test]
+    fn further_seeds_keep_the_invariants() {
+        assert_invariants_hold(1, EXTENDED_SEEDS);
+    }
 }

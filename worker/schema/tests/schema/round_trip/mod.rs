@@ -353,11 +353,6 @@ fn normalise_json(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn every_type_mariadb_to_mysql() -> Result<()> {
-    replicate_every_type((Server::MariaDb, Server::MySql84)).await
-}
-
-#[tokio::test]
 async fn every_type_mariadb() -> Result<()> {
     replicate_every_type(pairs::MARIADB_TO_MARIADB).await
 }
@@ -460,5 +455,14 @@ mod smoke {
     #[tokio::test]
     async fn every_type_mysql_to_mariadb() -> Result<()> {
         replicate_every_type(pairs::MYSQL_80_TO_MARIADB).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_type_mariadb_to_mysql() -> Result<()> {
+        replicate_every_type((Server::MariaDb, Server::MySql84)).await
     }
 }
