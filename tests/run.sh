@@ -3,8 +3,9 @@
 #
 #   tests/run.sh                 all unit tests, and each feature once on real servers
 #   tests/run.sh --full          the lints, and all tests but the extended ones; CI runs this. Needs root
-#   tests/run.sh --extended      old releases' programs, packages, real applications and long runs. Needs root.
-#                                Together with --full: everything
+#   tests/run.sh --extended      further version pairs, old releases' programs, packages, real applications and long
+#                                runs. Needs root. Together with --full: everything
+#   tests/run.sh --optimise      uses a separate build that takes longer, and whose tests take less time; CI does
 #   tests/run.sh --lint          formatting and lints only
 #   tests/run.sh --no-lint       with --full: tests only
 #   tests/run.sh -p PACKAGE ...  runs the tests of these packages only (repeatable)
@@ -23,10 +24,12 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 lint='' no_lint='' test=1 install=1 full='' extended='' jobs='' targets=() packages=() filters=()
+build_profile=dev build_dir=debug
 while [ $# -gt 0 ]; do
     case $1 in
         --full) full=1 lint=1 ;;
         --extended) extended=1 ;;
+        --optimise) build_profile=ci build_dir=ci ;;
         --test) targets+=(--test "${2:?--test needs a name}") no_lint=1; shift ;;
         --no-lint) no_lint=1 ;;
         --lint) lint=1 test='' ;;
@@ -68,8 +71,10 @@ export PATH=$PATH:$RAFT_DM_CACHE/conda/nextest/bin
 mkdir -p "$RAFT_DM_CACHE"
 
 started=$SECONDS step='' report=() green='' scratch=''
-begin() { step=$1 step_started=$SECONDS; echo "== $step"; }
-end() { report+=("$step $((SECONDS - step_started)) s"); step=''; }
+# Prints the CPU time of all commands that this shell has completed.
+cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$$/stat"; }
+begin() { step=$1 step_started=$SECONDS step_cpu=$(cpu_seconds); echo "== $step"; }
+end() { report+=("$step $((SECONDS - step_started)) s ($(($(cpu_seconds) - step_cpu)) s CPU)"); step=''; }
 closing() {
     local code=$?
     local steps
@@ -80,7 +85,7 @@ closing() {
         echo "== scratch directories remain in $scratch, which takes memory"
     fi
     if [ "$code" -eq 0 ] && [ -n "$green" ]; then
-        echo "== ALL GREEN in $((SECONDS - started)) s: ${steps%; }"
+        echo "== ALL GREEN in $((SECONDS - started)) s ($(cpu_seconds) s CPU): ${steps%; }"
     else
         echo "== FAILED (exit $code) in step '${step:-options}' after $((SECONDS - started)) s; done before: ${steps%; }"
     fi
@@ -99,7 +104,8 @@ if [ -n "$install" ]; then
         cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
     fi
     if [ -n "$test" ] && [ -n "$full" ]; then
-        ./deploy/server-root.sh mysql mariadb-10.5 mariadb-11.8
+        # debootstrap uses one core.
+        echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
     fi
     if [ -n "$test" ] && [ -n "$extended" ]; then
         ./deploy/install-deps.sh --extended
@@ -126,18 +132,18 @@ if [ -n "$lint" ]; then
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
-    cargo clippy --locked --workspace --all-targets -- -D warnings
+    cargo clippy --profile "$build_profile" --locked --workspace --all-targets -- -D warnings
     # Tests enable the test switches and the simulation. This pass checks the programs as they are released.
-    cargo clippy --locked -p dm-master -p dm-worker -p dmctl -- -D warnings
+    cargo clippy --profile "$build_profile" --locked -p dm-master -p dm-worker -p dmctl -- -D warnings
     end
 fi
 if [ -n "$test" ]; then
     begin 'build'
     # Cargo compiles a crate again for each set of features, and that set follows from the named packages. Every build
     # therefore names the whole workspace, as the demo's does. End-to-end tests start the programs of all crates.
-    cargo build --locked --workspace --bins "${targets[@]:---tests}"
-    export DM_BIN_DIR=$CARGO_TARGET_DIR/debug
-    selection=(--locked --workspace "${targets[@]}" "${packages[@]}" "${filters[@]}")
+    cargo build --profile "$build_profile" --locked --workspace --bins "${targets[@]:---tests}"
+    export DM_BIN_DIR=$CARGO_TARGET_DIR/$build_dir
+    selection=(--cargo-profile "$build_profile" --locked --workspace "${targets[@]}" "${packages[@]}" "${filters[@]}")
     selected=$(cargo nextest list --profile "$profile" "${selection[@]}")
     end
     if [ -z "${RAFT_DM_DIST:-}" ] && [[ $selected == *extended::packages::* ]]; then
@@ -156,9 +162,12 @@ if [ -n "$test" ]; then
         scratch=$(mktemp -d /dev/shm/tests.XXXX)
         export TMPDIR=$scratch
     fi
+    export RAFT_DM_TIMES=$CARGO_TARGET_DIR/test-times.txt
+    : >"$RAFT_DM_TIMES"
     run_tests() {
         # NEXTEST_RETRIES would override the configuration; see there.
-        cargo nextest run --profile "$1" --retries 0 --no-tests=fail --no-fail-fast --test-threads "$jobs" "${selection[@]}"
+        cargo nextest run --profile "$1" --retries 0 --no-tests=fail --no-fail-fast --test-threads "$jobs" \
+            --config "target.'cfg(unix)'.runner = ['tests/times.sh', 'record']" "${selection[@]}"
     }
     begin 'tests'
     run_tests "$profile"
@@ -168,5 +177,14 @@ if [ -n "$test" ]; then
         RAFT_DM_STAND_IN=1 run_tests stand-in
         end
     fi
+    if [ -n "$extended" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then
+        begin 'further tests through the stand-in'
+        RAFT_DM_STAND_IN=1 run_tests stand-in-extended
+        end
+        begin 'property tests with more cases'
+        PROPTEST_CASES=${PROPTEST_CASES:-4000} run_tests properties
+        end
+    fi
+    ./tests/times.sh report
 fi
 green=1
