@@ -78,6 +78,7 @@ end() { report+=("$step $((SECONDS - step_started)) s ($(($(cpu_seconds) - step_
 closing() {
     local code=$?
     local steps
+    [ ! -s "${RAFT_DM_TIMES:-}" ] || ./tests/times.sh report
     steps=$(printf '%s; ' "${report[@]+"${report[@]}"}")
     if [ -n "$scratch" ] && [ -n "$green" ] && [ -z "${RAFT_DM_KEEP:-}" ]; then
         rm -rf "$scratch"
@@ -185,6 +186,5 @@ if [ -n "$test" ]; then
         PROPTEST_CASES=${PROPTEST_CASES:-4000} run_tests properties
         end
     fi
-    ./tests/times.sh report
 fi
 green=1
