@@ -121,10 +121,26 @@ pub async fn source_lookalikes(
     context: &SubtaskContext,
     rules: &Rules,
 ) -> Result<BTreeSet<TableName>, Failure> {
-    let mut source = SharedConnection::new(context.source.from.clone());
-    let tables = SOURCE_TIMEOUT
-        .query("cannot list the source's tables", Box::pin(list_user_tables(&mut source)))
-        .await?;
+    let source = SharedConnection::new(context.source.from.clone());
+    let list_tables = || async {
+        let mut source = source.clone();
+        SOURCE_TIMEOUT.query("cannot list the source's tables", Box::pin(list_user_tables(&mut source))).await
+    };
+    confirmed_lookalikes(rules, list_tables).await
+}
+
+/// Returns the lookalikes whose original table is missing from two consecutive lists of the tables.
+///
+/// MariaDB and MySQL 5.7 read the names from a directory, so a list can have `_t_old` without `t` while a tool swaps the
+/// tables. That query then waits for the swap's metadata lock, so the next list has `t`.
+async fn confirmed_lookalikes<F: Future<Output = Result<Vec<TableName>, Failure>>>(
+    rules: &Rules,
+    mut list_tables: impl FnMut() -> F,
+) -> Result<BTreeSet<TableName>, Failure> {
+    let mut tables = list_tables().await?;
+    if !rules.find_lookalikes(&tables).is_empty() {
+        tables.extend(list_tables().await?);
+    }
     Ok(rules.find_lookalikes(&tables))
 }
 
@@ -145,7 +161,20 @@ pub async fn find_initial_lookalikes(context: &SubtaskContext) -> Result<(), Fai
 
 #[cfg(test)]
 mod tests {
+    use dm_proto::config::TaskConfig;
+
     use super::*;
+
+    #[tokio::test]
+    async fn a_table_that_is_listed_during_a_swap_is_not_a_lookalike() {
+        let task = "name: t\ntask-mode: all\ntarget-database: {host: h, port: 1, user: u}\nmysql-instances: [{source-id: s}]";
+        let rules = Rules::new(&TaskConfig::parse(task).unwrap().subtasks[0]).unwrap();
+        let table = |name| TableName::new("shop", name);
+        let mut lists = [vec!["_cache_old", "_t_old"], vec!["_cache_old", "_t_old", "t"]].into_iter();
+        let list_tables = || std::future::ready(Ok(lists.next().unwrap().into_iter().map(table).collect()));
+        let found = confirmed_lookalikes(&rules, list_tables).await.unwrap();
+        assert_eq!(found, BTreeSet::from([table("_cache_old")]));
+    }
 
     #[test]
     fn stored_forms_round_trip() {
