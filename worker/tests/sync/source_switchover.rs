@@ -199,6 +199,29 @@ async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
     wait_for_row(&fixture.target, 2).await
 }
 
+/// A MariaDB replica and its primary log different commit times for a transaction that commits a second or more after its
+/// last statement.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_commit_is_recognised_on_a_replica_and_on_its_primary() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut other = start_replica(&fixture.source).await?;
+    let mut primary = fixture.source.conn().await?;
+    primary.query_drop("CREATE DATABASE shop; CREATE TABLE shop.t (id INT PRIMARY KEY)").await?;
+    for (term, id) in (1..).zip(1..=3) {
+        let meta = if term == 1 { MetaStage::MetaNone } else { MetaStage::MetaCreated };
+        let leader = fixture.start_sync(term, term, meta).await?;
+        let insert = format!("INSERT INTO shop.t VALUES ({id})");
+        for sql in ["BEGIN", &insert, "SET timestamp = UNIX_TIMESTAMP() + 5", "COMMIT"] {
+            primary.query_drop(sql).await?;
+        }
+        wait_for_row(&fixture.target, id).await?;
+        wait_for_row(&other, id).await?;
+        fixture.pause(&leader).await?;
+        std::mem::swap(&mut fixture.source, &mut other);
+    }
+    Ok(())
+}
+
 /// A rebuilt server with the same server ID uses the same GTIDs for different transactions.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unrelated_server_with_the_same_gtids_is_rejected() -> Result<()> {
@@ -215,7 +238,7 @@ async fn an_unrelated_server_with_the_same_gtids_is_rejected() -> Result<()> {
     let options =
         DatabaseOptions { server_id: Some(fixture.source.server_id()), ..DatabaseOptions::default() };
     let unrelated = Database::start(Flavor::MariaDb, options).await?;
-    // MariaDB replicas preserve only the commit time in seconds, so nothing else distinguishes the two
+    // MariaDB replicas preserve only times in seconds, so nothing else distinguishes the two
     // servers.
     let now = async |database: &Database| -> Result<Option<u64>> {
         Ok(database.conn().await?.query_first("SELECT UNIX_TIMESTAMP()").await?)

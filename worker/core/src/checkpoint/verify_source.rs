@@ -2,8 +2,8 @@
 //! replicated.
 //!
 //! On the same server, the last event of an applied transaction must still be at its position, byte for byte.
-//! Another server has other files and positions, but every replica preserves the original commit time. There
-//! the transaction is requested by GTID and its commit time is compared.
+//! Another server has other files and positions, so there the transaction is requested by GTID, and a time that
+//! replicas preserve is compared.
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Gtid, GtidSet};
@@ -265,7 +265,8 @@ async fn verify_on_other_server(context: &SubtaskContext, applied: &AppliedEvent
         return unverified("its binlog is purged");
     }
     let start = StartAt::Gtid(source.set_without(&gtid, before.as_ref()));
-    match SEARCH_TIMEOUT.run(SEARCH_ERROR, find_commit_time(context, start, &gtid)).await? {
+    match SEARCH_TIMEOUT.run(SEARCH_ERROR, find_commit_time(context, start, &gtid, applied.committed)).await?
+    {
         Ok(Some(committed)) if committed == applied.committed => Ok(()),
         Ok(Some(_)) if applied.committed == 0 => unverified("its commit time is unknown"),
         Ok(Some(committed)) => Err(diverged_history_error(
@@ -289,10 +290,14 @@ async fn verify_on_other_server(context: &SubtaskContext, applied: &AppliedEvent
 /// Reads the binlog from `start` and returns the commit time of `wanted` (microseconds on MySQL, seconds on
 /// MariaDB), or `None` if another transaction of its MariaDB domain comes first. The inner error is that of
 /// the binlog connection, and the outer error is a corrupt event.
+///
+/// On MariaDB, the result is `expected` if any event of the transaction has that time, because a replica logs the time of
+/// the last statement as the commit time.
 async fn find_commit_time(
     context: &SubtaskContext,
     start: StartAt,
     wanted: &Gtid,
+    expected: u64,
 ) -> Result<Result<Option<u64>, ReplicationError>, Failure> {
     let mut client = match open_binlog(&context.source, &context.identity, start).await {
         Ok(client) => client,
@@ -300,6 +305,7 @@ async fn find_commit_time(
     };
     let mut decoder = Decoder::new(context.identity.flavor);
     let mut position = BinlogPosition::default();
+    let mut mariadb_time = None;
     loop {
         let bytes = match client.next().await {
             Ok(bytes) => bytes,
@@ -308,13 +314,24 @@ async fn find_commit_time(
         let (header, event) =
             decoder.decode(&bytes).map_err(|e| corrupt_event_failure(position.text(), e))?;
         position.pos = header.next_position().map_or(position.pos, u64::from);
+        let time = u64::from(header.timestamp);
         let found = match &event {
+            Event::MariaGtid(e) if e.gtid == *wanted => {
+                mariadb_time = Some(time);
+                (time == expected).then_some(mariadb_time)
+            }
+            Event::Query(_) | Event::Rows(_) if mariadb_time.is_some() && time == expected => {
+                Some(Some(time))
+            }
+            // The transaction has ended.
+            Event::Xid(_) | Event::MariaGtid(_) | Event::Heartbeat(_) if mariadb_time.is_some() => {
+                Some(mariadb_time)
+            }
             Event::Rotate(rotate) => {
                 position.file = String::from_utf8_lossy(rotate.file).into_owned();
                 None
             }
             Event::Gtid(e) if e.gtid.as_ref() == Some(wanted) => Some(Some(e.original_commit_us)),
-            Event::MariaGtid(e) if e.gtid == *wanted => Some(Some(u64::from(header.timestamp))),
             Event::MariaGtid(e) if gtid_domain(&e.gtid) == gtid_domain(wanted) => Some(None),
             _ => None,
         };

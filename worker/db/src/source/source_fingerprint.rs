@@ -61,8 +61,8 @@ pub struct AppliedEvent {
     pub end: u64,
     /// The result of [`hash_event`].
     pub hash: u64,
-    /// The commit time on the originating server, which replicas preserve. The unit is microseconds on MySQL
-    /// and seconds on MariaDB, and 0 means unknown.
+    /// A time that replicas preserve, or 0 if it is unknown. On MySQL it is the original commit time in microseconds.
+    /// On MariaDB it is the time of the last statement in seconds; releases up to 0.3.0 stored that of the commit.
     pub committed: u64,
     /// Whether all earlier transactions in this server's binlog have been applied too.
     #[serde(default)]

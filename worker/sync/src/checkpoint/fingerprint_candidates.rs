@@ -1,5 +1,5 @@
 //! Selects the transactions that can later show that the source still has the same binlog.
-use dm_binlog::{Event, EventHeader, LAST_32_BIT_POSITION};
+use dm_binlog::{Event, EventHeader, Flavor, LAST_32_BIT_POSITION};
 use dm_target::{ExecutedSet, TxnId};
 use dm_worker_core::transaction::{
     assembler::{Assembler, Transaction},
@@ -20,6 +20,7 @@ use super::{
 pub struct FingerprintCandidates {
     /// The identity of the source server.
     server: String,
+    flavor: Flavor,
     by_position: bool,
     domains: DomainTracker,
     /// The creation time of the current binlog file.
@@ -34,6 +35,7 @@ impl FingerprintCandidates {
     pub fn new(identity: &ServerInfo, executed: &ExecutedSet) -> Self {
         Self {
             server: identity.unique_id(),
+            flavor: identity.flavor,
             by_position: matches!(executed, ExecutedSet::Position(_)),
             domains: DomainTracker::new(executed),
             created: 0,
@@ -62,7 +64,10 @@ impl FingerprintCandidates {
         match event {
             Event::Format(_) => self.created = header.timestamp,
             Event::Gtid(gtid) => self.committed = gtid.original_commit_us,
-            Event::MariaGtid(_) => self.committed = u64::from(header.timestamp),
+            // A MariaDB replica logs the time of a transaction's last statement as its commit time.
+            Event::MariaGtid(_) | Event::Query(_) | Event::Rows(_) if self.flavor == Flavor::MariaDb => {
+                self.committed = u64::from(header.timestamp);
+            }
             _ => {}
         }
     }
