@@ -5,7 +5,7 @@
 #   tests/run.sh --full          the lints, and all tests but the extended ones; CI runs this. Needs root
 #   tests/run.sh --extended      further version pairs, old releases' programs, packages, real applications and long
 #                                runs. Needs root. Together with --full: everything
-#   tests/run.sh --optimise      uses a separate build that takes longer, and whose tests take less time; CI does
+#   tests/run.sh --optimise      uses a separate, slower build that includes clippy, and whose tests are faster; CI does
 #   tests/run.sh --lint          formatting and lints only
 #   tests/run.sh --no-lint       with --full: tests only
 #   tests/run.sh -p PACKAGE ...  runs the tests of these packages only (repeatable)
@@ -24,12 +24,12 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 lint='' no_lint='' test=1 install=1 full='' extended='' jobs='' targets=() packages=() filters=()
-build_profile=dev build_dir=debug
+optimise='' build_profile=dev build_dir=debug build_options=(--locked --workspace)
 while [ $# -gt 0 ]; do
     case $1 in
         --full) full=1 lint=1 ;;
         --extended) extended=1 ;;
-        --optimise) build_profile=ci build_dir=ci ;;
+        --optimise) optimise=1 ;;
         --test) targets+=(--test "${2:?--test needs a name}") no_lint=1; shift ;;
         --no-lint) no_lint=1 ;;
         --lint) lint=1 test='' ;;
@@ -43,6 +43,10 @@ while [ $# -gt 0 ]; do
     shift
 done
 [ -z "$no_lint" ] || lint=''
+if [ -n "$optimise" ]; then
+    build_profile=ci build_dir=ci
+    build_options+=(--config 'build.rustc-workspace-wrapper = "tests/compile.sh"')
+fi
 # Most tests wait more than they compute.
 jobs=${jobs:-$((3 * $(nproc)))}
 if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
@@ -133,7 +137,10 @@ if [ -n "$lint" ]; then
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
-    cargo clippy --profile "$build_profile" --locked --workspace --all-targets -- -D warnings
+    # The optimised build makes this pass itself.
+    if [ -z "$optimise" ] || [ -z "$test" ]; then
+        cargo clippy --profile "$build_profile" --locked --workspace --all-targets -- -D warnings
+    fi
     # Tests enable the test switches and the simulation. This pass checks the programs as they are released.
     cargo clippy --profile "$build_profile" --locked -p dm-master -p dm-worker -p dmctl -- -D warnings
     end
@@ -142,9 +149,9 @@ if [ -n "$test" ]; then
     begin 'build'
     # Cargo compiles a crate again for each set of features, and that set follows from the named packages. Every build
     # therefore names the whole workspace, as the demo's does. End-to-end tests start the programs of all crates.
-    cargo build --profile "$build_profile" --locked --workspace --bins "${targets[@]:---tests}"
+    cargo build --profile "$build_profile" "${build_options[@]}" --bins "${targets[@]:---tests}"
     export DM_BIN_DIR=$CARGO_TARGET_DIR/$build_dir
-    selection=(--cargo-profile "$build_profile" --locked --workspace "${targets[@]}" "${packages[@]}" "${filters[@]}")
+    selection=(--cargo-profile "$build_profile" "${build_options[@]}" "${targets[@]}" "${packages[@]}" "${filters[@]}")
     selected=$(cargo nextest list --profile "$profile" "${selection[@]}")
     end
     if [ -z "${RAFT_DM_DIST:-}" ] && [[ $selected == *extended::packages::* ]]; then
