@@ -96,13 +96,14 @@ async fn connect(opts: Opts) -> Result<Conn> {
 
 /// Returns the columns (name and data type) of every base table in a schema.
 async fn columns_by_table(conn: &mut Conn, schema: &str) -> Result<BTreeMap<String, Vec<(String, String)>>> {
+    // MariaDB and MySQL 5.7 open the tables of all databases, unless each side of the join names one.
     let rows: Vec<(Vec<u8>, Vec<u8>, Vec<u8>)> = conn
         .exec(
             "SELECT c.table_name, c.column_name, c.data_type FROM information_schema.columns c \
              JOIN information_schema.tables t ON t.table_schema = c.table_schema AND t.table_name = c.table_name \
-             WHERE c.table_schema = ? AND t.table_type = 'BASE TABLE' \
+             WHERE c.table_schema = ? AND t.table_schema = ? AND t.table_type = 'BASE TABLE' \
              ORDER BY c.table_name, c.ordinal_position",
-            (schema,),
+            (schema, schema),
         )
         .await?;
     let mut tables: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();

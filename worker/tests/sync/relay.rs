@@ -310,9 +310,8 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     let leader = fixture.replicate_keyless_table().await?;
     wait_for_relayed_streams(&fixture.log_path(), 1).await?;
     disk.fill()?;
-    let insert: Vec<String> = (0..300)
-        .map(|n| format!("INSERT INTO shop.n SELECT {n} FROM information_schema.COLUMNS LIMIT 900"))
-        .collect();
+    let insert: Vec<String> =
+        (0..300).map(|n| format!("INSERT INTO shop.n SELECT {n} FROM shop.seq_1_to_900")).collect();
     fixture.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let full = |r: Option<&RelayReport>| {
         r.is_some_and(|r| r.stage() == Stage::Paused && r.errors.iter().any(|e| e.message.contains("full")))
@@ -323,7 +322,8 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
     wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
     fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    let counts = "SELECT v, COUNT(*) FROM shop.n GROUP BY v";
+    assert_same_rows(&fixture, counts, counts).await
 }
 
 /// A different binlog history gets a new relay directory. The task detects the reset independently.

@@ -165,16 +165,20 @@ async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     check_archived_export(&mut fixture, unpacked).await.with_context(|| fixture.cluster.log_tails())
 }
 
+#[tokio::test]
+async fn the_archives_of_older_releases_are_read_completely_and_their_tasks_run() -> Result<()> {
+    // The archives use the same ports, so they are checked one after the other.
+    for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10)] {
+        Box::pin(check_archive(release, cluster_version)).await.context(release)?;
+    }
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 
     #[tokio::test]
     async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
-        // The archives use the same ports, so they are checked one after the other.
-        for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10), ("f0aa9b84", 11)]
-        {
-            Box::pin(check_archive(release, cluster_version)).await.context(release)?;
-        }
-        Ok(())
+        Box::pin(check_archive("f0aa9b84", 11)).await
     }
 }
