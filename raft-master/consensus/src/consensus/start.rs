@@ -7,7 +7,7 @@ use std::{
 
 use dm_net::Listener;
 use futures::{FutureExt as _, Stream, TryStreamExt as _};
-use openraft::{Config, Raft, SnapshotPolicy};
+use openraft::{Config, ConfigError, Raft, SnapshotPolicy, errors::RaftError};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -32,7 +32,7 @@ use crate::{
     state::AppliedState,
     store::{Log, Watchdog},
     timers::Timers,
-    types::PeerNode,
+    types::{PeerNode, TypeConfig},
 };
 
 /// Timeout for sending and installing a snapshot.
@@ -79,8 +79,14 @@ impl<M: Machine> Consensus<M> {
             timeout: config.peer_timeout,
         };
         let engine = Arc::new(engine_config(&config)?);
-        let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
-        let raft = started.map_err(|error| match fatal_flag.get() {
+        let starting = async {
+            let raft = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await?;
+            // The metrics list no members until the engine has started, which it does before it answers a request.
+            // A member that read them earlier would take its data directory for a new one.
+            raft.with_raft_state(|_| ()).await?;
+            Ok::<_, RaftError<TypeConfig, ConfigError>>(raft)
+        };
+        let raft = starting.await.map_err(|error| match fatal_flag.get() {
             // Replaying the log hit an unsupported command, so restarting this version does not help.
             Some(FatalError::Incompatible(text)) => StartError::Refused(text),
             _ => StartError::Engine(error.to_string()),

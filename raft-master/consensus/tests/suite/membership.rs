@@ -154,6 +154,32 @@ async fn a_member_removed_while_down_reports_it_and_exits() {
     back.shutdown().await;
 }
 
+/// A member records in `member.json` that it is a voter only some time after its log shows that.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_member_that_stopped_right_after_joining_reports_its_removal() {
+    let temp = tempfile::tempdir().unwrap();
+    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
+    let mut nodes = start_all(&configs).await;
+    put_everywhere(&nodes).await;
+    let first = leader(&nodes).await;
+    let removed = configs.iter().position(|c| c.name != first.name()).unwrap();
+    let down = nodes.remove(removed);
+    let id = down.node_id();
+    down.shutdown().await;
+    drop(down);
+    let path = configs[removed].data_dir.join("member.json");
+    let mut member: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    member["joined"] = false.into();
+    std::fs::write(&path, member.to_string()).unwrap();
+    leader(&nodes).await.remove_member(id).await.unwrap();
+
+    let back = start(&configs[removed]).await;
+    assert_eq!(back.members().len(), 3, "the members in the log are known from the start");
+    assert_reports_removal(&back).await;
+    nodes.push(back);
+    stop_all(nodes).await;
+}
+
 /// This happens when `data-dir` is relative and the working directory has changed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_wrong_working_directory_is_suggested_before_removal() {
