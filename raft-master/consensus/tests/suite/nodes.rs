@@ -1,6 +1,5 @@
 //! Runs members in this process, with free ports and temporary directories.
 use std::{
-    net::TcpListener,
     path::{Path, PathBuf},
     time::{Duration, Instant},
 };
@@ -13,8 +12,7 @@ pub type Node = Consensus<Ledger>;
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn free_addr() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    format!("127.0.0.1:{}", dm_tests::free_port())
 }
 
 /// Polls `probe` until it returns a value. Panics after [`WAIT_TIMEOUT`].
