@@ -4,6 +4,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dm_proto::worker::{LoadLimit, MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, wait_until};
+use mysql_async::prelude::Queryable as _;
 
 use crate::{
     fixture::{WorkerFixture, assert_same_rows},
@@ -39,27 +40,43 @@ async fn a_rejected_login_is_not_mistaken_for_a_slow_target() -> Result<()> {
     Ok(())
 }
 
+/// Updates more rows than `max-history-length` allows, and waits until the load has noticed. A snapshot must be open.
+async fn exceed_history_length(fixture: &WorkerFixture) -> Result<()> {
+    let updates: Vec<String> =
+        (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
+    fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    wait_until(TIMEOUT, "the load to pause", || async {
+        Ok(std::fs::read_to_string(fixture.log_path())?.contains("is above max-history-length"))
+    })
+    .await
+}
+
+/// Waits until the history is short again, which needs every snapshot to be closed, and the load has resumed.
+async fn wait_for_snapshot_after_pause(fixture: &WorkerFixture) -> Result<()> {
+    // By default, the server shortens its history list only after every 128th purge.
+    fixture.source.run(&["SET GLOBAL innodb_purge_rseg_truncate_frequency = 1"]).await?;
+    wait_until(TIMEOUT, "a snapshot after the pause", || async {
+        // The server purges its history only after further transactions.
+        fixture.source.run(&["UPDATE shop.k SET v = CONCAT(MD5(v), '.') WHERE id = 2"]).await?;
+        let log = std::fs::read_to_string(fixture.log_path())?;
+        Ok(log.split_once("[throttled=false]").is_some_and(|(_, later)| later.contains("snapshot opened")))
+    })
+    .await
+}
+
 async fn load_with_a_long_history(source: Flavor) -> Result<()> {
     let mut fixture = load_fixture(source, true, ROWS, 10).await?;
     limit_history_length(&mut fixture).await?;
     let leader = assign_task(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
-    // Enough updates to exceed the limit once, but not twice on a slow source.
-    let updates: Vec<String> =
-        (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
-    fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    wait_until(TIMEOUT, "the snapshot to be closed", || async {
-        Ok(std::fs::read_to_string(fixture.log_path())?.contains("is above max-history-length"))
-    })
-    .await?;
+    // The rate limit ends the round early. Without another snapshot, the source could purge before any probe.
+    let mut application = fixture.source.conn().await?;
+    application.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await?;
+    exceed_history_length(&fixture).await?;
     leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
-    wait_until(TIMEOUT, "another snapshot", || async {
-        // The server purges its history only after further transactions.
-        fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
-        Ok(std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count() > 1)
-    })
-    .await?;
+    application.disconnect().await?;
+    wait_for_snapshot_after_pause(&fixture).await?;
     wait_for_sync_unit(&leader).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, KEYED, KEYED).await?;
