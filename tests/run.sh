@@ -74,14 +74,33 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 export PATH=$PATH:$RAFT_DM_CACHE/conda/nextest/bin
 mkdir -p "$RAFT_DM_CACHE"
 
-started=$SECONDS step='' report=() green='' scratch=''
+started=$SECONDS step='' report=() green='' scratch='' installer=''
 # Prints the CPU time of all commands that this shell has completed.
 cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$$/stat"; }
 begin() { step=$1 step_started=$SECONDS step_cpu=$(cpu_seconds); echo "== $step"; }
 end() { report+=("$step $((SECONDS - step_started)) s ($(($(cpu_seconds) - step_cpu)) s CPU)"); step=''; }
+# Installs the database servers and nextest, which the lints and the build do not need.
+install_servers() {
+    ./deploy/conda-install.sh
+    cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
+    # debootstrap uses one core.
+    [ -z "$full" ] || echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
+}
+# Prints the output of install_servers, and returns its exit code.
+wait_for_servers() {
+    local pid=$installer
+    installer=''
+    cat <&3
+    exec 3<&-
+    wait "$pid"
+}
 closing() {
     local code=$?
     local steps
+    if [ -n "$installer" ]; then
+        echo '== waiting for the installation of the servers'
+        wait_for_servers || echo '== the servers are not installed'
+    fi
     [ ! -s "${RAFT_DM_TIMES:-}" ] || ./tests/times.sh report
     steps=$(printf '%s; ' "${report[@]+"${report[@]}"}")
     if [ -n "$scratch" ] && [ -n "$green" ] && [ -z "${RAFT_DM_KEEP:-}" ]; then
@@ -105,12 +124,9 @@ if [ -n "$install" ]; then
     [ -z "$lint" ] || ./deploy/install-deps.sh --lint
     if [ -n "$test" ]; then
         ./deploy/install-deps.sh ${full:+--full}
-        ./deploy/conda-install.sh
-        cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
-    fi
-    if [ -n "$test" ] && [ -n "$full" ]; then
-        # debootstrap uses one core.
-        echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
+        # Downloads leave the cores idle, so they run during the build. Unlike a background job, this obeys Ctrl-C.
+        exec 3< <(install_servers 2>&1)
+        installer=$!
     fi
     if [ -n "$test" ] && [ -n "$extended" ]; then
         ./deploy/install-deps.sh --extended
@@ -150,10 +166,15 @@ if [ -n "$test" ]; then
     # Cargo compiles a crate again for each set of features, and that set follows from the named packages. Every build
     # therefore names the whole workspace, as the demo's does. End-to-end tests start the programs of all crates.
     cargo build --profile "$build_profile" "${build_options[@]}" --bins "${targets[@]:---tests}"
+    end
+    if [ -n "$installer" ]; then
+        begin 'install servers'
+        wait_for_servers
+        end
+    fi
     export DM_BIN_DIR=$CARGO_TARGET_DIR/$build_dir
     selection=(--cargo-profile "$build_profile" "${build_options[@]}" "${targets[@]}" "${packages[@]}" "${filters[@]}")
     selected=$(cargo nextest list --profile "$profile" "${selection[@]}")
-    end
     if [ -z "${RAFT_DM_DIST:-}" ] && [[ $selected == *extended::packages::* ]]; then
         begin 'release'
         export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
