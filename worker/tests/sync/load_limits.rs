@@ -90,6 +90,29 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     load_with_a_long_history(Flavor::MySql).await
 }
 
+/// A task without replication keeps its one snapshot while it waits for the rate limit, so only the limit on the
+/// history can close it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_history_closes_the_snapshot_of_a_full_task() -> Result<()> {
+    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, 0).await?;
+    fixture.load_only();
+    limit_history_length(&mut fixture).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
+    exceed_history_length(&fixture).await?;
+    wait_until(TIMEOUT, "the snapshot to be closed", || async {
+        Ok(std::fs::read_to_string(fixture.log_path())?.contains("continuing the copy in rounds"))
+    })
+    .await?;
+    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+    wait_for_snapshot_after_pause(&fixture).await?;
+    leader.wait_for_stage(Stage::Finished).await?;
+    // The writes that let the source purge may have continued after the copy.
+    let unchanged = format!("{KEYED} WHERE id <> 2");
+    assert_same_rows(&fixture, &unchanged, &unchanged).await
+}
+
 /// A keyless table restarts with each snapshot, so the load would never finish.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
