@@ -1,13 +1,14 @@
 //! The context in which request handlers and leader duties run.
 use std::{sync::Arc, time::Instant};
 
+use dm_consensus::Leadership;
 use dm_proto::{
     error::{Code, Error},
     raft::command::Body,
 };
 use dm_state::{Binding, Condition, State};
 use futures::future::BoxFuture;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 
 use crate::{
     call::Call,
@@ -34,13 +35,17 @@ impl LeaderContext {
     /// Fails if the master does not lead or cannot confirm it.
     pub fn open(node: &Arc<Node>) -> BoxFuture<'_, Result<Self, HandlerError>> {
         Box::pin(async move {
-            if !node.consensus.leadership().borrow().is_leader {
+            let Leadership { is_leader: true, elected_at: Some(elected_at), .. } =
+                *node.consensus.leadership().borrow()
+            else {
                 return Err(HandlerError::NotLeader);
-            }
-            // The duties start shortly after an election.
+            };
+            // The duties start shortly after an election, but never if the leader loses its quorum first.
             let mut leader_states = node.leader.subscribe();
             let election_timeout = node.settings.timing.leader_wait_timeout;
-            let leader = match timeout(election_timeout, leader_states.wait_for(Option::is_some)).await {
+            let since = if node.consensus.quorum_fresh() { tokio::time::Instant::now() } else { elected_at };
+            let started = timeout_at(since + election_timeout, leader_states.wait_for(Option::is_some));
+            let leader = match started.await {
                 Ok(Ok(leader)) => leader.clone(),
                 _ => None,
             };

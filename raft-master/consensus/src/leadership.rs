@@ -4,7 +4,7 @@ use std::{future::Future, pin::pin, sync::Arc};
 use openraft::{
     RaftMetrics, ServerState, alias::WatchReceiverOf, async_runtime::watch::WatchReceiver, errors::Fatal,
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{FatalError, Leadership, Member, fatal::FatalFlag, network::Channels, types::TypeConfig};
@@ -30,7 +30,7 @@ pub fn watch_leadership(
                 membership_id = *now.membership_config.log_id();
                 channels.set_members(&members(&now));
             }
-            let mut leadership = leadership(&now, own_id);
+            let mut leadership = leadership(&now, own_id, &sender.borrow());
             // An engine that has stopped does not lead.
             leadership.is_leader &= running.is_ok();
             sender.send_if_modified(|old| {
@@ -65,11 +65,16 @@ pub fn watch_leadership(
     (task, receiver)
 }
 
-fn leadership(metrics: &RaftMetrics<TypeConfig>, own_id: u64) -> Leadership {
+fn leadership(metrics: &RaftMetrics<TypeConfig>, own_id: u64, previous: &Leadership) -> Leadership {
     let leader =
         metrics.current_leader.and_then(|id| members(metrics).into_iter().find(|member| member.id == id));
     let is_leader = metrics.state == ServerState::Leader && metrics.current_leader == Some(own_id);
-    Leadership { term: metrics.current_term, is_leader, leader }
+    let term = metrics.current_term;
+    let elected_at = match previous.elected_at {
+        Some(at) if previous.term == term => Some(at),
+        _ => is_leader.then(Instant::now),
+    };
+    Leadership { term, is_leader, elected_at, leader }
 }
 
 /// Returns all members, sorted by name.

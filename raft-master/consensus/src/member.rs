@@ -23,6 +23,8 @@ pub struct Leadership {
     /// Whether this member is the leader of `term`. It stays `true` on a partitioned leader: check
     /// `quorum_fresh` before sending anything to workers, and `read_barrier` before relying on the state.
     pub is_leader: bool,
+    /// When this member became the leader of `term`, if it did.
+    pub elected_at: Option<tokio::time::Instant>,
     /// The leader of `term`, when known.
     pub leader: Option<Member>,
 }

@@ -28,6 +28,8 @@ pub struct Master {
     pub env: Vec<(&'static str, &'static str)>,
     log: PathBuf,
     pub data: PathBuf,
+    /// The directory of the files that arm this master's failpoints.
+    holds: PathBuf,
     child: Option<Child>,
 }
 
@@ -56,7 +58,8 @@ impl Master {
         ];
         let args = common.into_iter().chain(extra_args.iter().copied()).map(str::to_owned).collect();
         let log = dir.join(format!("{name}.log"));
-        let mut master = Self { client, args, env: Vec::new(), log, data, child: None };
+        let holds = dir.join("holds").join(name);
+        let mut master = Self { client, args, env: Vec::new(), log, data, holds, child: None };
         master.start();
         master
     }
@@ -67,6 +70,7 @@ impl Master {
         command
             .args(&self.args)
             .envs(self.env.iter().copied())
+            .env("RAFT_DM_HOLD_DIR", self.holds.parent().unwrap())
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log);
@@ -89,6 +93,20 @@ impl Master {
 
     pub fn restart(&mut self) {
         self.start();
+    }
+
+    /// Blocks the next task that reaches this failpoint.
+    pub fn hold(&self, failpoint: &str) {
+        std::fs::create_dir_all(&self.holds).unwrap();
+        std::fs::write(self.holds.join(failpoint), "task").unwrap();
+    }
+
+    pub fn is_held(&self, failpoint: &str) -> bool {
+        self.holds.join(failpoint).with_extension("held").exists()
+    }
+
+    pub fn release(&self, failpoint: &str) {
+        std::fs::remove_file(self.holds.join(failpoint).with_extension("held")).unwrap();
     }
 
     pub fn add_args(&mut self, extra_args: &[&str]) {

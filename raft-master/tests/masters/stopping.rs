@@ -7,10 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::pb::{ListMemberRequest, OfflineMemberRequest, members};
+use dm_proto::pb::{ListMemberRequest, OfflineMemberRequest, master_client::MasterClient, members};
+use tonic::transport::Channel;
 
 use crate::{
-    cluster::{Cluster, free_port},
+    cluster::{Cluster, Master, free_port},
     fake_worker::FakeWorker,
     files,
     wait::until,
@@ -84,15 +85,33 @@ async fn without_a_majority_a_leader_says_no_leader() {
     assert_reports_no_leader(cluster, left).await;
 }
 
-/// Kills all masters except `left`, and asserts that it reports "no leader" within a second once an election
-/// is no longer likely.
-async fn assert_reports_no_leader(mut cluster: Cluster, left: usize) {
-    let mut rpc = cluster.masters[left].rpc().await.unwrap();
-    assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
-    for i in (0..3).filter(|i| *i != left) {
-        cluster.masters[i].kill9();
+/// Such a leader never starts its duties, for which a call would otherwise wait each time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_loses_its_majority_right_after_the_election_says_no_leader() {
+    let mut cluster = Cluster::start(2).await;
+    cluster.masters.iter_mut().for_each(Master::kill9);
+    for master in &mut cluster.masters {
+        master.hold("before_append");
+        master.restart();
     }
-    let killed = Instant::now();
+    // The first entry that any master appends is the one with which a leader begins its term.
+    let elected = until("an election", || async {
+        cluster.masters.iter().position(|master| master.is_held("before_append"))
+    })
+    .await;
+    cluster.masters[1 - elected].kill9();
+    let leader = &cluster.masters[elected];
+    leader.release("before_append");
+    until("the leader to miss its quorum", || async {
+        leader.log_text().contains("no quorum confirmed this leader").then_some(())
+    })
+    .await;
+    wait_for_quick_no_leader(&mut leader.rpc().await.unwrap()).await;
+}
+
+/// Asserts that every call fails with "no leader", and within a second once an election is no longer likely.
+async fn wait_for_quick_no_leader(rpc: &mut MasterClient<Channel>) {
+    let started = Instant::now();
     loop {
         let asked = Instant::now();
         let status = rpc.list_member(ListMemberRequest::default()).await.unwrap_err();
@@ -103,8 +122,18 @@ async fn assert_reports_no_leader(mut cluster: Cluster, left: usize) {
         if took < Duration::from_secs(1) {
             break;
         }
-        assert!(killed.elapsed() < Duration::from_secs(20), "still {took:?} for one answer");
+        assert!(started.elapsed() < Duration::from_secs(20), "still {took:?} for one answer");
     }
+}
+
+/// Kills all masters except `left`, and asserts that it reports "no leader" until they are back.
+async fn assert_reports_no_leader(mut cluster: Cluster, left: usize) {
+    let mut rpc = cluster.masters[left].rpc().await.unwrap();
+    assert!(rpc.list_member(ListMemberRequest::default()).await.unwrap().into_inner().result);
+    for i in (0..3).filter(|i| *i != left) {
+        cluster.masters[i].kill9();
+    }
+    wait_for_quick_no_leader(&mut rpc).await;
     for i in (0..3).filter(|i| *i != left) {
         cluster.masters[i].restart();
     }
