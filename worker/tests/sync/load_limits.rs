@@ -51,15 +51,16 @@ async fn exceed_history_length(fixture: &WorkerFixture) -> Result<()> {
     .await
 }
 
-/// Waits until the history is short again, which needs every snapshot to be closed, and the load has resumed.
-async fn wait_for_snapshot_after_pause(fixture: &WorkerFixture) -> Result<()> {
+/// Lets the source purge its history, which needs every snapshot to be closed, until the load opens a snapshot after
+/// it has logged `event`.
+async fn wait_for_snapshot_after(fixture: &WorkerFixture, event: &str) -> Result<()> {
     // By default, the server shortens its history list only after every 128th purge.
     fixture.source.run(&["SET GLOBAL innodb_purge_rseg_truncate_frequency = 1"]).await?;
     wait_until(TIMEOUT, "a snapshot after the pause", || async {
         // The server purges its history only after further transactions.
         fixture.source.run(&["UPDATE shop.k SET v = CONCAT(MD5(v), '.') WHERE id = 2"]).await?;
         let log = std::fs::read_to_string(fixture.log_path())?;
-        Ok(log.split_once("[throttled=false]").is_some_and(|(_, later)| later.contains("snapshot opened")))
+        Ok(log.split_once(event).is_some_and(|(_, later)| later.contains("snapshot opened")))
     })
     .await
 }
@@ -76,7 +77,7 @@ async fn load_with_a_long_history(source: Flavor) -> Result<()> {
     exceed_history_length(&fixture).await?;
     leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
     application.disconnect().await?;
-    wait_for_snapshot_after_pause(&fixture).await?;
+    wait_for_snapshot_after(&fixture, "[throttled=false]").await?;
     wait_for_sync_unit(&leader).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, KEYED, KEYED).await?;
@@ -106,7 +107,7 @@ async fn a_long_history_closes_the_snapshot_of_a_full_task() -> Result<()> {
     })
     .await?;
     leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
-    wait_for_snapshot_after_pause(&fixture).await?;
+    wait_for_snapshot_after(&fixture, "continuing the copy in rounds").await?;
     leader.wait_for_stage(Stage::Finished).await?;
     // The writes that let the source purge may have continued after the copy.
     let unchanged = format!("{KEYED} WHERE id <> 2");
