@@ -125,12 +125,9 @@ async fn assert_reports_removal(node: &crate::nodes::Node) {
     assert_eq!(fatal.exit_code(), 78);
 }
 
-/// The removed member's own log still lists it as a member, and its vote names a leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
-async fn a_member_removed_while_down_reports_it_and_exits() {
-    let temp = tempfile::tempdir().unwrap();
-    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
-    let mut nodes = start_all(&configs).await;
+/// Starts a cluster, then stops and removes a follower. Returns the other members, and the follower's index in `configs`.
+async fn remove_stopped_follower(configs: &[ConsensusConfig]) -> (Vec<Node>, usize) {
+    let mut nodes = start_all(configs).await;
     put_everywhere(&nodes).await;
     let first = leader(&nodes).await;
     let removed = configs.iter().position(|c| c.name != first.name()).unwrap();
@@ -139,6 +136,15 @@ async fn a_member_removed_while_down_reports_it_and_exits() {
     down.shutdown().await;
     drop(down);
     first.remove_member(id).await.unwrap();
+    (nodes, removed)
+}
+
+/// The removed member's own log still lists it as a member, and its vote names a leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_member_removed_while_down_reports_it_and_exits() {
+    let temp = tempfile::tempdir().unwrap();
+    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
+    let (nodes, removed) = remove_stopped_follower(&configs).await;
     let back = start(&configs[removed]).await;
     assert!(!back.has_leader_contact(WAIT_TIMEOUT), "no leader contacts a removed member");
     assert_reports_removal(&back).await;
@@ -159,19 +165,11 @@ async fn a_member_removed_while_down_reports_it_and_exits() {
 async fn a_member_that_stopped_right_after_joining_reports_its_removal() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
-    let mut nodes = start_all(&configs).await;
-    put_everywhere(&nodes).await;
-    let first = leader(&nodes).await;
-    let removed = configs.iter().position(|c| c.name != first.name()).unwrap();
-    let down = nodes.remove(removed);
-    let id = down.node_id();
-    down.shutdown().await;
-    drop(down);
+    let (mut nodes, removed) = remove_stopped_follower(&configs).await;
     let path = configs[removed].data_dir.join("member.json");
     let mut member: serde_json::Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
     member["joined"] = false.into();
     std::fs::write(&path, member.to_string()).unwrap();
-    leader(&nodes).await.remove_member(id).await.unwrap();
 
     let back = start(&configs[removed]).await;
     assert_eq!(back.members().len(), 3, "the members in the log are known from the start");
