@@ -1,14 +1,16 @@
 //! Formats messages as DM's dmctl does: gogo's jsonpb, with default values and an indent of four spaces.
 
-use crate::failure::Failure;
+use std::{fmt::Write, sync::OnceLock};
+
 use prost::Message;
 use prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value};
-use std::fmt::Write;
-use std::sync::OnceLock;
+
+use crate::failure::Failure;
 
 const INDENT: &str = "    ";
 /// DM has no such fields. They are omitted when empty, so the status of a healthy task matches DM's output.
-const ADDED_FIELDS: [&str; 2] = ["pb.SubTaskStatus.findings", "pb.SyncStatus.slowTables"];
+const ADDED_FIELDS: [&str; 3] =
+    ["pb.SubTaskStatus.findings", "pb.SyncStatus.slowTables", "pb.SyncStatus.unsyncedReason"];
 
 /// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
 pub fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {

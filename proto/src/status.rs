@@ -113,6 +113,12 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
             UnitType::Sync => report.sync.as_ref().map(|sync| {
                 let mut status = sync_status(sync);
                 status.synced = subtask.is_synced();
+                status.unsynced_reason = match sync.unsynced_reason.as_str() {
+                    "" if !subtask.end_confirmed => {
+                        "the end of the source's binlog could not be read in time".to_owned()
+                    }
+                    reason => reason.to_owned(),
+                };
                 if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
                     status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
                     if ddl.waits {

@@ -1,11 +1,12 @@
 //! `query-status` as a table.
 
-use super::{Table, format_text};
-use crate::terminal::Screen;
 use dm_proto::pb::{
     ProcessError, ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus,
     sub_task_status::Status,
 };
+
+use super::{Table, format_text};
+use crate::terminal::Screen;
 
 /// Formats the status in DM's columns: one row per subtask, then one per table that is still being loaded.
 pub fn format_status(response: &QueryStatusListResponse, screen: &Screen) -> String {
@@ -75,6 +76,7 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
         message.to_owned(),
         finding,
         describe_slowness(subtask),
+        describe_unsynced(subtask),
     ];
     let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
     let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
@@ -98,6 +100,15 @@ fn describe_slowness(subtask: &SubTaskStatus) -> String {
     match &subtask.status {
         Some(Status::Load(load)) if !load.throttled.is_empty() => format!("throttled: {}", load.throttled),
         Some(Status::Sync(sync)) => sync.slow_tables.join("; "),
+        _ => String::new(),
+    }
+}
+
+fn describe_unsynced(subtask: &SubTaskStatus) -> String {
+    match &subtask.status {
+        Some(Status::Sync(sync)) if !sync.unsynced_reason.is_empty() => {
+            format!("not synced: {}", sync.unsynced_reason)
+        }
         _ => String::new(),
     }
 }
@@ -140,10 +151,11 @@ fn format_duration(seconds: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use dm_proto::pb::{
         LoadStatus, ProcessError, QueryStatusResponse, SourceStatus, Stage, SyncStatus, UnitType,
     };
+
+    use super::*;
 
     #[test]
     fn the_status_shows_progress_and_lag() {

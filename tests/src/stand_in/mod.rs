@@ -5,6 +5,8 @@ mod alter;
 mod cascades;
 mod charsets;
 mod enum_columns;
+mod generated_columns;
+mod numbers;
 mod rewrite;
 mod session;
 mod state;
@@ -108,6 +110,17 @@ impl StandIn {
     /// [`Self::release`], as if it were still in transit.
     pub fn hold_statement(&self, text: &str) {
         self.shared.lock().hold_statement = Some(text.to_owned());
+    }
+
+    /// Rejects the next statement that contains the space-separated tokens in `text` with error 1105, as TiDB does
+    /// while PD changes its leader. If `executes` is true, the statement takes effect nevertheless.
+    pub fn fail_statement(&self, text: &str, executes: bool) {
+        self.shared.lock().failing_statement = Some((text.to_owned(), executes));
+    }
+
+    /// Returns whether the statement that [`Self::fail_statement`] waits for has arrived.
+    pub fn has_failed_statement(&self) -> bool {
+        self.shared.lock().failing_statement.is_none()
     }
 
     /// Returns whether a job or statement is currently held.

@@ -1,7 +1,7 @@
 //! Rewrites or rejects statements, and rewrites their responses, so that MySQL behaves like TiDB.
 
 use super::{
-    alter, charsets, enum_columns,
+    alter, charsets, enum_columns, generated_columns, numbers,
     state::{SqlError, State, Table},
     statement::{Statement, find_bytes, hex_literal},
     switch::Switch,
@@ -57,6 +57,7 @@ impl Rewriter {
             return Err((1105, "an optimistic transaction takes no locks".to_owned()));
         }
         if sql.writes_rows() {
+            numbers::drop_signs_of_zeros(sql, state);
             return self.check_size_limits(sql, state);
         }
         if let Some(refusal) =
@@ -88,6 +89,7 @@ impl Rewriter {
         if sql.is_ddl() {
             state.has_foreign_keys |= !sql.positions("REFERENCES").is_empty();
             rewrite_partitioning(sql, state);
+            numbers::store_nearest_doubles(sql, state);
         }
         if sql.is_ddl() || sql.is(0, "SET") {
             charsets::rewrite_charset_names(sql, state)?;
@@ -111,10 +113,9 @@ impl Rewriter {
         let Some(table) = state.tables.get_mut(&key) else {
             if sql.is(0, "CREATE TABLE") {
                 let auto_random = find_bytes(sql.text, b"AUTO_RANDOM").is_some();
-                state.tables.insert(
-                    key,
-                    Table { name, auto_random, member_columns: enum_columns::defined_columns(sql) },
-                );
+                let member_columns = enum_columns::defined_columns(sql);
+                let required_columns = generated_columns::required_columns(sql);
+                state.tables.insert(key, Table { name, auto_random, member_columns, required_columns });
             }
             return Ok(());
         };
@@ -130,10 +131,14 @@ impl Rewriter {
             };
         }
         let member_columns = table.member_columns.clone();
+        let required_columns = table.required_columns.clone();
         let (created_as, inserts_auto_random) =
             (table.name.clone(), table.auto_random && sql.is_any(0, &["INSERT", "REPLACE"]));
         if inserts_auto_random && !self.explicit_random && state.applies(Switch::AutoRandom) {
             return Err((8216, "Explicit insertion on auto_random column is disabled".to_owned()));
+        }
+        if !required_columns.is_empty() {
+            generated_columns::reject_default(sql, &required_columns, state)?;
         }
         if !member_columns.is_empty() {
             enum_columns::quote_numbers(sql, &member_columns, state);
@@ -321,7 +326,8 @@ pub(super) fn rewrite_response(sql: &Statement<'_>, response: &mut Response, sta
             None => line.to_owned(),
         };
         response.change_rows(|rows| {
-            rows[0][1] = charsets::with_tidb_names(&rows[0][1]).split_inclusive('\n').map(clustered).collect()
+            let create = numbers::with_double_columns(&rows[0][1], state);
+            rows[0][1] = charsets::with_tidb_names(&create).split_inclusive('\n').map(clustered).collect()
         });
     }
 }

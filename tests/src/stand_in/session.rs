@@ -133,8 +133,8 @@ impl Session {
     /// Executes one statement with the enabled TiDB behaviours. An SQL error is returned as a response,
     /// whereas `Err` closes the connection.
     async fn execute_statement(&mut self, sql: &mut Statement<'_>) -> Result<Response> {
-        let should_hold = |words: &mut String| !sql.positions(words).is_empty();
-        if self.shared.lock().hold_statement.take_if(should_hold).is_some() {
+        let is_named = |sql: &Statement<'_>, words: &str| !sql.positions(words).is_empty();
+        if self.shared.lock().hold_statement.take_if(|words| is_named(sql, words)).is_some() {
             let mut released = self.shared.released.subscribe();
             tokio::select! { _ = released.changed() => {}, _ = self.killed.changed() => {} }
         }
@@ -145,6 +145,13 @@ impl Session {
         );
         if let Err(refusal) = self.rewriter.rewrite_statement(sql, &mut self.shared.lock()) {
             return Ok(refusal.into());
+        }
+        let failing = self.shared.lock().failing_statement.take_if(|(words, _)| is_named(sql, words));
+        if let Some((_, executes)) = failing {
+            if executes {
+                self.query(sql.rewritten()).await?;
+            }
+            return Ok((1105, "rpc error: code = Unknown desc = not leader".to_owned()).into());
         }
         if sql.is_ddl() {
             self.keep_constraints(sql).await?;

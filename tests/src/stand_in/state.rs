@@ -27,6 +27,10 @@ pub(super) struct State {
     pub sessions: BTreeMap<u64, watch::Sender<bool>>,
     pub hold_job: Option<String>,
     pub hold_statement: Option<String>,
+    /// The tokens of the next statement to fail, and whether it is executed first.
+    pub failing_statement: Option<(String, bool)>,
+    /// The names of the DOUBLE(M,D) columns that are kept as DECIMAL, in lower case.
+    pub rounded_columns: BTreeSet<String>,
     pub commits: u64,
     pub refuses_logins: bool,
     pub refused_logins: u64,
@@ -43,6 +47,8 @@ pub(super) struct Table {
     pub auto_random: bool,
     /// The names of its ENUM and SET columns, in lower case.
     pub member_columns: BTreeSet<String>,
+    /// The names of its stored generated columns that are NOT NULL, in lower case.
+    pub required_columns: BTreeSet<String>,
 }
 
 impl State {

@@ -100,6 +100,13 @@ switches! {
     StatisticsTimeouts,
     /// ALTER USER without REQUIRE erases the account's TLS options (executor/simple.go).
     ForgottenTls,
+    /// A DOUBLE(M,D) column stores the number that is closest to its text, whereas MySQL stores 1.14 as
+    /// 1.1400000000000001 (types/helper.go). The stand-in keeps such a column as a DECIMAL.
+    NearestDoubles,
+    /// -0 is stored as 0 (inferred from util/codec/float.go). The stand-in leaves LOAD DATA as it is.
+    UnsignedZeros,
+    /// An UPDATE cannot assign DEFAULT to a stored generated column that is NOT NULL (table/column.go).
+    RequiredDefaults,
 }
 
 impl Switch {
@@ -107,9 +114,13 @@ impl Switch {
     const FAULTS: [Self; 4] =
         [Self::CommitConflicts, Self::UnknownCommits, Self::StatisticsTimeouts, Self::TransactionLimit];
 
+    /// The switches that change what the MySQL server stores, so that a test cannot compare it with a source directly.
+    const OTHER_VALUES: [Self; 2] = [Self::NearestDoubles, Self::UnsignedZeros];
+
     /// Returns the switches that imitate a healthy TiDB 6.5.
     pub fn tidb_6() -> Vec<Self> {
-        Self::ALL.iter().copied().filter(|switch| !Self::FAULTS.contains(switch)).collect()
+        let is_usual = |switch: &Self| !Self::FAULTS.contains(switch) && !Self::OTHER_VALUES.contains(switch);
+        Self::ALL.iter().copied().filter(is_usual).collect()
     }
 
     /// Returns the switches that imitate a healthy TiDB 8.5.

@@ -31,6 +31,7 @@ mod positions;
 mod recovery;
 mod relay;
 mod reload;
+mod reload_limits;
 mod replication_loops;
 mod reports;
 mod rules;

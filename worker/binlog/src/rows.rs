@@ -2,14 +2,20 @@
 
 use std::sync::{Arc, OnceLock};
 
-use crate::error::DecodeError;
-use crate::event_query::inflate_body;
-use crate::header::{EventHeader, HEADER_LEN, type_code as code};
-use crate::reader::Reader;
-use crate::rows_cursor::{ColumnHint, Row, RowCursor};
-use crate::rows_image::ColumnSet;
-use crate::table_map::TableMap;
+use crate::{
+    error::DecodeError,
+    event_query::inflate_body,
+    header::{EventHeader, HEADER_LEN, type_code as code},
+    reader::Reader,
+    rows_cursor::{ColumnHint, Row, RowCursor},
+    rows_image::ColumnSet,
+    table_map::TableMap,
+};
 
+/// The flag of a session with `foreign_key_checks=0`, which runs no referential action.
+const NO_FOREIGN_KEY_CHECKS: u16 = 2;
+/// The flag with which MySQL 9.6 and later mark events whose referential actions have row events of their own.
+const LOGS_REFERENTIAL_ACTIONS: u16 = 0x10;
 /// The flag of a statement's last row event, after which the table ids are no longer valid.
 const STMT_END: u16 = 1;
 
@@ -143,6 +149,17 @@ impl<'a> RowsEvent<'a> {
     /// Returns whether the statement ends with this event.
     pub fn ends_statement(&self) -> bool {
         self.flags & STMT_END != 0
+    }
+
+    /// Returns whether the binlog has the changes of the event's referential actions, such as ON DELETE CASCADE. A
+    /// server's version does not show that, because a replica executes each event as its primary did.
+    pub fn logs_cascades(&self) -> bool {
+        self.flags & LOGS_REFERENTIAL_ACTIONS != 0
+    }
+
+    /// Returns whether referential actions may have changed further rows, which the binlog lacks.
+    pub fn may_have_unlogged_cascades(&self) -> bool {
+        self.kind != RowsKind::Write && self.flags & NO_FOREIGN_KEY_CHECKS == 0 && !self.logs_cascades()
     }
 
     /// Returns a cursor over the rows that reuses its buffers. `hints` supplies the column attributes that

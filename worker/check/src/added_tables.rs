@@ -6,8 +6,8 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     error::{Code, Scope},
 };
-use dm_schema::{TableName, quote_string};
-use dm_target::ExecutedSet;
+use dm_schema::quote_string;
+use dm_target::{ExecutedSet, MetaTable};
 use dm_worker_core::{
     added::{ADDED_TABLES, RuleChangeCheck, RuleChangeDecision},
     checkpoint::rule_history::PreviousRules,
@@ -69,12 +69,10 @@ async fn read_previous_run(
     target: &mut Conn,
 ) -> Result<Option<(ExecutedSet, PreviousRules)>, Failure> {
     let id = quote_string(&subtask.source_id);
-    let table = |suffix: &str| {
-        TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task)).quoted()
-    };
+    let table = |table: MetaTable| table.quoted(&subtask.meta_schema, &subtask.task);
     let checkpoint = format!(
         "SELECT executed, table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
-        table("checkpoint"),
+        table(MetaTable::Checkpoint),
         dm_target::MAIN_STREAM
     );
     let Some((executed, mut schemas)) = query_meta_row::<(String, Vec<u8>)>(target, checkpoint).await? else {
@@ -83,18 +81,19 @@ async fn read_previous_run(
     if dm_target::definitions_have_moved(&schemas) {
         let all = format!(
             "SELECT definition FROM {} WHERE source_id = {id} AND schema_name = '' AND table_name = {}",
-            table("definition"),
+            table(MetaTable::Definition),
             quote_string(dm_target::ALL_DEFINITIONS)
         );
         schemas = query_meta_row(target, all).await?.unwrap_or_default();
     }
     let rules = format!(
         "SELECT table_schemas FROM {} WHERE source_id = {id} AND stream = {}",
-        table("checkpoint"),
+        table(MetaTable::Checkpoint),
         dm_target::RULES_ROW
     );
     let rules: Vec<u8> = query_meta_row(target, rules).await?.unwrap_or_default();
-    let manifest = format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table("load"));
+    let manifest =
+        format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table(MetaTable::Load));
     let manifest: Vec<u8> = query_meta_row(target, manifest).await?.unwrap_or_default();
     let previous = PreviousRules::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
     let executed = ExecutedSet::parse(&executed).map_err(|e| {

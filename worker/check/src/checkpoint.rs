@@ -2,6 +2,7 @@
 use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
+use dm_target::MetaTable;
 use dm_worker_db::{
     connection::is_missing_object,
     failure::{Failure, from_mysql},
@@ -12,26 +13,30 @@ use mysql_async::Conn;
 pub async fn checkpoint_exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let id = quote_string(&subtask.source_id);
     let conditions = [
-        ("checkpoint", format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),
-        ("syncer_checkpoint", format!("id = {id}")),
+        (MetaTable::Checkpoint, format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),
+        (MetaTable::SyncerCheckpoint, format!("id = {id}")),
     ];
     any_row_exists(subtask, target, &conditions).await
 }
 
 /// Returns whether a load of this subtask has started, and may have written rows.
 pub async fn load_has_started(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
-    any_row_exists(subtask, target, &[("load", format!("source_id = {}", quote_string(&subtask.source_id)))])
-        .await
+    any_row_exists(
+        subtask,
+        target,
+        &[(MetaTable::Load, format!("source_id = {}", quote_string(&subtask.source_id)))],
+    )
+    .await
 }
 
-/// Searches the task's meta tables, which are given by the suffixes of their names.
+/// Searches the task's meta tables.
 async fn any_row_exists(
     subtask: &SubtaskConfig,
     target: &mut Conn,
-    conditions: &[(&str, String)],
+    conditions: &[(MetaTable, String)],
 ) -> Result<bool, Failure> {
-    for (suffix, condition) in conditions {
-        let table = TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task));
+    for (kind, condition) in conditions {
+        let table = TableName::new(subtask.meta_schema.as_str(), kind.name(&subtask.task));
         let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
         match target.query_first::<u8, _>(sql).await {
             Ok(Some(_)) => return Ok(true),

@@ -8,11 +8,9 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_target::SealSql;
-use dm_worker_core::{checkpoint::stored_format::checkpoint_tables_sql, guards::MigratedTables};
+use dm_worker_core::guards::{MigratedTables, switched_tables::SwitchedTables};
 use dm_worker_db::{
     catalog,
-    connection::BatchQuery as _,
     failure::{Failure, from_mysql},
 };
 use mysql_async::Conn;
@@ -58,16 +56,11 @@ async fn find_seal(
     tables: &BTreeSet<TableName>,
     target: &mut Conn,
 ) -> mysql_async::Result<Option<String>> {
-    for name in target.query_rows::<String>(checkpoint_tables_sql(&subtask.meta_schema)).await? {
-        let Some(task) = name.strip_suffix("_checkpoint") else { continue };
-        let seals: Vec<String> = target.query_rows(SealSql::list_tables(&subtask.meta_schema, task)).await?;
-        let sealed: BTreeSet<String> =
-            seals.iter().flat_map(|seal| seal.lines()).map(str::to_lowercase).collect();
+    let covers = |record: &SwitchedTables| {
         // A seal of 91dfd19 lists no tables.
-        let is_same_task = !seals.is_empty() && task.eq_ignore_ascii_case(&subtask.task);
-        if is_same_task || tables.iter().any(|table| sealed.contains(&table.quoted().to_lowercase())) {
-            return Ok(Some(task.to_owned()));
-        }
-    }
-    Ok(None)
+        (record.is_seal && record.task.eq_ignore_ascii_case(&subtask.task))
+            || tables.iter().any(|table| record.contains(table))
+    };
+    let records = SwitchedTables::read_all(target, &subtask.meta_schema).await?;
+    Ok(records.into_iter().find(covers).map(|record| record.task))
 }

@@ -65,7 +65,7 @@ pub fn check_table_map(
                 [] => String::new(),
                 names => format!(", filters `{}`", names.join("`, `")),
             };
-            let folded = TableName::new(target.schema.to_lowercase(), target.table.to_lowercase());
+            let folded = target.folded();
             targets.entry(folded).or_default().insert(target.clone());
             format!("{name} -> {target} ({route_label}{added_columns}{filtered})")
         } else {

@@ -33,10 +33,15 @@ pub async fn check_target_rows(
     }
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    let (migrated, filled) = match tables_with_rows(&rules, source, target).await {
-        Ok((_, filled)) if filled.is_empty() => return items.pass(ITEM),
+    let (migrated, existing) = match existing_tables(&rules, source, target).await {
         Ok(found) => found,
         Err(failure) => return items.warn_about(ITEM, &failure),
+    };
+    // A table that cannot be read may be locked by the very application that must be protected.
+    let (filled, unreadable) = match tables_with_rows(&existing, target).await {
+        Ok(filled) if filled.is_empty() => return items.pass(ITEM),
+        Ok(filled) => (filled, None),
+        Err(error) => (existing, Some(query_failure(&error))),
     };
     if let Err(failure) =
         switched_target::ensure_not_switched(subtask, &migrated, &filled, (source, target)).await
@@ -45,6 +50,9 @@ pub async fn check_target_rows(
         if !is_ignored(subtask, switched_target::ITEM) {
             return;
         }
+    }
+    if let Some(failure) = unreadable {
+        return items.warn_about(ITEM, &failure);
     }
     let names = Vec::from_iter(filled.iter().map(TableName::quoted));
     let advice = match (subtask.loader.on_duplicate, removes_meta) {
@@ -65,21 +73,31 @@ pub async fn check_target_rows(
     items.warn(ITEM, format!("these target tables already have rows: {}", format_name_list(&names)), advice);
 }
 
-async fn tables_with_rows(
+async fn existing_tables(
     rules: &Rules,
     source: &mut Conn,
     target: &mut Conn,
 ) -> Result<(MigratedTables, BTreeSet<TableName>), Failure> {
     let migrated = MigratedTables::read(source, rules).await?;
     let tables: BTreeSet<&TableName> = migrated.tables.iter().map(|table| &table.target).collect();
-    let mut tables = Vec::from_iter(tables);
-    let failed = |e| from_mysql(&e, Scope::Downstream, "cannot check whether the target tables have rows");
-    let existing = catalog::existing_tables(target, &tables, true).await.map_err(failed)?;
-    tables.retain(|table| existing.contains(*table));
+    let tables = Vec::from_iter(tables);
+    let existing =
+        catalog::existing_tables(target, &tables, true).await.map_err(|error| query_failure(&error))?;
+    let existing = tables.into_iter().filter(|table| existing.contains(*table)).cloned().collect();
+    Ok((migrated, existing))
+}
+
+async fn tables_with_rows(
+    tables: &BTreeSet<TableName>,
+    target: &mut Conn,
+) -> mysql_async::Result<BTreeSet<TableName>> {
     // A locked table must cause a warning, not a timeout of the whole pre-check.
-    target.query_drop("SET SESSION lock_wait_timeout = 1").await.map_err(failed)?;
-    let found = catalog::table_occupancies(target, &tables).await.map_err(failed)?;
+    target.query_drop("SET SESSION lock_wait_timeout = 1").await?;
+    let found = catalog::table_occupancies(target, &Vec::from_iter(tables)).await?;
     let filled = tables.iter().zip(found).filter(|(_, found)| *found == Occupancy::HasRows);
-    let filled = filled.map(|(table, _)| (*table).clone()).collect();
-    Ok((migrated, filled))
+    Ok(filled.map(|(table, _)| table.clone()).collect())
+}
+
+fn query_failure(error: &mysql_async::Error) -> Failure {
+    from_mysql(error, Scope::Downstream, "cannot check whether the target tables have rows")
 }

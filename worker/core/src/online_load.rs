@@ -75,6 +75,13 @@ pub trait OnlineLoad: Sync {
     /// all its rows will be copied later.
     fn absorbs_unknown_commit(&self) -> bool;
 
+    /// Announces a row event of `table` whose referential actions the binlog lacks.
+    async fn before_cascading_rows(
+        &self,
+        table: &TableMap,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure>;
+
     /// Returns whether a row event of this table can be discarded without decoding it.
     fn discards(&self, table: &TableMap) -> bool;
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{TableName, quote_identifier};
-use dm_target::{WRITER_VARIABLE, writer_mark};
+use dm_target::{MetaTable, WRITER_VARIABLE, writer_mark};
 use dm_worker_db::{
     catalog::{BarrierTrigger, OWN_OBJECT_PREFIX, list_barrier_triggers},
     connection::NO_SUCH_TABLE,
@@ -47,7 +47,7 @@ impl Barrier {
         let task = &topology.cutover.task;
         let identity = serde_json::json!([task, server_key, schemas]).to_string();
         Self {
-            table: (topology.meta_schema().to_owned(), format!("{task}_barrier")),
+            table: (topology.meta_schema().to_owned(), MetaTable::Barrier.name(task)),
             id: (xxh3_64(identity.as_bytes()) >> 32) as u32,
             schemas: schemas.clone(),
         }

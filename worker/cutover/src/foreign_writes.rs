@@ -5,7 +5,7 @@ use dm_binlog::{BinlogPosition, GtidSet, RowsKind};
 use dm_proto::error::Code;
 use dm_replication::{BinlogClient, StartAt};
 use dm_schema::{TableName, ddl::DdlKind};
-use dm_target::ExecutedSet;
+use dm_target::{ExecutedSet, MetaTable};
 use dm_worker_core::{
     context::Process,
     rules::Rules,
@@ -165,7 +165,7 @@ impl WriteDetector {
             match (self.meta_suffix(&table), kind) {
                 (Some(suffix), kind) => {
                     is_replicated = true;
-                    if suffix == "_ddl" && kind != RowsKind::Delete {
+                    if suffix == MetaTable::Ddl.suffix() && kind != RowsKind::Delete {
                         self.expects_ddl = kind == RowsKind::Write;
                     }
                 }

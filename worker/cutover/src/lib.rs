@@ -1,7 +1,4 @@
 //! Coordinates `dmctl cutover` for all sources of a task, in both directions.
-//!
-//! [`protocol`] decides the order of the steps and commits them through the [`journal`]. `steps` executes them on the
-//! databases, according to the `plan` that the `checklist` has produced.
 mod applied;
 mod barrier;
 mod checklist;

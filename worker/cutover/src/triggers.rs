@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::{TableName, quote_identifier, quote_string};
+use dm_target::MetaTable;
 use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
 use dm_worker_db::{
     catalog,
@@ -94,7 +95,7 @@ pub struct SavedTriggers<'a> {
 
 impl<'a> SavedTriggers<'a> {
     pub fn new(link: &'a Link, topology: &'a Topology, switch_id: u64) -> Self {
-        let table = TableName::new(topology.meta_schema(), format!("{}_triggers", topology.cutover.task));
+        let table = TableName::new(topology.meta_schema(), MetaTable::Triggers.name(&topology.cutover.task));
         Self { link, topology, switch_id, table }
     }
 

@@ -1,7 +1,7 @@
 //! The worker's error type: an error in DM's form, together with a retry policy.
 use std::fmt;
 
-use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_dial::{ServerErrorClass, classify_server_error, is_unclassified_error};
 use dm_proto::{
     error::{Code, Error, Scope, Verdict},
     pb::MissingGrant,
@@ -46,6 +46,9 @@ pub struct Failure {
     pub retry_policy: RetryPolicy,
     /// The server's error number, if the server has rejected a login or a statement.
     pub server_error: Option<u16>,
+    /// Whether the server's error shows neither its cause nor its outcome. The subtask then retries for a limited time
+    /// before `retry_policy` applies.
+    pub is_unclassified: bool,
     /// The binlog position of the transaction that caused the failure, if there is one.
     pub stop_point: Option<Box<StopPoint>>,
     /// The id of the other cluster, if that cluster owns the task on the target.
@@ -286,6 +289,7 @@ impl From<Error> for Failure {
             error,
             retry_policy,
             server_error: None,
+            is_unclassified: false,
             stop_point: None,
             owner_cluster: None,
             advises_reload,
@@ -356,6 +360,9 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<S
         Failure::new(code, message).scope(scope).cause(format_mysql_error(error)).retry_policy(next);
     if let mysql_async::Error::Server(rejection) = error {
         failure.server_error = Some(rejection.code);
+        failure.is_unclassified = is_unclassified_error(rejection.code, &rejection.message);
+        // The worker's own query has failed, and not a replicated transaction.
+        failure.forbids_skip |= failure.is_unclassified;
     }
     match error {
         mysql_async::Error::Server(e) => match login_workaround(e.code) {

@@ -99,6 +99,15 @@ pub fn classify_server_error(code: u16, message: &str) -> ServerErrorClass {
         .map_or(ServerErrorClass::Permanent, |(outcome, _)| *outcome)
 }
 
+/// Returns whether an error says neither what has caused it nor whether the statement took effect. TiDB returns such
+/// errors while its cluster changes a leader, and also for some statements that it will never accept.
+pub fn is_unclassified_error(code: u16, message: &str) -> bool {
+    // 1296 is GET_ERRMSG, 1815 is INTERNAL_ERROR, and from 9000 follow TiDB's storage, proxies and managed services.
+    matches!(code, UNKNOWN_ERROR | 1296 | 1815 | 9000..)
+        && classify_server_error(code, message) == ServerErrorClass::Permanent
+        && !is_transaction_too_large(code, message)
+}
+
 /// Returns whether a statement exceeded `max_statement_time` or `max_execution_time`. The statement had no
 /// effect, and may be as slow on every retry.
 pub fn is_statement_timeout(code: u16) -> bool {

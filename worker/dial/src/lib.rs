@@ -20,6 +20,7 @@ mod tls;
 pub use error::DialError;
 pub use error_class::{
     ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
+    is_unclassified_error,
 };
 pub use multi_statement::{RowsOrError, query_until_error};
 pub use product::Product;

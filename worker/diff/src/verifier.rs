@@ -7,10 +7,10 @@ use dm_proto::{
     worker::DesiredDiff,
 };
 use dm_schema::TableName;
+use dm_table_state::{Permit, action::Repair};
 use dm_target::DiffWriter;
 use dm_worker_core::{
     context::{SubtaskContext, target_spec},
-    tables::names::lowercase_name,
     target_server::errors::classify_target_error,
     verification::Outcome,
 };
@@ -102,7 +102,7 @@ impl TableVerifier {
     ) -> TableResult<BTreeMap<TableName, Option<SettledTable>>> {
         let servers = &self.diff.servers;
         let key = |name: &TableName| {
-            if servers.context.profile.folds_names { lowercase_name(name) } else { name.clone() }
+            if servers.context.profile.folds_names { name.folded() } else { name.clone() }
         };
         let listed: BTreeMap<TableName, TableGroup> = list_groups(servers, with_sizes)
             .await?
@@ -155,15 +155,36 @@ impl TableVerifier {
         }
     }
 
-    /// Compares a table's rows, after repairing them if `repairs` is set. Returns `None` if the table has disappeared.
+    /// Compares a table's rows. Returns `None` if the table has disappeared.
     pub fn compare<'a>(
         &'a self,
         table: &'a SettledTable,
-        repairs: bool,
+    ) -> BoxFuture<'a, Result<Option<(Outcome, DiffTable)>, Failure>> {
+        self.run(table, DiffMode::DiffCompare)
+    }
+
+    /// Works like [`Self::compare`], after repairing the rows.
+    pub fn repair<'a>(
+        &'a self,
+        table: &'a SettledTable,
+        permit: &Permit<Repair>,
+    ) -> BoxFuture<'a, Result<Option<(Outcome, DiffTable)>, Failure>> {
+        if permit.table().folded() != table.target.folded() {
+            return Box::pin(std::future::ready(Err(Failure::internal(format!(
+                "no permit to repair {}",
+                table.target
+            )))));
+        }
+        self.run(table, DiffMode::DiffRepair)
+    }
+
+    fn run<'a>(
+        &'a self,
+        table: &'a SettledTable,
+        mode: DiffMode,
     ) -> BoxFuture<'a, Result<Option<(Outcome, DiffTable)>, Failure>> {
         Box::pin(async move {
             self.diff.progress.retain(|_| false);
-            let mode = if repairs { DiffMode::DiffRepair } else { DiffMode::DiffCompare };
             TableRun::new(Arc::clone(&self.diff), table.group.clone(), mode).run(None).await?;
             Ok(self
                 .diff

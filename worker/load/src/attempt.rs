@@ -1,4 +1,6 @@
 //! The state that all phases of one attempt share.
+use std::{collections::BTreeSet, sync::atomic::AtomicU64};
+
 use dm_binlog::BinlogLocation;
 use dm_proto::config::OnDuplicate;
 use dm_schema::TableName;
@@ -12,6 +14,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{connection::SharedConnection, failure::Failure};
 use dm_worker_objects::{copy_objects, refresh_statistics};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -39,6 +42,8 @@ pub struct Load<'a> {
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
     pub is_resumed: bool,
+    /// The folded target tables that keep their rows, although a table that they refer to is incomplete.
+    pub lacking_parents: Mutex<BTreeSet<TableName>>,
 }
 
 impl<'a> Load<'a> {
@@ -62,6 +67,7 @@ impl<'a> Load<'a> {
             added,
             max_packet: resume.max_allowed_packet,
             is_resumed: resume.load.as_ref().is_some_and(|load| !load.finished),
+            lacking_parents: Mutex::default(),
         }
     }
 
@@ -81,6 +87,7 @@ impl<'a> Load<'a> {
             lock,
             ending,
             created_tables,
+            overdraft: AtomicU64::new(0),
         }
     }
 

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 
 use dm_proto::error::Scope;
-use dm_schema::{Dialect, Key, TableModel, TableName, quote_identifier};
+use dm_schema::{Dialect, Key, TableName};
 use dm_target::{Attachment, DdlClass, DdlStep, DdlTracking};
 use dm_worker_core::{
+    checkpoint::stored::StoredTable,
     context::SubtaskContext,
     rules::Rules,
     scan::parse_definition,
-    tables::names::table_number,
+    tables::{
+        names::table_number,
+        target_definitions::{begin_alteration, finish_alteration},
+    },
     target_server::TargetCatalog,
     translation::{self, rename_definition},
 };
@@ -24,6 +28,7 @@ use super::{
 };
 use crate::{
     create_tables::definition_session,
+    deferrable_indexes::{deferrable_index_name, has_deferrable_indexes},
     ledger::{Ledger, table::TableState},
 };
 
@@ -68,38 +73,6 @@ pub async fn choose_deferred_indexes(
     Ok(())
 }
 
-/// Returns whether an index can be added later, because its absence only slows down reads.
-fn is_deferrable(key: &Key, model: &TableModel) -> bool {
-    let first = key.parts.first().and_then(|part| part.column.as_ref());
-    // The server requires an index on an AUTO_INCREMENT column.
-    let is_auto_increment =
-        first.and_then(|name| model.column(name)).is_some_and(|column| column.auto_increment);
-    !key.unique && !key.special && !is_auto_increment
-}
-
-/// Returns the name of the deferrable index that a line of `SHOW CREATE TABLE` defines, if any.
-fn deferrable_index_name<'m>(line: &str, model: &'m TableModel) -> Option<&'m str> {
-    let key = line.strip_prefix("  KEY ")?;
-    let matches_line = |k: &&Key| key.starts_with(&(quote_identifier(&k.name) + " "));
-    model.keys.iter().filter(|k| is_deferrable(k, model)).find(matches_line).map(|k| k.name.as_str())
-}
-
-/// Removes the deferrable indexes from the output of `SHOW CREATE TABLE`.
-pub fn without_deferred_indexes(create: &str, model: &TableModel) -> String {
-    let mut kept: Vec<&str> = Vec::new();
-    let mut open = true;
-    for line in create.lines().filter(|line| deferrable_index_name(line, model).is_none()) {
-        if open && line.starts_with(')') {
-            open = false;
-            if let Some(last) = kept.last_mut() {
-                *last = last.strip_suffix(',').unwrap_or(last);
-            }
-        }
-        kept.push(line);
-    }
-    kept.join("\n")
-}
-
 /// Adds the deferred indexes to the target tables.
 pub struct IndexBuilder<'a> {
     pub context: &'a SubtaskContext,
@@ -132,7 +105,9 @@ impl IndexBuilder<'_> {
             let tables = self.next_batch(&selected);
             let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
             self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
+            let altered = self.begin_alteration(&tables).await?;
             self.add_indexes(&tables, &dialect, &mut TargetCatalog::new(self.context)).await?;
+            finish_alteration(self.context, &altered).await?;
             let mut state = self.ledger.lock();
             for entry in tables {
                 let table = state.table_mut(&entry.source())?;
@@ -141,6 +116,20 @@ impl IndexBuilder<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Marks the changes that others have made to the tables since the load created them.
+    async fn begin_alteration(&self, tables: &[ManifestTable]) -> Result<Vec<TableName>, Failure> {
+        // Without a record, the missing indexes would look like the user's work.
+        let is_recorded = |entry: &&ManifestTable| {
+            self.context.status.verification.read(|ledger| ledger.has_definition(&entry.target()))
+        };
+        let with_source = |entry: &ManifestTable| {
+            (entry.target(), StoredTable::from_create(&entry.source(), entry.create.clone()))
+        };
+        let sources = Vec::from_iter(tables.iter().filter(is_recorded).map(with_source));
+        let tracked = Vec::from_iter(sources.iter().map(|(target, source)| (target.clone(), Some(source))));
+        Box::pin(begin_alteration(self.context, &tracked)).await
     }
 
     /// Returns `selected` tables of one database that lack indexes, as many as one DDL record should have.
@@ -232,29 +221,4 @@ fn missing_index_clauses(
     };
     let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
     Ok(create.lines().filter(is_missing).map(add).collect())
-}
-
-pub fn has_deferrable_indexes(model: &TableModel) -> bool {
-    model.foreign_keys.is_empty() && model.keys.iter().any(|key| is_deferrable(key, model))
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    fn model(create: &str) -> TableModel {
-        parse_definition(create, &TableName::new("d", "t")).unwrap()
-    }
-
-    #[test]
-    fn only_ordinary_secondary_indexes_are_deferred() {
-        let create = "CREATE TABLE `t` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `a` int DEFAULT NULL COMMENT '),\\n  KEY `a` (`a`)',\n  \
-                      `b` text,\n  PRIMARY KEY (`a`),\n  UNIQUE KEY `u` (`b`(9)),\n  KEY `count` (`id`),\n  KEY `a` (`a`),\n  \
-                      FULLTEXT KEY `f` (`b`),\n  KEY `a``b` (`a`,`b`(3))\n) ENGINE=InnoDB";
-        let without = without_deferred_indexes(create, &model(create));
-        let kept = create.replace(",\n  KEY `a` (`a`),\n  FULLTEXT", ",\n  FULLTEXT");
-        assert_eq!(without, kept.replace(",\n  KEY `a``b` (`a`,`b`(3))\n", "\n"));
-        assert_eq!(model(&without).keys.len(), 4);
-    }
 }

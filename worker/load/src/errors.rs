@@ -1,16 +1,14 @@
 //! Errors that several phases of the load report.
-use std::fmt;
-
 use dm_proto::error::{Code, Scope};
-use dm_schema::{TableName, WriteError};
+use dm_schema::TableName;
+use dm_table_state::Obstacle;
 use dm_target::TargetError;
 use dm_worker_core::{
     checkpoint::reload_advice::reload_instructions, context::SubtaskContext, scan::CONCURRENT_DDL_WORKAROUND,
     target_server::errors::target_failure,
 };
-use dm_worker_db::failure::{Failure, RetryPolicy, TableDefect};
+use dm_worker_db::failure::{Failure, RetryPolicy};
 
-use super::plan::LoadTable;
 use crate::manifest::ManifestTable;
 
 /// Converts an error of the target attachment into a failure of this subtask.
@@ -44,16 +42,6 @@ pub fn rules_changed_error(context: &SubtaskContext) -> Failure {
     Failure::new(Code::LoadNotRestartable, message).reload_workaround(workaround)
 }
 
-/// Returns the failure for a load manifest that is damaged or has an unknown format.
-pub fn invalid_manifest_error(error: impl fmt::Display) -> Failure {
-    Failure::new(
-        Code::CheckpointBroken,
-        "cannot parse the manifest of the interrupted load in the target's meta schema",
-    )
-    .cause(error)
-    .reload_workaround(reload_instructions())
-}
-
 /// Returns the failure for a non-empty target table without a key. A load would duplicate its rows silently.
 pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
     Failure::new(
@@ -67,21 +55,6 @@ pub fn keyless_table_not_empty_error(target: &TableName) -> Failure {
     .workaround(format!(
         "If {target} contains an earlier copy, empty it on the target. Then run `resume-task`."
     ))
-}
-
-/// Returns the failure for a table or value that cannot be written to the target table.
-pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
-    if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
-        return dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error.clone());
-    }
-    let failure = Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source))
-        .cause(error);
-    match error {
-        WriteError::NoTargetColumn { .. } => failure
-            .table_defect(table.target.quoted(), TableDefect::Missing)
-            .with_source_definition(table.model()),
-        _ => failure,
-    }
 }
 
 /// Returns the failure for a table whose progress cannot be read.
@@ -102,6 +75,18 @@ pub fn shared_table_error(context: &SubtaskContext, entry: &ManifestTable, reaso
         entry.target()
     );
     Failure::new(Code::LoadNotRestartable, message)
+}
+
+/// Returns the failure for a table of the load that must be emptied or dropped, although `obstacle` forbids that.
+pub fn protected_table_error(entry: &ManifestTable, verb: &str, obstacle: &Obstacle) -> Failure {
+    let target = entry.target();
+    let message = format!(
+        "cannot copy {} again: target table {target} is protected, because {obstacle}",
+        entry.source()
+    );
+    Failure::new(Code::LoadNotRestartable, message).workaround(format!(
+        "Save what must be kept of that table, run \"{verb} TABLE {target};\" on the target, then run `resume-task`."
+    ))
 }
 
 /// Returns the failure for a snapshot that cannot be renewed, and that has exceeded `max-history-length`.

@@ -1,27 +1,20 @@
 //! The load unit: copies the source's tables to the target, in rounds between which the binlog stream catches up.
-//!
-//! | module | job |
-//! |---|---|
-//! | `prepare` | reads the definitions, stores the manifest, creates the tables and starts their stream |
-//! | `rounds` | opens short snapshots at the stream's position, and filters the stream by the copied ranges |
-//! | `copy` | reads the chunks; each batch commits together with its last key, under the fence |
-//! | `ledger` | records the tables and their copied ranges |
-//! | `deferred_indexes` | adds a table's secondary indexes after its rows are committed |
-//!
-//! A first load, a resumed load, added tables and a `reload` differ only in what the ledger lists. `one_snapshot`
-//! copies without a stream, and `restore` loads dump files.
 mod attempt;
 mod binlog_hold;
 mod copy;
 mod create_tables;
+mod deferrable_indexes;
 mod deferred_indexes;
+mod destroy;
 mod dump;
 mod dump_files;
 mod duplicates;
 mod errors;
+mod history;
 mod ledger;
 mod manifest;
 mod one_snapshot;
+mod outside_tables;
 mod overwrite;
 mod plan;
 mod prepare;
@@ -30,6 +23,7 @@ mod restore;
 mod rounds;
 mod start_location;
 mod switches;
+mod target_queries;
 mod window;
 
 use std::{convert::Infallible, time::Duration};
@@ -59,14 +53,11 @@ use self::{
         selected_manifest, stream_start::start_stream,
     },
     restore::Restore,
-    rounds::{Rounds, late_creation::can_create_late},
+    rounds::{late_creation::can_create_late, state::Rounds},
     start_location::report_start_location,
 };
-
 pub use self::{
-    dump::dump,
-    prepare::has_unfinished_load,
-    reload::{Reload, read_target_history},
+    dump::dump, history::read_target_history, prepare::has_unfinished_load, reload::Reload,
     start_location::report_finished_load,
 };
 
@@ -115,6 +106,10 @@ impl Unit for LoadUnit {
             never = load.report_periodically() => match never {},
         };
         load.publish_progress();
+        let end = match end {
+            Err(failure) => Err(Box::pin(load.explain_missing_parent(failure)).await),
+            end => end,
+        };
         match end {
             // A drain cancels the load's own statements, which the next attempt repeats.
             Err(failure) if context.drain.is_cancelled() && failure.retry_policy != RetryPolicy::Manual => {

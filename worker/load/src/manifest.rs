@@ -1,14 +1,19 @@
 //! The load manifest, which is stored on the target with the chunk records so that an interrupted load can
 //! resume.
-use std::{collections::BTreeSet, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use dm_binlog::BinlogLocation;
+use dm_proto::error::Code;
 use dm_schema::TableName;
 use dm_target::ChunkState;
 use dm_worker_core::{
     checkpoint::{
         applied_before::{AddedRules, AppliedBefore, LoadOverlap, LoadedTable},
         compression::{compress_if_large, decompress_if_needed},
+        reload_advice::reload_instructions,
         rule_history::BaseStream,
     },
     context::SubtaskContext,
@@ -16,8 +21,6 @@ use dm_worker_core::{
 };
 use dm_worker_db::{catalog::TableSize, failure::Failure, source::ServerLocation};
 use serde::{Deserialize, Serialize};
-
-use super::errors::invalid_manifest_error;
 
 /// The snapshots and tables of a load. The serialised field names are part of the stored format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
@@ -36,7 +39,7 @@ pub struct LoadManifest {
     #[serde(default, rename = "proof")]
     pub source_fingerprint: String,
     /// The sources that had been removed from the task when the load started, see
-    /// [`super::overwrite::list_removed_sources`].
+    /// [`crate::history::list_removed_sources`].
     #[serde(default, rename = "strangers")]
     pub removed_sources: Vec<String>,
     /// Set if the tables are being added to an existing task.
@@ -57,9 +60,14 @@ pub struct LoadManifest {
     /// The target tables of earlier loads that may hold rows of another origin.
     #[serde(default)]
     pub shared_targets: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ended_runs: EndedRuns,
     #[serde(default)]
     pub pending: Option<PendingMoves>,
 }
+
+/// By the progress of another task: its quoted and folded target tables that a load has found empty at that progress.
+pub type EndedRuns = BTreeMap<String, BTreeSet<String>>;
 
 /// The effect of a DDL statement on the names of the tables. It is valid only if the transaction is in the executed set.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
@@ -276,6 +284,16 @@ pub fn logs_full_row_images(context: &SubtaskContext) -> bool {
     let identity = &context.identity;
     identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
         && identity.variable("binlog_row_value_options").is_empty()
+}
+
+/// Returns the failure for a load manifest that is damaged or has an unknown format.
+pub fn invalid_manifest_error(error: impl std::fmt::Display) -> Failure {
+    Failure::new(
+        Code::CheckpointBroken,
+        "cannot parse the manifest of the interrupted load in the target's meta schema",
+    )
+    .cause(error)
+    .reload_workaround(reload_instructions())
 }
 
 #[cfg(test)]

@@ -8,13 +8,14 @@ use dm_proto::error::Code;
 use dm_schema::{TableName, becomes_innodb};
 use dm_target::Feature;
 use dm_worker_core::{
-    checkpoint::lookalikes::source_lookalikes,
+    checkpoint::{lookalikes::source_lookalikes, stored::StoredTable},
     context::SubtaskContext,
     guards::{loops::LoopGuard, replica::unlogged_changes},
     rules::stored::{load_rules_text, load_selection},
     scan::{
-        QUERY_TIMEOUT, ReadLock, Snapshot, SnapshotGuard, end_of_binlog, list_nontransactional_tables,
-        list_tables, may_flush_behind_hidden_statement, parse_definition, show_create,
+        QUERY_TIMEOUT, ReadLock, SHORT_SNAPSHOT_BYTES, Snapshot, SnapshotGuard, end_of_binlog,
+        list_nontransactional_tables, list_tables, may_flush_behind_hidden_statement, parse_definition,
+        show_create,
     },
 };
 use dm_worker_db::{
@@ -31,10 +32,11 @@ use tracing::info;
 use crate::{
     attempt::Load,
     copy::Copier,
-    create_tables::{create_tables, drop_table},
+    create_tables::create_tables,
+    destroy::{drop_table, dropping_permits},
     errors::{gave_way_error, history_too_long_error, target_error},
     ledger::table::{ReadMethod, TableShape},
-    manifest::SnapshotPoint,
+    manifest::{ManifestTable, SnapshotPoint},
     plan::LoadPlan,
     prepare::{
         new_load::{SourceTables, add_tables, read_databases},
@@ -105,7 +107,10 @@ pub async fn copy_from_one_snapshot(load: &Load<'_>) -> Result<bool, Failure> {
     let failure = match Snapshot::open(context, context.subtask.mydumper.threads, wanted, &lock).await {
         Ok((snapshot, guard)) => match copy_tables(load, snapshot, &guard, lock).await {
             Ok(true) => return finish(load).await.map(|()| true),
-            Err(failure) if !guard.is_revoked() || load.attachment.failure().is_some() => {
+            Err(failure)
+                if !(guard.is_revoked() || load.throttle.is_history_too_long())
+                    || load.attachment.failure().is_some() =>
+            {
                 return Err(failure);
             }
             _ if load.throttle.is_history_too_long() => history_too_long_error(),
@@ -138,6 +143,8 @@ async fn copy_tables(
     report_start_location(context, &ledger.lock().manifest());
     load.report_keeping_tables().await?;
     // A table is copied as soon as it is created, and indexed as soon as it is copied.
+    let bytes: u64 =
+        plan.tables.iter().map(|table| table.rows_estimate.saturating_mul(table.row_bytes)).sum();
     let plan = Arc::new(plan);
     let (created_sender, created_tables) = watch::channel(0);
     let ending = CancellationToken::new();
@@ -148,7 +155,7 @@ async fn copy_tables(
         let copier = Copier { created_tables, ..load.copier(&lock, &ending) };
         let idle = tokio::select! {
             idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
-            () = load.throttle.wait_for_long_history() => None,
+            () = load.throttle.wait_for_long_history(), if bytes > SHORT_SNAPSHOT_BYTES => None,
         };
         guard.close(idle.unwrap_or_default()).await?;
         copied.cancel();
@@ -216,12 +223,26 @@ async fn discard_copy(load: &Load<'_>) -> Result<(), Failure> {
     if !entries.is_empty() {
         load.ledger.empty_tables().await?;
     }
-    for entry in entries {
-        if entry.created_by_load && entry.may_empty {
-            drop_table(load.context, load.attachment, &entry.target()).await?;
+    let created =
+        Vec::from_iter(entries.iter().filter(|entry| entry.created_by_load && entry.may_empty).cloned());
+    if !created.is_empty() {
+        // The tables are empty, so this is quick. A table that is kept would otherwise lack these indexes for good.
+        load.indexes.build(|_| true).await?;
+        let source_of =
+            |entry: &ManifestTable| Some(StoredTable::from_create(&entry.source(), entry.create.clone()));
+        let sources = Vec::from_iter(created.iter().map(source_of));
+        for (entry, permit) in
+            created.iter().zip(Box::pin(dropping_permits(load.context, &created, &sources)).await?)
+        {
+            match permit {
+                Ok(permit) => drop_table(load.context, load.attachment, &permit).await?,
+                Err(obstacle) => {
+                    info!(table = %entry.target(), %obstacle, "keeping the definition of an emptied table")
+                }
+            }
         }
-        load.ledger.remove(&entry.source());
     }
+    entries.iter().for_each(|entry| load.ledger.remove(&entry.source()));
     load.ledger.lock().header.tables.clear();
     Ok(())
 }

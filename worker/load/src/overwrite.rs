@@ -1,37 +1,15 @@
-//! Decides whether the load may empty a target table or overwrite its rows. Both are safe only if the table
-//! contains nothing but the rows of one source table.
-use std::{collections::HashMap, time::Duration};
+//! Collects the facts that decide whether the load may overwrite the rows of a target table.
+use std::collections::HashMap;
 
-use dm_proto::error::Code;
 use dm_schema::{Dialect, Difference, Key, KeyPart, TableModel, TableName};
+use dm_table_state::{Consent, Obstacle, Permit, TableFacts, action::Replace};
 use dm_worker_core::{
     context::SubtaskContext, rules::Rules, scan::parse_definition, target_server::TargetCatalog,
     translation::target_definition,
 };
-use dm_worker_db::{
-    catalog::{self, Occupancy},
-    connection::{BatchQuery as _, QueryTimeout},
-    failure::Failure,
-};
+use dm_worker_db::failure::Failure;
 
 use super::plan::LoadTable;
-
-const TARGET_QUERY_TIMEOUT: QueryTimeout =
-    QueryTimeout::target(Duration::from_secs(30)).with_code(Code::LoadFailed);
-/// The timeout for a query about all tables of the load on the target.
-pub const TARGET_SCAN_TIMEOUT: QueryTimeout =
-    QueryTimeout::target(Duration::from_secs(600)).with_code(Code::LoadFailed);
-
-/// Checks for each target table whether it exists and contains rows. The results are in the order of `tables`.
-pub async fn target_occupancies(
-    context: &SubtaskContext,
-    tables: &[&TableName],
-) -> Result<Vec<Occupancy>, Failure> {
-    let message = "cannot check which tables are empty on the target";
-    TARGET_SCAN_TIMEOUT
-        .query(message, catalog::table_occupancies(&mut context.target_connection.clone(), tables))
-        .await
-}
 
 /// The source tables that may write to each target table, according to the rules.
 pub struct TargetWriters {
@@ -46,36 +24,23 @@ impl TargetWriters {
     pub fn new(context: &SubtaskContext, migrated: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
         let mut own: HashMap<_, Vec<_>> = HashMap::new();
         for (source, target) in migrated {
-            own.entry(lowercase_name(&target)).or_default().push(source);
+            own.entry(target.folded()).or_default().push(source);
         }
         Ok(Self { others: context.other_subtasks.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
+    }
+
+    /// Returns the facts that these writers establish about `target`.
+    pub fn facts(&self, source: &TableName, target: &TableName) -> TableFacts {
+        let mut facts = TableFacts::new(target);
+        facts.add_if(!self.is_sole_writer(source, target), Obstacle::SeveralWriters);
+        facts
     }
 
     /// Returns whether `source` is the only table of the task that can write to `target`.
     pub fn is_sole_writer(&self, source: &TableName, target: &TableName) -> bool {
         !self.others.iter().any(|rules| rules.may_write_to(target))
-            && self.own.get(&lowercase_name(target)).is_none_or(|own| own.iter().all(|name| name == source))
+            && self.own.get(&target.folded()).is_none_or(|own| own.iter().all(|name| name == source))
     }
-}
-
-fn lowercase_name(name: &TableName) -> TableName {
-    TableName::new(name.schema.to_ascii_lowercase(), name.table.to_ascii_lowercase())
-}
-
-/// Lists the sources that have written to the target but are no longer part of the task, each with its last
-/// epoch and attempt. It is unknown which tables they wrote to.
-pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
-    let message = "cannot read the task's previous sources from the target's meta schema";
-    let lanes = TableName::new(context.subtask.meta_schema.as_str(), format!("{}_lane", context.task));
-    let sql = format!(
-        "SELECT source_id, CONCAT_WS(' ', source_id, epoch, attempt) FROM {} WHERE lane = -1 ORDER BY source_id",
-        lanes.quoted()
-    );
-    let found: Vec<(String, String)> =
-        TARGET_QUERY_TIMEOUT.query(message, context.target_connection.clone().query_rows(sql)).await?;
-    let known =
-        |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
-    Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, last_run)| last_run).collect())
 }
 
 /// Returns whether `REPLACE` on the target can only overwrite the same row, or rows that have since changed
@@ -121,17 +86,19 @@ impl<'a> ExistingRows<'a> {
         Self { rules, dialect, has_removed_sources: !removed_sources.is_empty() }
     }
 
-    /// Returns whether each row of `table` can only replace its own earlier copy. The caller must have
-    /// checked that `table` is the target table's sole writer.
-    pub async fn can_replace(
+    /// Returns the permit to replace rows if each row of `table` can only replace its own earlier copy.
+    pub async fn replace_permit(
         &self,
         table: &LoadTable,
+        writers: &TargetWriters,
         target_catalog: &mut TargetCatalog,
-    ) -> Result<bool, Failure> {
-        if self.has_removed_sources {
-            return Ok(false);
+    ) -> Result<Option<Permit<Replace>>, Failure> {
+        let mut facts = writers.facts(&table.source, &table.target);
+        facts.add_if(self.has_removed_sources, Obstacle::RemovedSource);
+        if facts.permit::<Replace>(Consent::EarlierCopy).is_err() {
+            return Ok(None);
         }
-        let Some(found) = target_catalog.read_model(&table.target).await? else { return Ok(false) };
+        let Some(found) = target_catalog.read_model(&table.target).await? else { return Ok(None) };
         let translated = target_definition(
             &table.definition.create,
             &table.source,
@@ -139,14 +106,17 @@ impl<'a> ExistingRows<'a> {
             self.rules,
             &self.dialect,
         )?;
-        Ok(is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false))
+        let is_safe = is_replace_safe(&parse_definition(&translated, &table.target)?, &found, false);
+        facts.add_if(!is_safe, Obstacle::OtherKeys);
+        Ok(facts.permit(Consent::EarlierCopy).ok())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use dm_schema::{SqlMode, TableDefaults};
+
+    use super::*;
 
     #[test]
     fn replace_is_safe_only_if_unique_keys_match() {

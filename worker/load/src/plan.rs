@@ -1,7 +1,9 @@
 //! The plan of a load: its tables, their target names and their chunks.
 use std::collections::{HashMap, VecDeque};
 
-use dm_schema::{ExtractedColumn, TableModel, TableName};
+use dm_proto::{config::OnDuplicate, error::Code};
+use dm_schema::{ExtractedColumn, TableModel, TableName, WriteError};
+use dm_table_state::{Consent, Permit, TableFacts, action::Replace};
 use dm_target::{ChunkState, LoadChunk};
 use dm_worker_core::{
     rules::Rules,
@@ -10,14 +12,18 @@ use dm_worker_core::{
         TableFingerprints, join_readers, lock_and_probe_size,
     },
 };
-use dm_worker_db::{catalog::TableSize, failure::Failure};
+use dm_worker_db::{
+    catalog::TableSize,
+    failure::{Failure, TableDefect},
+};
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
 use crate::{
-    copy::chunk_reader::BufferedRows,
-    deferred_indexes::has_deferrable_indexes,
+    copy::buffered_rows::BufferedRows,
+    deferrable_indexes::has_deferrable_indexes,
+    destroy::stored_facts,
     duplicates::keeps_target_rows,
     ledger::{Ledger, ranges::UncopiedChunk, table::TableState},
     window::ChunkWindow,
@@ -112,8 +118,14 @@ impl LoadPlan {
             table.defers_indexes = entry.defers_indexes;
             table.changes_during_read = entry.changes_during_read;
             // If unique values change during the read, a row may be read twice or conflict with an earlier row.
-            table.replaces =
-                entry.replaces || (entry.changes_during_read && table.model().unique_keys().count() > 1);
+            let meets_own_rows = entry.changes_during_read && table.model().unique_keys().count() > 1;
+            table.replace_permit = if entry.replaces {
+                TableFacts::new(&table.target).permit(Consent::EarlierCopy).ok()
+            } else if meets_own_rows {
+                stored_facts(entry).permit(Consent::Load).ok()
+            } else {
+                None
+            };
             // The tables that cannot have rows of another origin keep the faster `LOAD DATA`.
             table.keeps_rows = keeps_target_rows(ledger.context) && !entry.may_empty;
             table.is_shared = !entry.may_overwrite();
@@ -195,8 +207,8 @@ pub struct LoadTable {
     pub defers_indexes: bool,
     /// Whether the table is non-transactional and read without a lock.
     pub changes_during_read: bool,
-    /// Whether the rows replace target rows that have the same key.
-    pub replaces: bool,
+    /// Set if the rows must replace the target rows that have the same key.
+    pub replace_permit: Option<Permit<Replace>>,
     /// Whether a row is skipped if the target has a row with the same key.
     pub keeps_rows: bool,
     /// The only snapshot connection that has opened the table, or `None` if all connections have.
@@ -225,7 +237,7 @@ impl LoadTable {
             previous_rows: 0,
             defers_indexes: false,
             changes_during_read: false,
-            replaces: false,
+            replace_permit: None,
             keeps_rows: false,
             reader: None,
             is_shared: false,
@@ -389,5 +401,30 @@ impl TableQueue {
     /// Removes and returns the plan index of the first table that this reader may read.
     pub fn pop(&mut self, reader: usize) -> Option<usize> {
         self.queue_for(reader).pop_front()
+    }
+}
+
+impl LoadTable {
+    /// Returns the permit to write the table's rows with REPLACE, if they are to be written so.
+    pub fn replacing(&self, setting: OnDuplicate) -> Option<Permit<Replace>> {
+        // A table with deferred indexes is new, so the faster statements do.
+        let is_configured = setting == OnDuplicate::Replace && !self.defers_indexes;
+        let configured = || TableFacts::new(&self.target).permit(Consent::OnDuplicateReplace).ok();
+        self.replace_permit.clone().or_else(|| is_configured.then(configured)?)
+    }
+}
+
+/// Returns the failure for a table or value that cannot be written to the target table.
+pub fn table_write_error(table: &LoadTable, error: &WriteError) -> Failure {
+    if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
+        return dm_worker_core::tables::unwritable_table_error(&table.source, &table.target, error.clone());
+    }
+    let failure = Failure::new(Code::LoadFailed, format!("cannot copy table {} to the target", table.source))
+        .cause(error);
+    match error {
+        WriteError::NoTargetColumn { .. } => failure
+            .table_defect(table.target.quoted(), TableDefect::Missing)
+            .with_source_definition(table.model()),
+        _ => failure,
     }
 }

@@ -1,25 +1,20 @@
 //! `dmctl reload`: checks that tables may be emptied, and adds them to the load of a running stream.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{error::Code, worker::DefinitionResponse};
-use dm_schema::{TableName, quote_string};
-use dm_target::{Attachment, RULES_ROW, ResumeState};
+use dm_schema::TableName;
+use dm_table_state::{Consent, Obstacle, Permit, action::Empty};
+use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
-    checkpoint::{rule_history::StoredRules, stored_format::checkpoint_tables_sql},
     context::{SubtaskContext, foreign_key_checks},
-    rules::{Rules, stored::parse_rules_text},
+    rules::Rules,
     scan::{Progress, list_tables, single_snapshot_reason},
-    status::TargetHistory,
-    tables::{
-        names::lowercase_name,
-        other_sources::OtherSources,
-        provenance::{SEVERAL_WRITERS, foreign_rows_reason},
-    },
+    tables::provenance::{Provenance, read_history},
     target_server::TargetCatalog,
+    verification,
 };
 use dm_worker_db::{
     catalog::{Occupancy, TableSize},
-    connection::BatchQuery,
     failure::Failure,
     server::Capability,
     source::connect_for_scan,
@@ -28,26 +23,33 @@ use futures::future::BoxFuture;
 use tracing::info;
 
 use crate::{
+    history::{EarlierWrites, list_removed_sources},
     ledger::{
         Ledger,
         table::{ReadMethod, TableShape},
     },
     manifest::{LoadManifest, ManifestTable},
-    overwrite::{TARGET_SCAN_TIMEOUT, TargetWriters, list_removed_sources, target_occupancies},
+    overwrite::TargetWriters,
     plan::LoadTable,
     prepare::{has_unfinished_load, plan_current_tables},
     rounds::order::ForeignKeyOrder,
+    target_queries::target_occupancies,
 };
 
 /// No user has asked for a rebuild, so it locks only tables up to this size.
 const MAX_LOCKED_BYTES: u64 = 8 << 20;
-const READ_ERROR: &str = "cannot read the meta tables on the target";
 
 /// The tables to copy again.
 pub struct Reload {
     tables: Vec<ManifestTable>,
     /// The requested names that select no table of this source.
     unmatched: Vec<String>,
+    /// The target tables that have no rows.
+    empty: BTreeSet<TableName>,
+    /// The target tables to which another table or source may write.
+    shared: BTreeSet<TableName>,
+    earlier_writes: EarlierWrites,
+    permits: BTreeMap<TableName, Permit<Empty>>,
 }
 
 impl Reload {
@@ -57,10 +59,28 @@ impl Reload {
         context: &'a SubtaskContext,
         entries: &'a [String],
     ) -> BoxFuture<'a, Result<Self, Failure>> {
-        Self::select(context, entries, &[])
+        Box::pin(async move {
+            let mut reload = Self::select(context, entries, &[]).await?;
+            read_history(context).await?;
+            let rules = Rules::for_attempt(context)?;
+            let merges_shards = context.subtask.shard_mode.is_some();
+            let provenance = Provenance { status: &context.status, rules: &rules, merges_shards };
+            for (source, target) in Vec::from_iter(reload.tables()) {
+                let mut facts = provenance.facts(&source, &target, reload.is_shared(&target));
+                facts.is_empty = reload.empty.contains(&target);
+                if !facts.is_empty {
+                    facts.extend(verification::stored_row_obstacles(context, &target).await?);
+                }
+                reload.allow(
+                    facts.permit(Consent::Reload).map_err(|obstacle| refusal(context, &target, &obstacle))?,
+                );
+            }
+            Ok(reload)
+        })
     }
 
     /// Works like [`Self::plan`] for source tables that must also be created again. The source need not have them.
+    /// The caller must [`Self::allow`] each table.
     pub fn plan_rebuild<'a>(
         context: &'a SubtaskContext,
         tables: &'a [TableName],
@@ -92,6 +112,15 @@ impl Reload {
         self.tables.iter().map(|table| (table.source(), table.target()))
     }
 
+    /// Returns whether another table or source may write to one of the target tables.
+    pub fn is_shared(&self, target: &TableName) -> bool {
+        self.shared.contains(target)
+    }
+
+    pub fn allow(&mut self, permit: Permit<Empty>) {
+        self.permits.insert(permit.table().clone(), permit);
+    }
+
     fn select<'a>(
         context: &'a SubtaskContext,
         entries: &'a [String],
@@ -114,7 +143,6 @@ impl Reload {
                     rows: size.rows,
                     row_bytes: size.row_bytes,
                     is_detached: detached.contains(&size.name),
-                    may_empty: true,
                     ..entry
                 });
             }
@@ -131,7 +159,7 @@ impl Reload {
                 table.is_detached || entries.iter().any(|entry| selects(entry, table))
             };
             let named = migrated.iter().filter(|table| is_named(table));
-            let named: BTreeSet<TableName> = named.map(|table| lowercase_name(&table.target())).collect();
+            let named: BTreeSet<TableName> = named.map(|table| table.target().folded()).collect();
             let keys = TargetCatalog::new(context).foreign_keys().await?;
             let order = ForeignKeyOrder::new(&keys, context.identity.logs_cascades(), |_| {
                 foreign_key_checks(&context.subtask)
@@ -140,15 +168,19 @@ impl Reload {
                 let parents = order.prerequisites.reachable(&table.target());
                 is_named(table) || parents.into_iter().any(|parent| named.contains(parent))
             });
-            let history = read_target_history(context).await?;
+            let earlier_writes = EarlierWrites::read(context).await;
+            let mut empty = BTreeSet::new();
+            let mut shared = BTreeSet::new();
             let targets: Vec<TableName> = migrated.iter().map(ManifestTable::target).collect();
             for (table, found) in
                 migrated.iter_mut().zip(target_occupancies(context, &Vec::from_iter(&targets)).await?)
             {
-                check_origin(context, &rules, &writers, &history, table, found)?;
+                let target = table.target();
+                shared.extend((!writers.is_sole_writer(&table.source(), &target)).then(|| target.clone()));
+                empty.extend((found != Occupancy::HasRows).then_some(target));
                 table.must_empty = found != Occupancy::Missing;
             }
-            Ok(Self { tables: migrated, unmatched })
+            Ok(Self { tables: migrated, unmatched, empty, shared, earlier_writes, permits: BTreeMap::new() })
         })
     }
 
@@ -182,7 +214,11 @@ impl Reload {
                 header.is_live = true;
                 header.removed_sources = removed_sources;
             }
+            self.earlier_writes.end_for(&Vec::from_iter(&self.empty), &mut ledger.lock().header.ended_runs);
             for table in &self.tables {
+                if !self.permits.contains_key(&table.target()) {
+                    return Err(Failure::internal(format!("no permit to empty {}", table.target())));
+                }
                 info!(table = %table.source(), "reloading a table");
                 // An unfinished load still owes the table its deferred indexes.
                 let known = ledger.lock().tables.get(&table.source()).map(|known| known.entry.clone());
@@ -268,82 +304,19 @@ fn check_read_lock(context: &SubtaskContext, rules: &Rules, table: &LoadTable) -
     Ok(())
 }
 
-/// Fails if a target table may have rows that are not copies of the source table's current rows.
-fn check_origin(
-    context: &SubtaskContext,
-    rules: &Rules,
-    writers: &TargetWriters,
-    history: &TargetHistory,
-    table: &ManifestTable,
-    found: Occupancy,
-) -> Result<(), Failure> {
-    let (source, target) = (table.source(), table.target());
-    let refuse = |reason: &str| {
-        rejection(context, &format!("target table {target} may hold rows from elsewhere, because {reason}"))
-    };
-    if !writers.is_sole_writer(&source, &target) {
-        return Err(refuse(SEVERAL_WRITERS));
+/// Returns the failure for a target table that may have rows which are not copies of the source table's current rows.
+fn refusal(context: &SubtaskContext, target: &TableName, obstacle: &Obstacle) -> Failure {
+    let failure = rejection(
+        context,
+        &format!("target table {target} may hold rows from elsewhere, because {obstacle}"),
+    );
+    if *obstacle == Obstacle::SeveralWriters {
+        return failure;
     }
-
-    if found != Occupancy::HasRows {
-        return Ok(());
-    }
-    let merges_shards = context.subtask.shard_mode.is_some();
-    let Some(reason) = foreign_rows_reason(history, rules, merges_shards, (&source, &target)) else {
-        return Ok(());
-    };
-    Err(refuse(&reason).workaround(format!(
+    failure.workaround(format!(
         "Run `dmctl diff` to see how the tables differ. If no row of the target table must be kept, run \
-         \"TRUNCATE TABLE {};\" on the target while the task is paused, then repeat the command.",
-        target.quoted()
-    )))
-}
-
-/// Reads from the meta schema who else has written to the task's target tables.
-pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<TargetHistory, Failure>> {
-    Box::pin(async move {
-        let schema = context.subtask.meta_schema.as_str();
-        let mut conn = context.target_connection.clone();
-        let load = TableName::new(schema, format!("{}_load", context.task)).quoted();
-        let sql = format!(
-            "SELECT bounds FROM {load} WHERE source_id = {} AND chunk < 0",
-            quote_string(&context.source_id)
-        );
-        let stored: Vec<Vec<u8>> = TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(sql)).await?;
-        let manifest = stored.first().and_then(|text| LoadManifest::parse(text).ok()).unwrap_or_default();
-        let has_removed_sources = !list_removed_sources(context).await?.is_empty();
-        let mut history = TargetHistory {
-            has_removed_sources,
-            shared_targets: manifest.all_shared_targets(),
-            ..TargetHistory::default()
-        };
-        for name in TARGET_SCAN_TIMEOUT
-            .query(READ_ERROR, conn.query_rows::<String>(checkpoint_tables_sql(schema)))
-            .await?
-        {
-            let Some(task) =
-                name.strip_suffix("_checkpoint").filter(|task| !task.eq_ignore_ascii_case(&context.task))
-            else {
-                continue;
-            };
-            let sql = format!(
-                "SELECT source_id, table_schemas FROM {} WHERE stream = {RULES_ROW}",
-                TableName::new(schema, &name).quoted()
-            );
-            for (source_id, rules) in
-                TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows::<(String, Vec<u8>)>(sql)).await?
-            {
-                let Some(rules) = StoredRules::parse(&rules)? else { continue };
-                let rules = parse_rules_text(&rules.rules)?;
-                for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
-                    history.other_tasks.extend(
-                        rules.target_of(&table)?.map(|target| (lowercase_name(&target), task.to_owned())),
-                    );
-                }
-            }
-        }
-        Ok(history)
-    })
+         \"TRUNCATE TABLE {target};\" on the target while the task is paused, then repeat the command."
+    ))
 }
 
 fn rejection(context: &SubtaskContext, reason: &str) -> Failure {

@@ -1,7 +1,4 @@
 //! Migrates views and stored programs by comparing the catalogs of the source and the target.
-//!
-//! `read` returns a server's definitions, `routes` and `translate` adapt them to the target, `compare` and
-//! `verdict` decide what each object needs, and `apply` writes. The binlog only tells `watch` when to compare.
 pub mod accounts;
 mod apply;
 mod collations;

@@ -4,6 +4,7 @@
 use dm_dial::Query as _;
 use dm_proto::config::SubtaskConfig;
 use dm_schema::{TableName, quote_string};
+use dm_target::MetaTable;
 use dm_worker_db::connection::BatchQuery;
 use mysql_async::{Conn, Result};
 
@@ -33,7 +34,7 @@ pub struct Record {
 }
 
 fn table_of(subtask: &SubtaskConfig) -> TableName {
-    TableName::new(&subtask.meta_schema, format!("{}_objects", subtask.task))
+    TableName::new(&subtask.meta_schema, MetaTable::Objects.name(&subtask.task))
 }
 
 /// Reads the records of all sources of a task from its target.

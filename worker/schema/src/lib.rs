@@ -45,25 +45,24 @@ pub use filter::{
 };
 pub use merge::{
     AlterClauses, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge, ShardMergeState,
-    ShardSourceState, added_columns, describe_table_mismatch, is_staging_column, recreated_column,
-    remaining_ddl, shard_load_problems, split_alter,
+    ShardSourceState, added_columns, column_name_after, describe_table_mismatch, is_staging_column,
+    recreated_column, remaining_ddl, resolve_numbered_foreign_keys, shard_load_problems, split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
     TableDefaults, TableModel, TableOption, TypeKind, Verbatim, check_ddl_syntax, create_table_from_map,
-    format_foreign_key, format_on_one_line, implicit_timestamp_attributes, repair_show_create,
+    format_foreign_key, format_on_one_line, implicit_timestamp_attributes, keeps_values, repair_show_create,
     utf8_alias_offsets, with_portable_types,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
-pub use row::diff;
 pub use row::{
     CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
     KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, OrderRule, ROW_EXISTENCE_BIT,
     RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, ScanStatement,
-    SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, extracted_column_errors,
+    SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, diff, extracted_column_errors,
     has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 pub use sql_mode::{ALLOW_ZERO_DATES_SQL, SqlMode};

@@ -30,6 +30,12 @@ impl TableName {
         self.table.is_empty()
     }
 
+    /// Returns the name in lower case. Compare folded names wherever two spellings may denote one table.
+    #[must_use]
+    pub fn folded(&self) -> Self {
+        Self::new(self.schema.to_lowercase(), self.table.to_lowercase())
+    }
+
     /// Returns the name quoted with backticks, as in `` `schema`.`table` ``. An empty part is omitted.
     pub fn quoted(&self) -> String {
         match (self.schema.is_empty(), self.table.is_empty()) {

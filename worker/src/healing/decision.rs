@@ -1,6 +1,6 @@
 //! Chooses the response to a table that differs, or that has made the stream fail.
 use dm_proto::{error::Code, pb::DiffTable};
-use dm_worker_core::verification::{Ownership, Suspicion};
+use dm_worker_core::verification::Suspicion;
 use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
 
 /// The task stops if a table still differs after this many repairs and rebuilds.
@@ -35,10 +35,9 @@ pub enum Remedy {
 }
 
 /// Chooses how to make the rows of a table equal.
-pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable) -> Remedy {
+pub fn remedy_for_rows(suspicion: &Suspicion, report: &DiffTable, may_rebuild: bool) -> Remedy {
     let wrong = report.missing + report.extra + report.different;
     let is_extensive = wrong > MAX_REPAIRED_ROWS && wrong * 100 > report.rows * MAX_REPAIRED_PERCENT;
-    let may_rebuild = !matches!(suspicion.ownership, Ownership::User(_));
     if !suspicion.rows.explains(report.extra, report.missing) {
         Remedy::Leave
     } else if suspicion.attempts >= MAX_ATTEMPTS {
@@ -73,22 +72,25 @@ mod tests {
 
     #[test]
     fn the_remedy_depends_on_the_extent_and_on_earlier_attempts() {
-        let user = || Ownership::User(String::new());
-        for (rows, attempts, ownership, [missing, extra, different], expected) in [
-            (RowEffect::Values, 0, Ownership::Task, [1, 0, 1], Remedy::Repair),
-            (RowEffect::Values, 0, Ownership::Task, [1, 1, 0], Remedy::Leave),
-            (RowEffect::Keys, 0, Ownership::Task, [1, 1, 0], Remedy::Repair),
-            (RowEffect::Keys, 0, Ownership::Task, [1, 2, 0], Remedy::Leave),
-            (RowEffect::Removal, 0, Ownership::Task, [0, 2, 0], Remedy::Repair),
-            (RowEffect::Keys, 0, Ownership::Task, [0, 0, 50_000], Remedy::Repair),
-            (RowEffect::Keys, 0, Ownership::Task, [0, 0, 500_000], Remedy::Rebuild),
-            (RowEffect::Keys, 0, user(), [0, 0, 500_000], Remedy::Repair),
-            (RowEffect::Keys, 1, Ownership::Task, [0, 0, 1], Remedy::Rebuild),
-            (RowEffect::Keys, 2, Ownership::Task, [0, 0, 1], Remedy::Stop),
+        for (rows, attempts, may_rebuild, [missing, extra, different], expected) in [
+            (RowEffect::Values, 0, true, [1, 0, 1], Remedy::Repair),
+            (RowEffect::Values, 0, true, [1, 1, 0], Remedy::Leave),
+            (RowEffect::Keys, 0, true, [1, 1, 0], Remedy::Repair),
+            (RowEffect::Keys, 0, true, [1, 2, 0], Remedy::Leave),
+            (RowEffect::Removal, 0, true, [0, 2, 0], Remedy::Repair),
+            (RowEffect::Keys, 0, true, [0, 0, 50_000], Remedy::Repair),
+            (RowEffect::Keys, 0, true, [0, 0, 500_000], Remedy::Rebuild),
+            (RowEffect::Keys, 0, false, [0, 0, 500_000], Remedy::Repair),
+            (RowEffect::Keys, 1, true, [0, 0, 1], Remedy::Rebuild),
+            (RowEffect::Keys, 2, true, [0, 0, 1], Remedy::Stop),
         ] {
-            let suspicion = Suspicion { rows, attempts, ownership, ..Suspicion::default() };
+            let suspicion = Suspicion { rows, attempts, ..Suspicion::default() };
             let report = DiffTable { rows: 1_000_000, missing, extra, different, ..DiffTable::default() };
-            assert_eq!(remedy_for_rows(&suspicion, &report), expected, "{suspicion:?} {report:?}");
+            assert_eq!(
+                remedy_for_rows(&suspicion, &report, may_rebuild),
+                expected,
+                "{suspicion:?} {report:?}"
+            );
         }
     }
 }

@@ -7,14 +7,15 @@ use dm_schema::{
     ColumnAttribute, Difference, SqlMode, TableModel, TableName, TableOption,
     diff::{DefinitionPair, compare_definitions},
     lex::tokenize,
-    normalise_charset, quote_identifier,
+    quote_identifier,
 };
+use dm_table_state::PrintedDefinition;
 use dm_worker_check::print_on_target;
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
     scan::parse_definition,
-    target_server::TargetCatalog,
+    tables::target_definitions::{parse_printed, printed_definition},
     translation::{definition_dialect, preview_target_definition, unsupported_table_reason},
 };
 use dm_worker_db::failure::Failure;
@@ -60,6 +61,13 @@ impl ExpectedTable {
         };
 
         Ok(Self { model, printed, is_renamed: source.table != target.table })
+    }
+
+    /// Returns whether a table that the target has printed has nothing that this one lacks, and lacks nothing.
+    pub fn is_identical(&self, context: &SubtaskContext, actual: &PrintedDefinition) -> bool {
+        actual
+            .change_since(&printed_definition(context, &self.printed, &self.model.name).fingerprint)
+            .is_none()
     }
 
     /// Describes the first difference from a table that the target has printed.
@@ -112,21 +120,6 @@ fn without_foreign_keys(sql: &str) -> String {
         }
     }
     kept
-}
-
-/// Parses a definition from the target. Whether that prints a default collation depends on the table's history.
-fn parse_printed(context: &SubtaskContext, create: &str, name: &TableName) -> Result<TableModel, Failure> {
-    let default_of = |charset: &Option<String>| {
-        let mut defaults = context.profile.default_collations.iter();
-        let (_, collation) = defaults.find(|(known, _)| Some(normalise_charset(known)) == *charset)?;
-        Some(collation.replace("utf8_", "utf8mb3_"))
-    };
-    let mut model = TargetCatalog::new(context).with_server_defaults(parse_definition(create, name)?);
-    model.collation = model.collation.take().or_else(|| default_of(&model.charset));
-    for column in &mut model.columns {
-        column.collation = column.collation.take().or_else(|| default_of(&column.charset));
-    }
-    Ok(model)
 }
 
 fn foreign_key_names(table: &TableModel) -> Vec<String> {

@@ -14,25 +14,18 @@ mod rebuild;
 mod surplus;
 mod verify;
 
-use dm_worker_core::{context::SubtaskContext, verification};
+use dm_table_state::Ledger;
+use dm_worker_core::{context::SubtaskContext, tables::provenance::read_provenance, verification};
 use dm_worker_db::failure::Failure;
-use dm_worker_load::read_target_history;
 
 pub use self::{
-    rebuild::{rebuild_tables, tables_to_rebuild},
+    rebuild::{confirm_rejected_statement, rebuild_tables, tables_to_rebuild},
     verify::verify_suspected_tables,
 };
 
-/// A point at which a test can pause the healing.
-async fn hold(_point: &str) {
-    #[cfg(feature = "test-switches")]
-    dm_worker_core::test_switches::hold(_point).await;
-}
-
-/// Reads which tables the task must not heal. The caller has taken over the target.
-pub async fn read_exclusions(context: &SubtaskContext) -> Result<(), Failure> {
+/// Reads what the ledger and the meta schema know about the target tables. The caller has just taken over the target.
+pub async fn prepare(context: &SubtaskContext) -> Result<(), Failure> {
     verification::current_serial(context).await?;
-    let history = read_target_history(context).await?;
-    *context.status.verification.history.lock() = history;
-    Ok(())
+    context.status.verification.update(Ledger::interrupt_alterations);
+    read_provenance(context).await
 }

@@ -3,17 +3,16 @@ use std::time::Duration;
 
 use dm_proto::error::Code;
 use dm_schema::{TableName, quote_identifier};
+use dm_table_state::{Consent, Obstacle, action::DropTable};
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::SubtaskContext,
-    guards::{Hazard, is_ignored},
     metrics::HealingAction,
     rules::Rules,
     scan::{TableGraph, parse_definition},
     tables::{
-        PersistedDefinitions,
-        provenance::{definition_ownership, is_generated_key},
-        registry::TableRegistry,
+        PersistedDefinitions, provenance::read_provenance, registry::TableRegistry,
+        target_definitions::check_definitions, unexplained::is_generated_key,
     },
     target_server::errors::classify_target_error,
     verification::{self, Ownership, RowEffect, Suspicion},
@@ -27,7 +26,6 @@ use tracing::warn;
 use super::{
     decision::{MAX_ATTEMPTS, rebuild_resolves},
     definition::ExpectedTable,
-    read_exclusions,
     surplus::{count_surplus_rows, count_target_rows},
 };
 
@@ -74,9 +72,15 @@ pub async fn rebuild_tables(
             let reason = obstacle.message_with_cause();
             warn!(reason, cause = %failure.message_with_cause(), "cannot rebuild a table");
             if fault != TableFault::Difference {
-                return Err(
-                    failure.edit_workaround(|advice| format!("Healing is not possible: {reason}. {advice}"))
-                );
+                // The failure may advise a reload, which the same rows would prevent.
+                let precondition = if obstacle.error.is(Code::ReloadRejected) && obstacle.tables.is_some() {
+                    format!(" {}", obstacle.error.workaround)
+                } else {
+                    String::new()
+                };
+                return Err(failure.edit_workaround(|advice| {
+                    format!("Healing is not possible: {reason}.{precondition} {advice}")
+                }));
             }
             // The verification continues with what it can do without a rebuild.
             let targets = Rules::for_attempt(context)?.routed_tables(tables.iter())?;
@@ -101,7 +105,6 @@ pub async fn rebuild_tables(
                     attempts: earlier.map_or(0, |earlier| earlier.attempts) + 1,
                     rows: RowEffect::Keys,
                     concerns_references: true,
-                    ownership: Ownership::Task,
                     ..Suspicion::of_definition("it is created and copied again")
                 };
             }
@@ -131,13 +134,6 @@ async fn plan(
     fault: TableFault,
 ) -> Result<Reload, Failure> {
     let Some(checkpoint) = &resume.checkpoint else { return Err(obstacle("replication has not started")) };
-    if context.switch_position().is_some() {
-        return Err(obstacle(
-            "a cutover has started the task, and the application may have to return to its target",
-        ));
-    } else if is_ignored(&context.subtask, Hazard::Triggers.item()) {
-        return Err(obstacle("the task allows triggers on the target, which a rebuild would drop"));
-    }
     let is_repeated = match fault {
         TableFault::Rows => {
             tables.iter().any(|table| context.retry_hints.recent_rebuilds(table) >= MAX_ATTEMPTS as usize)
@@ -149,36 +145,32 @@ async fn plan(
         return Err(obstacle("the table has been copied again, and the error has returned"));
     }
 
-    read_exclusions(context).await?;
+    read_provenance(context).await?;
     let stored = PersistedDefinitions::from_checkpoint(checkpoint)?.0;
     let mut registry = TableRegistry::new(context, resolve_pending_definitions(stored, &resume.executed).0)?;
-    let reload = Reload::plan_rebuild(context, tables).await?;
+    let mut reload = Reload::plan_rebuild(context, tables).await?;
     let keys = registry.servers.target.foreign_keys().await?;
     let ancestors =
         TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (child, parent)));
     let deadline = Instant::now() + SURPLUS_TIMEOUT;
-    for (source, target) in reload.tables() {
+    for (source, target) in Vec::from_iter(reload.tables()) {
         let names = (&source, &target);
         let refuse = |reason: &str| obstacle(&format!("{target} cannot be copied again, because {reason}"));
-        let (recorded, suspicion) = context.status.verification.read(|ledger| {
-            (
-                ledger.healing_obstacle(&target).map(str::to_owned),
-                ledger.suspicion(&target).cloned().unwrap_or_default(),
-            )
-        });
-        if let Some(reason) =
-            recorded.or(registry.tracker.healing_exclusion(&context.status, &source, &target)?)
-        {
-            return Err(refuse(&reason));
-        }
         let is_dropped = tables.contains(&source);
+        let own_work = find_own_work(context, &mut registry, names).await?;
+        let mut facts = registry.tracker.table_facts(&context.status, &source, &target)?;
+        facts.extend(own_work);
+        facts.add_if(reload.is_shared(&target), Obstacle::SeveralWriters);
+        let permit =
+            if is_dropped { facts.permit::<DropTable>(Consent::AutoRepair).map(drop) } else { Ok(()) }
+                .and_then(|()| facts.permit(Consent::AutoRepair));
+        reload.allow(permit.map_err(|obstacle| refusal(&source, &target, &obstacle))?);
         if is_dropped && let Some(definition) = registry.source_catalog().read_definition(&source).await? {
             ExpectedTable::create(context, names, &definition.create).await?;
         }
-        if let Some(reason) = lost_part(context, &mut registry, names, &suspicion, is_dropped).await? {
-            return Err(refuse(&reason));
-        }
-        if suspicion.rows < RowEffect::Removal {
+        let explained =
+            context.status.verification.read(|ledger| ledger.suspicion(&target).map(|found| found.rows));
+        if explained < Some(RowEffect::Removal) {
             let rules = &registry.tracker.rules;
             let is_ancestor = |table: &TableName| matches!(rules.target_of(table), Ok(Some(to)) if ancestors.leads_to(&target, &to));
             let counting = Box::pin(count_surplus_rows(context, &resume.executed, names, is_ancestor));
@@ -192,33 +184,51 @@ async fn plan(
     Ok(reload)
 }
 
-/// Describes what the user has added to a target table, and would lose if the table were dropped or only emptied.
-async fn lost_part(
+/// Marks the changes that others have made to a target table's definition. Returns the obstacles that the ledger lacks.
+async fn find_own_work(
     context: &SubtaskContext,
     registry: &mut TableRegistry,
     (source, target): (&TableName, &TableName),
-    suspicion: &Suspicion,
-    is_dropped: bool,
-) -> Result<Option<String>, Failure> {
-    let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
-    let tracked = match (&suspicion.ownership, registry.tracker.get(source)) {
-        (Ownership::Task, _) => return Ok(None),
-        (Ownership::User(reason), _) if is_dropped => return Ok(Some(reason.clone())),
-        (_, Some(tracked)) => tracked,
-        (_, None) if count_target_rows(context, target).await? == 0 => return Ok(None),
-        (_, None) => return Ok(Some("the task has not written its rows".to_owned())),
-    };
-    if is_dropped {
-        return Ok(match definition_ownership(tracked, &create, &context.profile) {
-            Ownership::User(reason) => Some(reason),
-            Ownership::Task | Ownership::Unknown => None,
-        });
+) -> Result<Option<Obstacle>, Failure> {
+    let tracked = registry.tracker.get(source);
+    if !check_definitions(context, &[(target.clone(), tracked)]).await? {
+        let has_rows = count_target_rows(context, target).await? > 0;
+        return Ok(has_rows.then(|| Obstacle::KeptRows("the task has not written its rows".to_owned())));
     }
+    let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(target).is_some());
+    let (true, Some(tracked)) = (is_marked, tracked) else { return Ok(None) };
     let tracked = tracked.model()?;
+    let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
     let columns = parse_definition(&create, target)?.columns;
     let own =
         columns.iter().find(|column| tracked.column(&column.name).is_none() && !is_generated_key(column));
-    Ok(own.map(|column| format!("only the target has column {}", quote_identifier(&column.name))))
+    Ok(own.map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
+}
+
+/// Returns the failure for a table that the task may not copy again.
+fn refusal(source: &TableName, target: &TableName, found: &Obstacle) -> Failure {
+    let message = format!("{target} cannot be copied again, because {found}");
+    if !found.concerns_rows() || *found == Obstacle::SeveralWriters {
+        return obstacle(&message);
+    }
+    Failure::new(Code::ReloadRejected, message)
+        .concerning(TableFault::Difference, vec![source.clone()])
+        .workaround(format!(
+            "A reload is refused for the same reason. It is possible only if no row of that table must be kept, and after \
+             you have run \"TRUNCATE TABLE {target};\" on the target."
+        ))
+}
+
+/// Records that a rejected statement has left its tables as they were. A change that the user makes while the task is
+/// paused could otherwise pass for the statement's result.
+pub async fn confirm_rejected_statement(context: &SubtaskContext, failure: &Failure) -> Result<(), Failure> {
+    let Some((TableFault::Statement, tables)) = failure.tables.as_deref() else { return Ok(()) };
+    if !context.subtask.diff.auto_repair || failure.retry_policy != RetryPolicy::Manual {
+        return Ok(());
+    }
+    let routed = Rules::for_attempt(context)?.routed_tables(tables.iter())?;
+    let targets = Vec::from_iter(routed.into_iter().map(|(_, target)| (target, None)));
+    check_definitions(context, &targets).await.map(drop)
 }
 
 fn obstacle(reason: &str) -> Failure {

@@ -3,15 +3,23 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{error::Code, pb::DiffTable};
 use dm_schema::{TableName, quote_identifier};
+use dm_table_state::{
+    Consent, Ledger, Obstacle, Permit, TableFacts,
+    action::{DropTable, Repair},
+};
 use dm_worker_core::{
-    checkpoint::stored::StoredTables,
+    checkpoint::stored::{StoredTable, StoredTables},
     context::{Backoff, SubtaskContext},
     guards::idle_side::has_no_foreign_write,
     metrics::HealingAction,
     scan::TableGraph,
-    tables::{names::lowercase_name, provenance::SEVERAL_WRITERS, registry::TableRegistry},
+    tables::{
+        provenance::read_provenance,
+        registry::TableRegistry,
+        target_definitions::{compare_definition, printed_definition},
+    },
     target_server::TargetCatalog,
-    verification::{self, Outcome, Ownership, RowEffect, Suspicion, TableResult},
+    verification::{self, Outcome, RowEffect, Suspicion, TableResult},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy, TableFault};
 use dm_worker_diff::{SettledTable, TableVerifier};
@@ -21,7 +29,6 @@ use tracing::{info, warn};
 use super::{
     decision::{MAX_ATTEMPTS, Remedy, remedy_for_rows},
     definition::ExpectedTable,
-    hold, read_exclusions,
 };
 
 /// Statements often come in bursts, which one pass can verify together.
@@ -167,19 +174,16 @@ impl Healer<'_> {
             {
                 let descendants = cascades.reachable(&table);
                 for (child, parent, _) in &keys {
-                    if ledger.healing_obstacle(child).is_some() {
+                    if !ledger.facts(child).may_heal() {
                         continue;
                     }
-                    if suspicion.concerns_references
-                        && lowercase_name(parent) == lowercase_name(&table)
-                        && *child != table
-                    {
+                    if suspicion.concerns_references && parent.folded() == table.folded() && *child != table {
                         ledger.suspect(
                             child,
                             &Suspicion::of_definition(format!("its parent {table} has changed")),
                         );
                     }
-                    if suspicion.concerns_cascades && descendants.contains(&lowercase_name(child)) {
+                    if suspicion.concerns_cascades && descendants.contains(&child.folded()) {
                         let reason = format!("it may have missed cascades from {table}");
                         ledger.suspect(child, &Suspicion::of_rows(reason, RowEffect::Keys));
                     }
@@ -199,6 +203,9 @@ impl Healer<'_> {
         suspect: &Suspect<'_>,
     ) -> Result<Option<Failure>, Failure> {
         let Suspect { name, table, suspicion } = *suspect;
+        if !self.check_ownership(suspect) {
+            return Ok(None);
+        }
         let mut needs_rows = suspicion.rows > RowEffect::None;
         if suspicion.concerns_definition {
             match self.compare_definition(suspect).await? {
@@ -219,7 +226,7 @@ impl Healer<'_> {
             self.edit(name, |suspicion| suspicion.rows = suspicion.rows.max(RowEffect::Values));
             return Ok(None);
         }
-        match verifier.compare(table, false).await? {
+        match verifier.compare(table).await? {
             None => {}
             Some((Outcome::Different, report)) => return self.correct_rows(verifier, suspect, &report).await,
             Some((Outcome::NotCompared, report)) => self.count_incomplete_comparison(suspect, &report),
@@ -228,23 +235,62 @@ impl Healer<'_> {
         Ok(None)
     }
 
+    /// Decides whose definition a table has, if a crash has interrupted the record of a statement's result. Returns false
+    /// while the stream has yet to record a result.
+    fn check_ownership(&self, Suspect { name, table, suspicion }: &Suspect<'_>) -> bool {
+        let status = &self.context.status;
+        if status.verification.read(|ledger| ledger.has_interrupted_alteration(name)) {
+            let source = StoredTable::from_create(&table.source, table.source_create.clone());
+            let tracked = ((*name).clone(), Some(&source));
+            verification::update(status, |ledger| {
+                if is_current(ledger, name, suspicion) {
+                    compare_definition(self.context, ledger, &tracked, table.target_create.as_deref());
+                }
+            });
+        }
+        !status.verification.read(|ledger| ledger.is_being_altered(name))
+    }
+
+    /// Returns the facts of a table, as of the last [`read_provenance`].
+    fn facts(&self, suspect: &Suspect<'_>) -> Result<TableFacts, Failure> {
+        let catalog = TableRegistry::new(self.context, StoredTables::default())?.tracker;
+        let mut facts = catalog.table_facts(&self.context.status, &suspect.table.source, suspect.name)?;
+        facts.add_if(suspect.table.is_shared(), Obstacle::SeveralWriters);
+        Ok(facts)
+    }
+
+    fn may_rebuild(&self, suspect: &Suspect<'_>) -> Result<bool, Failure> {
+        Ok(self.facts(suspect)?.permit::<DropTable>(Consent::AutoRepair).is_ok())
+    }
+
     async fn compare_definition(&self, suspect: &Suspect<'_>) -> Result<DefinitionState, Failure> {
-        let SettledTable { source, target, source_create, target_create, .. } = suspect.table;
-        if target_create.as_ref() == Some(source_create) {
+        let context = self.context;
+        let Suspect { name, table, suspicion } = *suspect;
+        let SettledTable { source, target, source_create, target_create, .. } = table;
+        let may_rebuild = self.may_rebuild(suspect)?;
+        let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(name).is_some());
+        if target_create.as_ref() == Some(source_create) && !is_marked {
             return Ok(DefinitionState::Equal);
         }
-        let is_kept = matches!(suspect.suspicion.ownership, Ownership::User(_))
-            || self.context.switch_position().is_some();
-        if !is_kept {
-            match (ExpectedTable::create(self.context, (source, target), source_create).await, target_create)
-            {
-                (Ok(expected), Some(actual)) => {
-                    let deviation = expected.deviation(self.context, actual)?;
+        if may_rebuild || (is_marked && context.switch_position().is_none()) {
+            match (ExpectedTable::create(context, (source, target), source_create).await, target_create) {
+                (Ok(expected), Some(actual)) if may_rebuild => {
+                    let deviation = expected.deviation(context, actual)?;
                     return Ok(deviation.map_or(DefinitionState::Equal, DefinitionState::Differs));
                 }
-                (Ok(_), None) => {
+                // The user has undone their change, or has only applied a statement of the source in advance.
+                (Ok(expected), Some(actual)) => {
+                    let actual = printed_definition(context, actual, target);
+                    verification::update(&context.status, |ledger| {
+                        if is_current(ledger, name, suspicion) && expected.is_identical(context, &actual) {
+                            ledger.record_own_definition(name, &actual);
+                        }
+                    });
+                }
+                (Ok(_), None) if may_rebuild => {
                     return Ok(DefinitionState::Differs("The target lacks the table".to_owned()));
                 }
+                (Ok(_), None) => {}
                 // The user has created a substitute, or has not allowed scratch tables. The diff's comparison remains.
                 (Err(failure), _)
                     if failure.error.is(Code::DefinitionRejected) || failure.lacks_privilege() => {}
@@ -272,12 +318,13 @@ impl Healer<'_> {
             return Ok(None);
         };
         let difference = describe_rows(report);
-        let obstacle = match (self.write_obstacle(suspect).await?, remedy_for_rows(&current, report)) {
-            (Some(obstacle), _) => obstacle,
-            (None, Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
-            (None, Remedy::Stop) => return Ok(Some(self.give_up(suspect, &difference))),
-            (None, Remedy::Rebuild) => return Ok(Some(rebuild_request(table, &difference))),
-            (None, Remedy::Repair) => {
+        let permit = self.repair_permit(suspect).await?;
+        let obstacle = match (permit, remedy_for_rows(&current, report, self.may_rebuild(suspect)?)) {
+            (Err(obstacle), _) => obstacle.to_string(),
+            (Ok(_), Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
+            (Ok(_), Remedy::Stop) => return Ok(Some(self.give_up(suspect, &difference))),
+            (Ok(_), Remedy::Rebuild) => return Ok(Some(rebuild_request(table, &difference))),
+            (Ok(permit), Remedy::Repair) => {
                 warn!(table = %name, reason = current.reason, difference, "repairing rows");
                 // The next pass compares the children. After a crash, nothing else would show that they need it.
                 verification::update_and_save(context, |ledger| {
@@ -285,7 +332,7 @@ impl Healer<'_> {
                 })
                 .await?;
                 hold("healing_repair").await;
-                let repaired = verifier.compare(table, true).await?;
+                let repaired = verifier.repair(table, &permit).await?;
                 self.count(HealingAction::Repair);
                 self.suspect_children().await?;
                 match repaired {
@@ -313,26 +360,16 @@ impl Healer<'_> {
         Ok(None)
     }
 
-    /// Returns why the task must not change the rows of a table.
-    async fn write_obstacle(&self, suspect: &Suspect<'_>) -> Result<Option<String>, Failure> {
-        let Self { context, .. } = *self;
-        if !has_no_foreign_write(context).await? {
-            return Ok(Some("the idle side of the cutover may have foreign writes".to_owned()));
-        } else if suspect.table.is_shared() {
-            return Ok(Some(SEVERAL_WRITERS.to_owned()));
-        }
-        // Another task may have started since this unit did.
-        read_exclusions(context).await?;
-        let catalog = TableRegistry::new(context, StoredTables::default())?.tracker;
-        let recorded = context
-            .status
-            .verification
-            .read(|ledger| ledger.healing_obstacle(suspect.name).map(str::to_owned));
-        Ok(recorded.or(catalog.healing_exclusion(
-            &context.status,
-            &suspect.table.source,
-            &suspect.table.target,
-        )?))
+    /// Returns the permit to change the rows of a table, or why the task must not.
+    async fn repair_permit(
+        &self,
+        suspect: &Suspect<'_>,
+    ) -> Result<Result<Permit<Repair>, Obstacle>, Failure> {
+        let has_foreign_writes = !has_no_foreign_write(self.context).await?;
+        read_provenance(self.context).await?;
+        let mut facts = self.facts(suspect)?;
+        facts.add_if(has_foreign_writes, Obstacle::ForeignWrites);
+        Ok(facts.permit(Consent::AutoRepair))
     }
 
     /// Leaves a table that no diff can compare as outdated. It would otherwise block the cutover for ever.
@@ -405,6 +442,11 @@ impl Healer<'_> {
     }
 }
 
+/// Returns whether the stream has begun no statement on a table since its `suspicion` was read.
+fn is_current(ledger: &Ledger, name: &TableName, suspicion: &Suspicion) -> bool {
+    !ledger.is_being_altered(name) && ledger.suspicion(name).is_some_and(|now| now.serial == suspicion.serial)
+}
+
 enum DefinitionState {
     /// The target has the expected definition, or a variant that the user has chosen.
     Equal,
@@ -432,4 +474,10 @@ fn describe_rows(report: &DiffTable) -> String {
         .unwrap_or_default();
     let reason = if reason.is_empty() { String::new() } else { format!(" ({reason})") };
     format!("the rows differ ({missing} missing, {extra} extra, {different} different){column}{reason}")
+}
+
+/// A point at which a test can pause the healing.
+async fn hold(_point: &str) {
+    #[cfg(feature = "test-switches")]
+    dm_worker_core::test_switches::hold(_point).await;
 }

@@ -2,7 +2,7 @@
 mod select_unit;
 mod takeover;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Instant};
 
 use dm_proto::{
     UnitKind,
@@ -22,7 +22,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     connection::SharedConnection,
-    failure::Failure,
+    failure::{Failure, RetryPolicy},
     server::ServerInfo,
     source::{self, check_start_time_allowed},
 };
@@ -80,8 +80,23 @@ impl Attempt {
                 let (source, _, subtask) = self.parse_configs()?;
                 Err(advice::with_grant_statements(failure, &source, &subtask).await)
             }
-            end => end,
+            end => end.map_err(|failure| self.retry_if_unclassified(failure)),
         }
+    }
+
+    /// Makes an error of unknown cause retryable for a limited time. The next attempt takes over the target and reads what
+    /// is applied, because the failed request may have committed.
+    fn retry_if_unclassified(&self, mut failure: Failure) -> Failure {
+        if !std::mem::take(&mut failure.is_unclassified)
+            || !self.retry_hints.retries_unclassified_error(failure.stop_point.as_deref(), Instant::now())
+        {
+            return failure;
+        }
+        Failure { stop_point: None, tables: None, ..failure }
+            .retry_policy(RetryPolicy::Unreachable)
+            .workaround(
+                "If the error persists for a minute, the task pauses. The server's log may show its cause.",
+            )
     }
 
     async fn run_units(&self) -> Result<UnitEnd, Failure> {
@@ -105,6 +120,10 @@ impl Attempt {
 
     /// Lets the next attempt rebuild the tables that have caused a failure. Returns the failure if that is no remedy.
     async fn heal(&self, context: &SubtaskContext, failure: Failure) -> Result<UnitEnd, Failure> {
+        let failure = self.retry_if_unclassified(failure);
+        if let Err(error) = self.until_drained(healing::confirm_rejected_statement(context, &failure)).await {
+            warn!(%error, "cannot check the definitions of the tables of a rejected statement");
+        }
         let tables = healing::tables_to_rebuild(context, &failure)?;
         if tables.is_empty() {
             return Err(failure);
@@ -300,7 +319,7 @@ impl Attempt {
             || context.subtask.task_mode == TaskMode::All;
         let starting = async {
             if context.subtask.diff.auto_repair {
-                healing::read_exclusions(context).await?;
+                healing::prepare(context).await?;
             }
             start_watch(context, streams).await
         };

@@ -8,7 +8,7 @@ use dm_proto::{
     worker::{DrainRequest, Stage},
 };
 use dm_target::SealSql;
-use dm_worker_core::status::SubtaskStatus;
+use dm_worker_core::status::{BinlogGoal, SubtaskStatus, Unsynced};
 use dm_worker_db::failure::Failure;
 
 /// The application is waiting, so the sync unit's own progress reports are too rare.
@@ -29,10 +29,9 @@ pub async fn wait_until_applied(status: &SubtaskStatus, request: Option<DrainReq
         .into_iter()
         .find_map(|flavor| GtidSet::parse(flavor, &end.gtid).ok());
     // DDL can arrive after the checklist. The switch must neither stop the writes nor open a side during healing.
-    let is_unverified = || status.verification.read(|ledger| ledger.withholds_synced());
+    let goal = BinlogGoal { server: &end.server, position: &position, gtids: gtids.as_ref() };
     while status.stage() != Stage::Running
-        || !status.sync.has_reached(&end.server, &position, gtids.as_ref())
-        || is_unverified()
+        || status.unsynced_reasons(&goal).into_iter().any(Unsynced::delays_drain)
     {
         status.sync.request_progress();
         tokio::time::sleep(POLL_INTERVAL).await;

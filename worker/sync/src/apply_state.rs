@@ -1,9 +1,13 @@
 //! The state that row changes and DDL share: the open batch and the table definitions.
+use std::collections::BTreeSet;
+
 use dm_proto::worker::ShardDdl;
+use dm_schema::TableName;
+use dm_target::DdlStep;
 use dm_worker_core::{
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions},
     verification::{self, PendingEvents, TableEvent},
 };
 use dm_worker_db::failure::Failure;
@@ -12,6 +16,7 @@ use super::{
     checkpoint::writer::CheckpointWriter, rows::batcher::Batcher, shard_report::ShardReporter,
     target::SyncTarget,
 };
+use crate::pending_operators::is_operator_step;
 
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
 /// checkpoint and the masters.
@@ -24,6 +29,8 @@ pub struct ApplyState<'a> {
     shards: ShardReporter<'a>,
     /// The effects of the running DDL statement on the verification state of its tables.
     table_events: Option<PendingEvents>,
+    /// The target tables whose definitions are recorded after the running DDL statement.
+    altered_tables: Vec<TableName>,
 }
 
 impl<'a> ApplyState<'a> {
@@ -42,6 +49,7 @@ impl<'a> ApplyState<'a> {
             batcher,
             shards: ShardReporter::new(context, target),
             table_events: None,
+            altered_tables: Vec::new(),
         }
     }
 
@@ -123,6 +131,46 @@ impl<'a> ApplyState<'a> {
         self.checkpoint.write().await
     }
 
+    /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.
+    pub async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
+        // What an operator's statement leaves is the user's work, which the next comparison then finds.
+        if steps.iter().any(|step| is_operator_step(step.ordinal)) {
+            return Ok(());
+        }
+        let objects = steps.iter().flat_map(|step| &step.objects);
+        let names = objects.filter_map(|object| Some(TableName::new(&object.schema, object.table.as_ref()?)));
+        let catalog = &self.tables.tracker;
+        let needs_source = |target: &TableName| {
+            self.context.status.verification.read(|ledger| {
+                ledger.heals && (!ledger.has_definition(target) || ledger.has_interrupted_alteration(target))
+            })
+        };
+        let with_source = |target: TableName| {
+            let is_routed_here =
+                |name: &&TableName| matches!(catalog.rules.target_of(name), Ok(Some(to)) if to == target);
+            // Searching the routes of all tables is slow, and the table of the same name is usually the right one.
+            let mut candidates = [&target].into_iter().chain(catalog.names());
+            let tracked = if needs_source(&target) {
+                candidates.find(is_routed_here).and_then(|name| catalog.get(name))
+            } else {
+                None
+            };
+            (target.clone(), tracked)
+        };
+        let tables = Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(with_source));
+        self.altered_tables = Box::pin(target_definitions::begin_alteration(self.context, &tables)).await?;
+        Ok(())
+    }
+
+    /// Records the definitions that the steps of [`Self::begin_alteration`] have left.
+    pub async fn finish_alteration(&mut self) -> Result<(), Failure> {
+        Box::pin(target_definitions::finish_alteration(
+            self.context,
+            &std::mem::take(&mut self.altered_tables),
+        ))
+        .await
+    }
+
     /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
     pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
         if !events.is_empty() {
@@ -137,6 +185,7 @@ impl<'a> ApplyState<'a> {
         if let Some(events) = self.table_events.take() {
             verification::finish_events(&self.context.status, events);
         }
+        self.finish_alteration().await?;
         self.stage_changed_definitions().await;
         self.publish_shards(None)
     }

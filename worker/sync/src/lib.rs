@@ -1,8 +1,4 @@
 //! The sync unit reads the source's binlog and applies each transaction to the target exactly once.
-//!
-//! [`start`] finds the position at which the stream starts. [`pipeline`] assembles events into transactions and
-//! dispatches each to [`rows`], [`ddl`] or [`operators`]. These three share the open batch and the table
-//! definitions through [`apply_state`]. [`checkpoint`] stores the progress on the target.
 mod apply_state;
 mod checkpoint;
 mod ddl;

@@ -1,9 +1,11 @@
 //! Errors of the target protocol and their texts for users.
 
-use std::fmt;
-use std::time::Duration;
+use std::{fmt, time::Duration};
 
-use dm_dial::{ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large};
+use dm_dial::{
+    ServerErrorClass, classify_server_error, is_statement_timeout, is_transaction_too_large,
+    is_unclassified_error,
+};
 
 use crate::ddl_jobs::DdlJobState;
 
@@ -404,6 +406,11 @@ impl TargetError {
     /// being read-only, full or not ready.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::Sql { code, message, .. } if matches!(classify_server_error(*code, message), ServerErrorClass::Conflict | ServerErrorClass::Unavailable))
+    }
+
+    /// Returns whether the server's error shows neither its cause nor whether the request has committed.
+    pub fn is_unclassified(&self) -> bool {
+        matches!(self, Self::Sql { code, message, .. } if is_unclassified_error(*code, message))
     }
 
     /// Returns whether the transaction exceeded the server's size limit.

@@ -1,7 +1,6 @@
 //! One lane: a connection, a lane row and a queue of batches.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_failpoints::{Failpoint, hold};
 use dm_proto::error::with_task;
@@ -304,7 +303,9 @@ fn finish_request(shared: &Shared, mut request: Request, work: &QueuedBatch) -> 
 fn may_need_fallback(error: &TargetError) -> bool {
     match error {
         TargetError::RowsMissed { .. } | TargetError::Warned { .. } => true,
-        TargetError::Sql { code, .. } => *code != DUPLICATE_KEY && error.recovery() == Recovery::Manual,
+        TargetError::Sql { code, .. } => {
+            *code != DUPLICATE_KEY && error.recovery() == Recovery::Manual && !error.is_unclassified()
+        }
         _ => false,
     }
 }

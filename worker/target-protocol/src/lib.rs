@@ -36,6 +36,7 @@ mod load;
 mod load_plan;
 mod meta;
 mod meta_rows;
+mod meta_table;
 mod names;
 mod overlap;
 mod owner;
@@ -75,6 +76,7 @@ pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
 pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
+pub use meta_table::MetaTable;
 pub use names::source_ddl_lock_name;
 pub use owner::OwnerSql;
 pub use probe::{probe, probe_rows};
@@ -87,7 +89,8 @@ pub use round_trip::RoundTripTime;
 pub use seal::SealSql;
 pub use session::{WRITER_VARIABLE, session_statements, writer_mark};
 pub use spec::{
-    LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
+    LOAD_STREAM, Limits, MAIN_STREAM, META_REMOVED_ROW, RULES_ROW, SEAL_ROW, TABLES_ROW, TargetAddress,
+    TargetSpec,
 };
 pub use times::{ExecutionTimes, TableCost};
 pub use txn::{TxnId, TxnIdMode};

@@ -8,6 +8,7 @@ use crate::{
     link::Link,
     literal::{quote_identifier, text_literal},
     meta_rows,
+    meta_table::MetaTable,
     names::{CONTROL_LANE, MetaNames},
     results::ResultSets,
     spec::{MAIN_STREAM, TargetSpec},
@@ -127,7 +128,7 @@ fn dm_checkpoint_table_sql(spec: &TargetSpec, names: &MetaNames) -> String {
          update_time timestamp NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP, \
          UNIQUE KEY uk_id_schema_table (id, cp_schema, cp_table)) ENGINE=InnoDB",
         names.schema,
-        quote_identifier(&format!("{}_syncer_checkpoint", spec.task))
+        quote_identifier(&MetaTable::SyncerCheckpoint.name(&spec.task))
     )
 }
 

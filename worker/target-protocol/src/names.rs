@@ -2,8 +2,11 @@
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::literal::quote_identifier;
-use crate::spec::{MAIN_STREAM, TargetSpec};
+use crate::{
+    literal::quote_identifier,
+    meta_table::MetaTable,
+    spec::{MAIN_STREAM, TargetSpec},
+};
 
 /// Number of the lane that carries checkpoints, DDL records and every change of lane rows.
 pub(crate) const CONTROL_LANE: i32 = -1;
@@ -24,23 +27,23 @@ pub(crate) struct MetaNames {
 impl MetaNames {
     pub(crate) fn new(spec: &TargetSpec) -> Self {
         let schema = quote_identifier(&spec.meta_schema);
-        let table =
-            |suffix: &str| format!("{schema}.{}", quote_identifier(&format!("{}_{suffix}", spec.task)));
+        let table = |table: MetaTable| table.quoted(&spec.meta_schema, &spec.task);
         Self {
-            lane: table("lane"),
-            checkpoint: table("checkpoint"),
-            ddl: table("ddl"),
-            diff: table("diff"),
-            diff_sql: table("diff_sql"),
-            load: table("load"),
-            definition: table("definition"),
+            lane: table(MetaTable::Lane),
+            checkpoint: table(MetaTable::Checkpoint),
+            ddl: table(MetaTable::Ddl),
+            diff: table(MetaTable::Diff),
+            diff_sql: table(MetaTable::DiffSql),
+            load: table(MetaTable::Load),
+            definition: table(MetaTable::Definition),
             schema,
         }
     }
 
     /// Returns the unquoted table names for `information_schema`. Older versions created only the first four.
     pub(crate) fn unquoted(spec: &TargetSpec) -> [String; 5] {
-        ["lane", "checkpoint", "ddl", "load", "definition"].map(|suffix| format!("{}_{suffix}", spec.task))
+        [MetaTable::Lane, MetaTable::Checkpoint, MetaTable::Ddl, MetaTable::Load, MetaTable::Definition]
+            .map(|table| table.name(&spec.task))
     }
 }
 

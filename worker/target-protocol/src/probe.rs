@@ -1,19 +1,21 @@
 //! Detects a target's [`Profile`] by testing its behaviour. Only scratch rows of the lane table are written,
 //! and none remains.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use dm_dial::{Product, ServerIdentity};
 use mysql_async::{Row, prelude::FromRow};
 
-use crate::error::{Recovery, TargetError};
-use crate::link::Link;
-use crate::literal::{quote_identifier, text_literal};
-use crate::profile::{DdlTracking, Feature, Guard, Profile};
-use crate::results::convert_rows;
-use crate::spec::TargetAddress;
+use crate::{
+    error::{Recovery, TargetError},
+    link::Link,
+    literal::{quote_identifier, text_literal},
+    meta_table::MetaTable,
+    profile::{DdlTracking, Feature, Guard, Profile},
+    results::convert_rows,
+    spec::TargetAddress,
+};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A little more than the 6 MiB that a row may have in TiDB by default.
@@ -136,7 +138,7 @@ impl Probe {
         Ok(Self {
             link: Link::open_for_probe(address, PROBE_TIMEOUT).await?,
             name: format!("raft-dm.probe.{:016x}", rand::random::<u64>()),
-            lanes: format!("{}.{}", quote_identifier(meta_schema), quote_identifier(&format!("{task}_lane"))),
+            lanes: MetaTable::Lane.quoted(meta_schema, task),
         })
     }
 

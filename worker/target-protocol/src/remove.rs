@@ -7,26 +7,27 @@ use crate::{
     link::Link,
     literal::{quote_identifier, text_literal},
     meta_rows,
+    meta_table::MetaTable,
     names::{CONTROL_LANE, MetaNames},
     spec::{MAIN_STREAM, META_REMOVED_ROW, TargetSpec},
 };
 
 /// The optional tables and DM's tables, as (suffix after the task name, column with the source id).
 const OTHER_META_TABLES: [(&str, &str); 14] = [
-    ("diff", "source_id"),
-    ("diff_sql", "source_id"),
-    ("verification", "source_id"),
-    ("validation", "source_id"),
-    ("validation_error", "source_id"),
-    ("syncer_checkpoint", "id"),
-    ("syncer_sharding_meta", "source_id"),
-    ("onlineddl", "id"),
-    ("loader_checkpoint", "id"),
-    ("lightning_checkpoint_list", "source_name"),
-    ("validator_checkpoint", "source"),
-    ("validator_pending_change", "source"),
-    ("validator_error_change", "source"),
-    ("validator_table_status", "source"),
+    (MetaTable::Diff.suffix(), "source_id"),
+    (MetaTable::DiffSql.suffix(), "source_id"),
+    (MetaTable::Verification.suffix(), "source_id"),
+    (MetaTable::Validation.suffix(), "source_id"),
+    (MetaTable::ValidationError.suffix(), "source_id"),
+    (MetaTable::SyncerCheckpoint.suffix(), "id"),
+    ("_syncer_sharding_meta", "source_id"),
+    ("_onlineddl", "id"),
+    ("_loader_checkpoint", "id"),
+    ("_lightning_checkpoint_list", "source_name"),
+    ("_validator_checkpoint", "source"),
+    ("_validator_pending_change", "source"),
+    ("_validator_error_change", "source"),
+    ("_validator_table_status", "source"),
 ];
 
 /// Deletes all meta rows of the source, including DM's. Leaves an empty control row and a row that records
@@ -91,7 +92,7 @@ async fn delete_source_rows(
         names.checkpoint
     ));
     for (suffix, column) in OTHER_META_TABLES {
-        let name = format!("{}_{suffix}", spec.task);
+        let name = format!("{}{suffix}", spec.task);
         if present.contains(&name) {
             statements.push(format!(
                 "DELETE FROM {}.{} WHERE `{column}` = {source}",

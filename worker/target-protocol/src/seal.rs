@@ -1,10 +1,7 @@
 //! The seal: a checkpoint row that says that a cutover has put the target in charge. It keeps any cluster from running
 //! the subtask again, until `--remove-meta` deletes it.
 
-use crate::{
-    literal::{quote_identifier, text_literal},
-    spec::SEAL_ROW,
-};
+use crate::{literal::text_literal, meta_table::MetaTable, spec::SEAL_ROW};
 
 /// The statements about one subtask's seal. A takeover returns the seal in [`crate::ResumeState::is_sealed`].
 #[derive(Debug, Clone)]
@@ -23,10 +20,9 @@ pub struct SealSql {
 impl SealSql {
     /// Builds the statements for the subtask of `task` on `source_id`.
     pub fn new(meta_schema: &str, task: &str, source_id: &str) -> Self {
-        let table = |suffix| {
-            format!("{}.{}", quote_identifier(meta_schema), quote_identifier(&format!("{task}_{suffix}")))
-        };
-        let (checkpoint, lane, source) = (table("checkpoint"), table("lane"), text_literal(source_id));
+        let table = |table: MetaTable| table.quoted(meta_schema, task);
+        let (checkpoint, lane, source) =
+            (table(MetaTable::Checkpoint), table(MetaTable::Lane), text_literal(source_id));
         let row = format!("WHERE `source_id` = {source} AND `stream` = {SEAL_ROW}");
         Self {
             begin: [
@@ -52,11 +48,5 @@ impl SealSql {
             text_literal(&tables.join("\n")),
             self.row
         )
-    }
-
-    /// Returns the query for the tables of each complete seal of a task, with one table in each line.
-    pub fn list_tables(meta_schema: &str, task: &str) -> String {
-        let Self { checkpoint, .. } = Self::new(meta_schema, task, "");
-        format!("SELECT `windows` FROM {checkpoint} WHERE `stream` = {SEAL_ROW} AND `generation` = 1")
     }
 }

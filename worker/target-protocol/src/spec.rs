@@ -1,12 +1,8 @@
 //! The configuration of an attachment.
 
-use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{fmt, sync::Arc, time::Duration};
 
-use crate::error::TargetError;
-use crate::profile::Profile;
-use crate::txn::TxnIdMode;
+use crate::{error::TargetError, profile::Profile, txn::TxnIdMode};
 
 /// The stream id of binlog replication.
 pub const MAIN_STREAM: u32 = 0;
@@ -21,7 +17,7 @@ pub const META_REMOVED_ROW: u32 = 1002;
 /// The checkpoint row that describes why rows on the target may be wrong.
 pub(crate) const DAMAGE_ROW: u32 = 1003;
 /// The checkpoint row that exists if a cutover has put the target in charge.
-pub(crate) const SEAL_ROW: u32 = 1004;
+pub const SEAL_ROW: u32 = 1004;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]

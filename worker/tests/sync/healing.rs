@@ -28,17 +28,17 @@ const SCHEMA: [&str; 6] = [
 /// Each server computes other values.
 const RANDOM_COLUMN: &str = "ALTER TABLE shop.t ADD token CHAR(36) DEFAULT (UUID())";
 /// MariaDB deletes a duplicate, and MySQL rejects the statement.
-const REJECTED: &str = "ALTER IGNORE TABLE shop.t ADD UNIQUE (v)";
+pub const REJECTED: &str = "ALTER IGNORE TABLE shop.t ADD UNIQUE (v)";
 
-struct HealingTask {
-    fixture: WorkerFixture,
-    leader: Leader,
+pub struct HealingTask {
+    pub fixture: WorkerFixture,
+    pub leader: Leader,
     epoch: u64,
 }
 
 impl HealingTask {
     /// Loads [`SCHEMA`], after running further statements on the source and on the target.
-    async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
+    pub async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
         let mut fixture = WorkerFixture::start(pair.0, pair.1, true).await?;
         fixture.worker().kill9()?;
         fixture.enable_failpoints = true;
@@ -53,17 +53,17 @@ impl HealingTask {
         Ok(task)
     }
 
-    async fn source(&self, statements: &[&str]) -> Result<()> {
+    pub async fn source(&self, statements: &[&str]) -> Result<()> {
         self.fixture.source.run(statements).await
     }
 
-    async fn settle(&self) -> Result<SubtaskReport> {
+    pub async fn settle(&self) -> Result<SubtaskReport> {
         self.fixture.wait_caught_up().await?;
         self.leader.wait_until_healed().await
     }
 
     /// Waits until the task has verified all changes, and compares the servers.
-    async fn assert_healed(&self) -> Result<()> {
+    pub async fn assert_healed(&self) -> Result<()> {
         let report = self.settle().await?;
         let tables = report.verification.as_ref().context("no verification")?;
         assert_eq!((report.errors.len(), tables.outdated, tables.different), (0, 0, 0), "{report:?}");
@@ -73,7 +73,7 @@ impl HealingTask {
     }
 
     /// Returns how many repairs and rebuilds the worker has counted since it started.
-    async fn remedies(&self) -> Result<[u64; 2]> {
+    pub async fn remedies(&self) -> Result<[u64; 2]> {
         let metrics = self.fixture.metrics().await?;
         let count = |action: &str| {
             let prefix = format!("dm_healing_actions_total{{action=\"{action}\"");
@@ -114,6 +114,15 @@ impl HealingTask {
         self.fixture.worker().kill9()?;
         self.unhold(point).await?;
         self.source(meanwhile).await?;
+        self.start_worker().await
+    }
+
+    pub async fn restart_worker(&mut self) -> Result<()> {
+        self.fixture.worker().kill9()?;
+        self.start_worker().await
+    }
+
+    async fn start_worker(&mut self) -> Result<()> {
         self.fixture.start_worker()?;
         self.epoch += 1;
         self.leader = self.fixture.leader(self.epoch).await?;

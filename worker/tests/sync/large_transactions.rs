@@ -169,6 +169,27 @@ async fn rows_of_excluded_tables_are_not_spooled_and_a_full_spool_pauses_the_tas
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn two_rows_that_each_fit_into_a_packet_are_applied() -> Result<()> {
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.target.run(&["SET GLOBAL max_allowed_packet = 4194304"]).await?;
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, v LONGTEXT)",
+            "BEGIN",
+            "INSERT INTO shop.t VALUES (1, REPEAT('x', 1900000))",
+            "INSERT INTO shop.t VALUES (2, REPEAT('y', 2300000))",
+            "COMMIT",
+            "INSERT INTO shop.t VALUES (3, REPEAT('x', 1900000)), (4, REPEAT('y', 2300000))",
+        ])
+        .await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT id, MD5(v) FROM shop.t", "SELECT id, MD5(v) FROM shop.t").await
+}
+
 mod smoke {
     use super::*;
 

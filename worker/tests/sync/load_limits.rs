@@ -12,6 +12,8 @@ use crate::{
 };
 
 const ROWS: u32 = 6000;
+/// More than a copy reads without a pause in order to end its snapshot.
+const MANY_ROWS: u32 = 160_000;
 
 fn set_load_limits(fixture: &mut WorkerFixture, limits: &str) {
     let section = format!("loaders:\n  slow: {{{limits}}}\n");
@@ -95,7 +97,7 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
 /// history can close it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_history_closes_the_snapshot_of_a_full_task() -> Result<()> {
-    let mut fixture = load_fixture(Flavor::MariaDb, true, ROWS, 0).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, MANY_ROWS, 0).await?;
     fixture.load_only();
     limit_history_length(&mut fixture).await?;
     let leader = assign_task(&fixture, 1).await?;
@@ -117,7 +119,7 @@ async fn a_long_history_closes_the_snapshot_of_a_full_task() -> Result<()> {
 /// A keyless table restarts with each snapshot, so the load would never finish.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
-    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, ROWS).await?;
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, MANY_ROWS).await?;
     limit_history_length(&mut fixture).await?;
     let leader = assign_task(&fixture, 1).await?;
     let updates: Vec<String> =
@@ -142,8 +144,41 @@ async fn a_load_without_progress_advises_a_longer_history() -> Result<()> {
     };
     asked?;
     let snapshots = std::fs::read_to_string(fixture.log_path())?.matches("snapshot opened").count();
-    assert_eq!(snapshots, 1, "another snapshot would not last longer");
+    assert_eq!(snapshots, 2, "each table has one snapshot, because another would not last longer");
     Ok(())
+}
+
+/// The rate limit would keep the snapshot open for more than an hour.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_history_does_not_stop_a_small_keyless_table() -> Result<()> {
+    let mut fixture = load_fixture(Flavor::MariaDb, true, 10, ROWS).await?;
+    limit_history_length(&mut fixture).await?;
+    let leader = assign_task(&fixture, 1).await?;
+    let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 10);
+    leader.wait_for_subtask("rows are loaded", TIMEOUT, begun).await?;
+    fixture.source.run(&["UPDATE shop.k SET v = MD5(v) WHERE id = 2"; 500]).await?;
+    let is_copied = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done >= u64::from(ROWS));
+    let report = leader
+        .wait_for_subtask("the table", TIMEOUT, |s| is_copied(s) || s.unit == "Sync" || !s.errors.is_empty())
+        .await?;
+    assert!(report.errors.is_empty(), "{report:?}");
+    fixture.target.wait_for_row(&format!("SELECT 1 FROM shop.n HAVING COUNT(*) = {ROWS}")).await?;
+    assert_same_rows(&fixture, KEYLESS, KEYLESS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dump_obeys_the_rate_limit_and_its_threads() -> Result<()> {
+    let mut fixture = load_fixture(Flavor::MariaDb, true, MANY_ROWS, ROWS).await?;
+    let dir = fixture.scratch.path().join("files");
+    fixture.dump_into(&dir);
+    fixture.add_rules("    mydumper-thread: 2\n", "");
+    let leader = crate::load_rounds::start_slow_load(&fixture).await?;
+    let readers = "SELECT 1 FROM information_schema.INNODB_TRX HAVING COUNT(*) = 2";
+    fixture.source.wait_for_row(readers).await?;
+    let report = leader.wait_for_subtask("a report", TIMEOUT, |_| true).await?;
+    assert!(report.load.is_some_and(|load| load.rows_done < u64::from(MANY_ROWS)));
+    leader.update_subtask(|s| s.load_limit = Some(LoadLimit::default())).await?;
+    leader.wait_for_stage(Stage::Finished).await.map(drop)
 }
 
 /// The load backs off because other clients use the target too.

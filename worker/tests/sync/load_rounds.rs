@@ -44,7 +44,7 @@ pub async fn finish_and_compare(fixture: &WorkerFixture, leader: &Leader) -> Res
     Ok(())
 }
 
-fn log_count(fixture: &WorkerFixture, text: &str) -> Result<usize> {
+pub fn log_count(fixture: &WorkerFixture, text: &str) -> Result<usize> {
     Ok(std::fs::read_to_string(fixture.log_path())?.matches(text).count())
 }
 

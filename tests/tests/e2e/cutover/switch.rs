@@ -4,10 +4,9 @@ use anyhow::{Result, ensure};
 use dm_tests::{Cluster, Database, Migration, SourceFile, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
-use super::commands::{SOURCES, TASK, TIMEOUT, between, strings, with_migration};
 use super::{
     application::{Client, PASSWORD, automation, is_writable, login, value},
-    commands::CutoverCommands as _,
+    commands::{CutoverCommands as _, SOURCES, TASK, TIMEOUT, between, strings, with_migration},
 };
 
 /// Uses an invoice number that no row keeps, so that replication does not raise the other side's counter.
@@ -81,13 +80,13 @@ async fn there_and_back(m: &Migration) -> Result<()> {
             && !is_writable(&m.source).await
             && is_writable(&m.target).await
     );
-    for server in [&m.source, &m.target] {
+    for (server, mark) in [(&m.source, None), (&m.target, Some("shop_switched"))] {
         let left: Option<String> = value(
             server,
             "SELECT GROUP_CONCAT(TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'dm_meta'",
         )
         .await?;
-        ensure!(left.is_none(), "{left:?}");
+        ensure!(left.as_deref() == mark, "{left:?}");
     }
     let sources = m.cluster.dmctl(&["operate-source", "show"]).await?.stdout;
     ensure!(sources.contains(SOURCES[0]) && !sources.contains("shop_target"), "{sources}");

@@ -53,6 +53,35 @@ async fn one_command_switches_and_never_copies_over_the_new_data() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_target_remembers_the_switch_until_its_tables_are_dropped() -> Result<()> {
+    let user = User::new().await?;
+    let mut run = user.migrate(&["--cutover", "--yes", "--admin", "root", "--objects", "all"])?;
+    run.expect(0, &["has switched"]).await?;
+    user.target.run(&["UPDATE shop.orders SET note = 'new' WHERE id = 1"]).await?;
+    let copy_again = |directory: &str, name: &str| {
+        user.migrate(&["--once", "--overwrite", "--data-dir", &user.path(directory), "--name", name])
+    };
+    for stage in ["switched", "finished"] {
+        if stage == "finished" {
+            user.beside(&run, "cutover shop --finish")?.expect(0, &["finished"]).await?;
+        }
+        for name in ["shop", "other"] {
+            copy_again(&format!("{stage}-{name}"), name)?.expect(2, &["cutover"]).await?;
+            assert_eq!(
+                value::<String>(&user.target, "SELECT note FROM shop.orders WHERE id = 1").await?,
+                "new"
+            );
+        }
+    }
+
+    user.target.run(&["DROP DATABASE shop"]).await?;
+    for directory in ["repeated", "overwritten"] {
+        copy_again(directory, "shop")?.expect(0, &["all equal"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way_back() -> Result<()> {
     let user = with_application().await?;
     let mut run = user.migrate(&["--objects", "all"])?;
@@ -71,7 +100,10 @@ async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way
     place_order(&user.source).await?;
     user.wait_until_equal(&["shop"]).await?;
     user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
-    run.expect(0, &["switched back", "is finished"]).await.map(drop)
+    run.expect(0, &["switched back", "is finished"]).await?;
+    let marks = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_NAME = 'shop_switched'";
+    assert_eq!(value::<u32>(&user.target, marks).await?, 0, "the target is no longer in charge");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -132,6 +132,22 @@ fn switch_test_case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str;
             ],
             ["ANY", ""],
         ),
+        Switch::NearestDoubles => (
+            vec![
+                "CREATE TABLE d.u (a DOUBLE(10,2))",
+                "INSERT INTO d.u VALUES (1.14)",
+                "SELECT a + 0e0 FROM d.u",
+            ],
+            ["1.1400000000000001", "1.14"],
+        ),
+        Switch::UnsignedZeros => (
+            vec!["CREATE TABLE d.u (a DOUBLE)", "INSERT INTO d.u VALUES (-0e0)", "SELECT a FROM d.u"],
+            ["-0", "0"],
+        ),
+        Switch::RequiredDefaults => (
+            vec!["CREATE TABLE d.u (a INT, g INT AS (a + 1) STORED NOT NULL)", "UPDATE d.u SET g = DEFAULT"],
+            ["", "1364"],
+        ),
         Switch::NoDatadir => (vec!["SELECT @@datadir IS NULL"], ["0", "1193"]),
         Switch::SingleTransactionOption => {
             (vec!["START TRANSACTION WITH CONSISTENT SNAPSHOT, READ ONLY"], ["", "1064"])

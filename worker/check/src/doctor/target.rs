@@ -6,6 +6,7 @@ use dm_proto::{
     pb::Severity,
 };
 use dm_schema::{TableName, quote_string};
+use dm_target::MetaTable;
 use dm_worker_db::{
     connection::is_missing_object,
     failure::{Failure, from_mysql},
@@ -58,7 +59,7 @@ async fn read_checkpoint_position(
     subtask: &SubtaskConfig,
     conn: &mut Conn,
 ) -> Result<Option<StartPosition>, Failure> {
-    let table = TableName::new(subtask.meta_schema.as_str(), format!("{}_syncer_checkpoint", subtask.task));
+    let table = TableName::new(subtask.meta_schema.as_str(), MetaTable::SyncerCheckpoint.name(&subtask.task));
     let sql = format!(
         "SELECT binlog_name, binlog_pos, binlog_gtid FROM {} WHERE id = {} AND is_global",
         table.quoted(),

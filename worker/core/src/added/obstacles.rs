@@ -180,7 +180,7 @@ async fn has_identity_key(target: &mut Conn, table: &TableName) -> Result<bool, 
 
 /// Returns whether two names may refer to the same target table, which may be case-insensitive.
 pub fn may_be_same_table(a: &TableName, b: &TableName) -> bool {
-    a.schema.eq_ignore_ascii_case(&b.schema) && a.table.eq_ignore_ascii_case(&b.table)
+    a.folded() == b.folded()
 }
 
 /// Checks whether a target table exists and contains rows.

@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::quote_string;
-use dm_target::{ExecutedSet, TxnId};
+use dm_target::{ExecutedSet, MetaTable, TxnId};
 use dm_worker_db::{
     catalog::table_names_sql,
     connection::{BatchQuery as _, QueryTimeout, convert_rows},
@@ -61,7 +61,7 @@ impl DmTables {
         if self.checkpoint.is_none() {
             return Vec::new();
         }
-        let name = format!("{}_syncer_checkpoint", context.task);
+        let name = MetaTable::SyncerCheckpoint.name(&context.task);
         let table = dm_schema::TableName::new(context.subtask.meta_schema.as_str(), name).quoted();
         let id = quote_string(&context.source_id);
         vec![format!(

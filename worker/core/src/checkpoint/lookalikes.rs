@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_proto::config::SubtaskConfig;
 use dm_schema::{TableName, quote_string};
-use dm_target::{ALL_DEFINITIONS, CheckpointRow};
+use dm_target::{ALL_DEFINITIONS, CheckpointRow, MetaTable};
 use dm_worker_db::{
     catalog::list_user_tables,
     connection::{BatchQuery as _, QueryTimeout, SharedConnection},
@@ -103,7 +103,7 @@ pub async fn read_lookalikes(
     let sql = format!(
         "SELECT definition FROM {} WHERE source_id = {} AND schema_name = '' AND table_name IN ('', {}) \
          ORDER BY table_name LIMIT 1",
-        TableName::new(&subtask.meta_schema, format!("{}_definition", subtask.task)).quoted(),
+        TableName::new(&subtask.meta_schema, MetaTable::Definition.name(&subtask.task)).quoted(),
         quote_string(&subtask.source_id),
         quote_string(ALL_DEFINITIONS)
     );

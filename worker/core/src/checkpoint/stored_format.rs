@@ -2,7 +2,7 @@
 use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
-use dm_target::{MAIN_STREAM, check_format};
+use dm_target::{MAIN_STREAM, MetaTable, check_format};
 use dm_worker_db::{
     connection::none_if_missing,
     failure::{Failure, from_mysql},
@@ -18,7 +18,7 @@ pub async fn check_stored_format(
     subtask: &SubtaskConfig,
     source_id: &str,
 ) -> Result<(), Failure> {
-    let lanes = TableName::new(subtask.meta_schema.as_str(), format!("{}_lane", subtask.task)).quoted();
+    let lanes = TableName::new(subtask.meta_schema.as_str(), MetaTable::Lane.name(&subtask.task)).quoted();
     let sql = format!(
         "SELECT `done` FROM {lanes} WHERE `source_id` = {} AND `stream` = {MAIN_STREAM} AND `lane` < 0",
         quote_string(source_id)

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use dm_proto::{config::StartPosition, error::Code};
 use dm_schema::{TableName, quote_identifier, quote_string};
+use dm_target::MetaTable;
 use dm_worker_db::{
     connection::{BatchQuery as _, QueryTimeout},
     failure::Failure,
@@ -28,7 +29,7 @@ pub struct StartDefinitions {
 impl StartDefinitions {
     pub fn new(meta_schema: &str, task: &str, source_id: &str) -> Self {
         Self {
-            table: TableName::new(meta_schema, format!("{task}_start")),
+            table: TableName::new(meta_schema, MetaTable::Start.name(task)),
             source_id: quote_string(source_id),
         }
     }

@@ -4,11 +4,23 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_proto::worker::StopPoint;
 use dm_schema::TableName;
 use parking_lot::Mutex;
 
 /// Failed row changes of a table within this time are taken to have the same cause.
 const REBUILD_MEMORY: Duration = Duration::from_secs(24 * 3600);
+
+/// How long a subtask retries after an error whose cause the server does not reveal.
+const UNCLASSIFIED_RETRY_TIME: Duration = Duration::from_secs(60);
+
+/// Consecutive unclassified errors.
+struct UnclassifiedErrors {
+    first_at: Instant,
+    last_at: Instant,
+    /// The transaction at which the last error occurred, if it is known.
+    last_stop: Option<StopPoint>,
+}
 
 /// Adjustments for retries. The subtask's actor keeps them across attempts, and they are not reported.
 #[derive(Default)]
@@ -23,9 +35,25 @@ pub struct RetryHints {
     smaller_batches: AtomicU32,
     /// The recent rebuilds that failed row changes have caused.
     rebuilds: Mutex<Vec<(TableName, Instant)>>,
+    unclassified: Mutex<Option<UnclassifiedErrors>>,
 }
 
 impl RetryHints {
+    /// Records an unclassified error at the time `now`, and returns whether the subtask should retry.
+    pub fn retries_unclassified_error(&self, stop: Option<&StopPoint>, now: Instant) -> bool {
+        let mut errors = self.unclassified.lock();
+        // A statement that fails only after a long time must not be repeated for ever.
+        let earlier = errors.take().filter(|earlier| {
+            now - earlier.last_at < UNCLASSIFIED_RETRY_TIME
+                || (stop.is_some() && earlier.last_stop.as_ref() == stop)
+        });
+        let first_at = earlier.map_or(now, |earlier| earlier.first_at);
+        if now - first_at < UNCLASSIFIED_RETRY_TIME {
+            *errors = Some(UnclassifiedErrors { first_at, last_at: now, last_stop: stop.cloned() });
+        }
+        errors.is_some()
+    }
+
     /// Makes the next attempt send one transaction per batch, to find the one that the target rejects.
     pub fn send_one_by_one(&self) {
         self.send_one_by_one.store(true, Ordering::Relaxed);
@@ -99,5 +127,24 @@ impl RetryHints {
 
     pub fn builds_indexes_by_table_copy(&self) -> bool {
         self.keys_by_copy.load(Ordering::Acquire)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unclassified_errors_are_retried_for_a_limited_time() {
+        let start = Instant::now();
+        let stop = StopPoint::default();
+        let retries = |seconds: &[u64], stop: Option<&StopPoint>| {
+            let hints = RetryHints::default();
+            let at = |seconds: &u64| start + Duration::from_secs(*seconds);
+            Vec::from_iter(seconds.iter().map(|seconds| hints.retries_unclassified_error(stop, at(seconds))))
+        };
+        assert_eq!(retries(&[0, 30, 61, 62], None), [true, true, false, true]);
+        assert_eq!(retries(&[0, 600], None), [true, true]);
+        assert_eq!(retries(&[0, 600], Some(&stop)), [true, false]);
     }
 }

@@ -5,6 +5,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     pb::CutoverPosition,
 };
+use dm_table_state::TargetHistory;
 use dm_target::Profile;
 use dm_worker_db::{connection::SharedConnection, failure::Failure, server::ServerInfo};
 use futures::future::BoxFuture;
@@ -12,10 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Process, RetryHints};
-use crate::{
-    desired::DesiredSubtask,
-    status::{SubtaskStatus, TargetHistory},
-};
+use crate::{desired::DesiredSubtask, status::SubtaskStatus};
 
 /// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]

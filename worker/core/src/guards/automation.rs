@@ -3,7 +3,7 @@ use std::collections::HashSet;
 
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize};
-use dm_target::GUARDED_TASK_COMMENT;
+use dm_target::{GUARDED_TASK_COMMENT, MetaTable};
 use dm_worker_db::{
     catalog,
     connection::{BatchQuery, StatementRows, convert_rows},
@@ -97,7 +97,7 @@ impl TriggersAndEvents {
     /// statement counters, and whether a release without these checks first started the task. Lists no events
     /// if the server was started with the event scheduler disabled.
     pub async fn read(target: &mut impl BatchQuery, subtask: &SubtaskConfig) -> Result<Self, Failure> {
-        let lane_table = TableName::new(&subtask.meta_schema, format!("{}_lane", subtask.task));
+        let lane_table = TableName::new(&subtask.meta_schema, MetaTable::Lane.name(&subtask.task));
         let comment = catalog::table_comment_sql(&lane_table);
         let statements =
             [COUNTERS_SQL, &comment, LOWER_CASE_NAMES_SQL, TRIGGERS_SQL, EVENTS_SQL].map(str::to_owned);
@@ -149,7 +149,7 @@ impl TriggersAndEvents {
     /// databases of those tables.
     pub fn affecting_tables(&self, migrated: &MigratedTables) -> Offenders {
         let fold = |name: &TableName| match self.folds_names {
-            true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
+            true => name.folded(),
             false => name.clone(),
         };
         let with_schema = |name: &TableName| [fold(name), fold(&TableName::schema_only(&name.schema))];

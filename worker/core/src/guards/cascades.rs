@@ -179,9 +179,9 @@ impl TargetKeys {
         let tables = catalog::list_all_tables(target).await.map_err(failed)?;
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
         for key in list_visible_foreign_key_rules(target).await.map_err(failed)? {
-            keys.entry(lower_case_name(&key.child)).or_default().push(key);
+            keys.entry(key.child.folded()).or_default().push(key);
         }
-        let tables = tables.iter().map(lower_case_name).collect();
+        let tables = tables.iter().map(TableName::folded).collect();
         Ok(Self { tables, keys, parent_schemas_are_reliable })
     }
 
@@ -202,12 +202,12 @@ impl TargetKeys {
         }
         let mut lost = Vec::new();
         for ((child, parent, change, action), count) in needed {
-            let on_target = |name| rules.target_of(name).ok().flatten().as_ref().map(lower_case_name);
+            let on_target = |name| rules.target_of(name).ok().flatten().as_ref().map(TableName::folded);
             let (Some(target_child), Some(target_parent)) = (on_target(child), on_target(parent)) else {
                 continue;
             };
             let present = self.keys.get(&target_child).into_iter().flatten().filter(|key| {
-                let listed = lower_case_name(&key.parent);
+                let listed = key.parent.folded();
                 listed.table == target_parent.table
                     && (listed.schema == target_parent.schema || !self.parent_schemas_are_reliable)
                     && cascading_actions(key)
@@ -234,7 +234,7 @@ impl RiskyChanges {
         let mut open: Vec<_> =
             lost.iter().map(|one| (one.parent.clone(), one.change, one.describe())).collect();
         while let Some((table, change, description)) = open.pop() {
-            if risky.insert((lower_case_name(&table), change), description.clone()).is_some() {
+            if risky.insert((table.folded(), change), description.clone()).is_some() {
                 continue;
             }
             // The target performs cascades into a migrated table itself, and filters do not apply to them.
@@ -257,10 +257,6 @@ impl RiskyChanges {
     /// Describes the foreign key cascade that this change of a source table may start and the target would
     /// miss. Returns `None` if the change is safe.
     pub fn cascade_of(&self, table: &TableName, change: ParentChange) -> Option<&String> {
-        self.0.get(&(lower_case_name(table), change))
+        self.0.get(&(table.folded(), change))
     }
-}
-
-fn lower_case_name(name: &TableName) -> TableName {
-    TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }

@@ -9,6 +9,7 @@ use dm_binlog::{RowsEvent, Value};
 use dm_dial::ServerIdentity;
 use dm_proto::error::{Code, shell_word};
 use dm_schema::TableName;
+use dm_target::MetaTable;
 use dm_worker_db::failure::Failure;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -18,7 +19,7 @@ use crate::{context::SubtaskContext, rules::Rules};
 /// The first line of a marker. The second line is JSON, and the target crate appends a third.
 const HEADER: &[u8] = b"raft-dm origins\n";
 /// Markers are rows of `<task>_checkpoint`, in its column `table_schemas`.
-const TABLE_SUFFIX: &[u8] = b"_checkpoint";
+const TABLE_SUFFIX: &[u8] = MetaTable::Checkpoint.suffix().as_bytes();
 const MARKER_COLUMN_INDEX: usize = 6;
 
 /// A hash of a server's identity and of a table's name on that server.

@@ -10,6 +10,7 @@ pub mod loops;
 mod migrated;
 pub mod replica;
 pub mod roles;
+pub mod switched_tables;
 mod timeout;
 mod unseen_triggers;
 pub mod visibility;

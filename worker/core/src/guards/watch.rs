@@ -330,7 +330,8 @@ impl<'a> GuardWatch<'a> {
         let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
         let mut source = source::connect(&self.context.source).await?;
         self.report_visibility(&mut source).await?;
-        if identity.logs_cascades() || is_ignored(subtask, Hazard::Cascades.item()) {
+        let logs_cascades = identity.logs_cascades() && !status.guards.has_seen_unlogged_cascades();
+        if logs_cascades || is_ignored(subtask, Hazard::Cascades.item()) {
             return Ok(Some(false));
         }
         let ddl = status.guards.ddl_counts();

@@ -16,30 +16,11 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, quote_names},
     target_databases,
 };
+use dm_target::MetaTable;
 use dm_worker_db::failure::Failure;
 
 use self::expressions::ExpressionRules;
 use crate::status::Lookalikes;
-
-/// The names of a task's meta tables, without the task's name.
-pub const META_TABLE_SUFFIXES: [&str; 16] = [
-    "_accounts",
-    "_barrier",
-    "_checkpoint",
-    "_ddl",
-    "_definition",
-    "_diff",
-    "_diff_sql",
-    "_lane",
-    "_load",
-    "_objects",
-    "_start",
-    "_syncer_checkpoint",
-    "_triggers",
-    "_validation",
-    "_validation_error",
-    "_verification",
-];
 
 /// The compiled block-allow list, routes and filters of a subtask. Load and sync share this type because they
 /// must agree on every table.
@@ -258,7 +239,7 @@ impl Rules {
     /// same name. After a switch back, it also has the meta tables of the reverse task.
     fn route(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         let target = self.router.route_name(source).map_err(|e| ambiguous_route_error(source, &e))?;
-        let mut owners = META_TABLE_SUFFIXES.iter().filter_map(|suffix| target.table.strip_suffix(suffix));
+        let mut owners = MetaTable::ALL.iter().filter_map(|kind| kind.task_of(&target.table));
         let is_meta_table = target.schema == self.meta_schema
             && owners.any(|task| task == self.task || task.contains("_reverse"));
         Ok((!is_meta_table).then_some(target))

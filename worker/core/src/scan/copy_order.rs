@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_schema::{TableModel, TableName};
 
 use super::key_range::SplitKey;
-use crate::{rules::Rules, tables::names::lowercase_name};
+use crate::rules::Rules;
 
 /// A table that needs a single snapshot fits into an ordinary round up to this estimated size.
 pub const SHORT_SNAPSHOT_BYTES: u64 = 64 << 20;
@@ -30,7 +30,7 @@ impl TableGraph {
     pub fn new<'t>(edges: impl Iterator<Item = (&'t TableName, &'t TableName)>) -> Self {
         let mut graph = Self::default();
         for (from, to) in edges {
-            graph.0.entry(lowercase_name(from)).or_default().push(lowercase_name(to));
+            graph.0.entry(from.folded()).or_default().push(to.folded());
         }
         graph
     }
@@ -41,7 +41,7 @@ impl TableGraph {
     }
 
     pub fn neighbours(&self, table: &TableName) -> &[TableName] {
-        self.0.get(&lowercase_name(table)).map_or(&[], Vec::as_slice)
+        self.0.get(&table.folded()).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the tables to which a path leads from `table`. They include `table` only if it is in a cycle.
@@ -57,6 +57,6 @@ impl TableGraph {
     }
 
     pub fn leads_to(&self, from: &TableName, to: &TableName) -> bool {
-        self.reachable(from).contains(&lowercase_name(to))
+        self.reachable(from).contains(&to.folded())
     }
 }

@@ -3,7 +3,7 @@ use std::{collections::BTreeSet, fmt, time::Duration};
 
 use dm_binlog::Flavor;
 use dm_proto::{
-    config::{Endpoint, SubtaskConfig},
+    config::{Endpoint, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_worker_db::{
@@ -98,6 +98,9 @@ impl<'a> OverloadProbe<'a> {
             {
                 return Ok(Some(Overload::SourceThreads));
             }
+        }
+        if subtask.task_mode == TaskMode::Dump {
+            return Ok(None);
         }
         if let Some(maximum) = limits.max_target_latency
             && !self.target_responds_within(maximum).await?

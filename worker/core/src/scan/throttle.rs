@@ -1,6 +1,6 @@
 //! Throttles reading by the operator's rate limit, and while a server is overloaded.
 use std::{
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -10,7 +10,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::overload::{Overload, OverloadProbe};
+use super::{
+    SHORT_SNAPSHOT_BYTES,
+    overload::{Overload, OverloadProbe},
+};
 use crate::context::SubtaskContext;
 
 /// How often a waiting reader checks whether the rate limit has changed.
@@ -63,6 +66,8 @@ pub struct Throttle {
     overloaded: watch::Sender<bool>,
     /// Whether the last probe of [`Self::pause_while_overloaded`] found the history list above its limit.
     history_too_long: AtomicBool,
+    /// The overload that was last logged. One load can call [`Self::pause_while_overloaded`] several times.
+    reported: Mutex<Option<Overload>>,
 }
 
 impl Throttle {
@@ -74,6 +79,7 @@ impl Throttle {
             debt,
             overloaded: watch::Sender::new(false),
             history_too_long: AtomicBool::new(false),
+            reported: Mutex::default(),
         }
     }
 
@@ -127,7 +133,6 @@ impl Throttle {
     /// `on_change`, and an empty text when the wait ends. Returns the failure of a probe that waiting cannot fix.
     pub async fn pause_while_overloaded(&self, on_change: impl Fn(&str)) -> Failure {
         let mut probe = OverloadProbe::new(&self.context);
-        let mut previous = None;
         loop {
             let overload = match probe.find_overload().await {
                 Ok(overload) => overload,
@@ -140,11 +145,11 @@ impl Throttle {
             };
             self.history_too_long.store(overload == Some(Overload::History), Ordering::Relaxed);
             self.overloaded.send_replace(overload.is_some());
-            if overload != previous {
+            if self.reported.lock().clone() != overload {
                 let reason = overload.as_ref().map(Overload::to_string).unwrap_or_default();
                 info!(throttled = overload.is_some(), reason, "the throttle has changed");
                 on_change(&reason);
-                previous = overload;
+                *self.reported.lock() = overload;
             }
             tokio::time::sleep(PROBE_INTERVAL).await;
         }
@@ -154,6 +159,24 @@ impl Throttle {
     pub fn blocked_until_probed(self) -> Self {
         self.overloaded.send_replace(true);
         self
+    }
+
+    /// Runs `pause` before a batch of `bytes` that needs an open snapshot, unless the history list is too long. Only closing
+    /// the snapshot can shorten that list, so the reader then hurries. `overdraft` sums such batches. Returns false once
+    /// they exceed a short snapshot.
+    pub async fn pause_in_snapshot(
+        &self,
+        pause: impl Future<Output = ()>,
+        bytes: u64,
+        overdraft: &AtomicU64,
+    ) -> bool {
+        tokio::select! {
+            biased;
+            () = self.wait_for_long_history() => {
+                overdraft.fetch_add(bytes, Ordering::Relaxed) + bytes <= SHORT_SNAPSHOT_BYTES
+            }
+            () = pause => true,
+        }
     }
 
     /// Waits until [`Self::is_history_too_long`].

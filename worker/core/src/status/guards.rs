@@ -26,6 +26,7 @@ struct State {
     /// The offending objects that the first check of each item found in a legacy task.
     tolerated: BTreeMap<&'static str, BTreeSet<String>>,
     ddl: DdlCounts,
+    has_seen_unlogged_cascades: bool,
     last_check_began: Option<Instant>,
     check_duration: Duration,
 }
@@ -51,6 +52,15 @@ impl GuardState {
     /// a task. The result is also true until the target has been checked.
     pub fn is_legacy(&self) -> bool {
         !self.lock().guarded_task
+    }
+
+    /// Records a row event whose cascades a source has not logged, although its version would.
+    pub fn record_unlogged_cascades(&self) {
+        self.lock().has_seen_unlogged_cascades = true;
+    }
+
+    pub fn has_seen_unlogged_cascades(&self) -> bool {
+        self.lock().has_seen_unlogged_cascades
     }
 
     pub fn set_legacy(&self, legacy_task: bool) {

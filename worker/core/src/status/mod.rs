@@ -15,6 +15,7 @@ mod replica_lag;
 mod slow_tables;
 mod subtask;
 mod sync;
+mod unsynced;
 mod verification;
 
 pub use binlog_end::BinlogEndRequests;
@@ -29,9 +30,6 @@ pub(crate) use registry::StatusRegistry;
 pub use relay::RelayStatus;
 pub use replica_lag::ReplicaLag;
 pub use subtask::SubtaskStatus;
-pub use sync::SyncStats;
-pub use verification::{
-    ALL_TABLES, Outcome, Ownership, PendingEvents, RowEffect, Suspicion, TableEvent, TableResult,
-    TargetHistory,
-};
-pub(crate) use verification::{Ledger, TableRecord, VerificationState};
+pub use sync::{BinlogGoal, SyncStats};
+pub use unsynced::Unsynced;
+pub(crate) use verification::VerificationState;

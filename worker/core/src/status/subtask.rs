@@ -2,19 +2,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::{BinlogLocation, GtidSet};
-use dm_proto::UnitKind;
-use dm_proto::error::{Error, Scope, with_subtask};
-use dm_proto::pb::LockWait;
-use dm_proto::worker::{
-    LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
-    SyncProgress, ValidationReport,
+use dm_proto::{
+    UnitKind,
+    error::{Error, Scope, with_subtask},
+    pb::LockWait,
+    worker::{
+        LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
+        ValidationReport,
+    },
 };
+use dm_table_state::Ledger;
 use dm_target::TargetActivity;
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use super::{ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats, VerificationState};
+use super::{
+    BinlogGoal, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats, Unsynced,
+    VerificationState,
+};
 use crate::desired::DesiredSubtask;
 
 /// The name of the findings about staging columns.
@@ -60,17 +66,11 @@ struct State {
 }
 
 impl State {
-    /// Shows a conflict between shards as the error of a paused subtask, and withdraws `synced` while a shard's DDL is
-    /// not completely applied.
-    fn add_shard_state(&self, report: &mut SubtaskReport) {
+    /// Shows a conflict between shards as the error of a paused subtask.
+    fn add_shard_conflict(&self, report: &mut SubtaskReport) {
         if let Some((error, stop)) = self.shard_conflict.clone().filter(|_| self.stage == Stage::Running) {
             report.set_stage(Stage::Paused);
             (report.errors, report.stopped_at) = (vec![error], stop);
-        }
-        let is_incomplete = self.shards.as_ref().is_some_and(|shards| shards.ddl.is_some())
-            || self.findings.get(STAGING_COLUMNS).is_some_and(|findings| !findings.is_empty());
-        if let Some(sync) = report.sync.as_mut().filter(|_| is_incomplete) {
-            (sync.synced, sync.reached_end) = (false, false);
         }
     }
 }
@@ -413,14 +413,7 @@ impl SubtaskStatus {
                 let start_binlog = if position.is_none() { String::new() } else { position.text() };
                 LoadProgress { start_binlog, start_binlog_gtid: gtids.clone(), ..load }
             }),
-            sync: (s.unit == Some(UnitKind::Sync)).then(|| {
-                // A switched task no longer keeps its target equal to its source. A failed task may be at an
-                // event that no GTID accounts for.
-                match s.stage == Stage::Finished || !s.errors.is_empty() {
-                    true => SyncProgress { synced: false, reached_end: false, ..self.sync.progress() },
-                    false => self.sync.progress(),
-                }
-            }),
+            sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
             verification: summary.verification,
             released: s.released,
             stopped_at: s.stopped_at.clone(),
@@ -436,15 +429,37 @@ impl SubtaskStatus {
             validation: s.validation.clone(),
             diff: self.diff.progress(),
         };
-        s.add_shard_state(&mut report);
-        // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
-        if let Some(sync) = &mut report.sync
-            && self.verification.read(super::Ledger::withholds_synced)
-        {
-            sync.synced = false;
-            sync.reached_end = false;
+        s.add_shard_conflict(&mut report);
+        if let Some(sync) = &mut report.sync {
+            let reason = self.unsynced_reasons_in(&s, None).into_iter().min();
+            sync.reached_end = reason.is_none();
+            // Without a request, the polled end may be older than a transaction that the stream is stuck at.
+            sync.synced = sync.reached_end && self.sync.is_idle();
+            sync.unsynced_reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
         }
         report
+    }
+
+    /// Returns every reason why the subtask is not synced up to `goal`.
+    pub fn unsynced_reasons(&self, goal: &BinlogGoal<'_>) -> Vec<Unsynced> {
+        self.unsynced_reasons_in(&self.lock(), Some(goal))
+    }
+
+    fn unsynced_reasons_in(&self, s: &State, goal: Option<&BinlogGoal<'_>>) -> Vec<Unsynced> {
+        let mut reasons = self.sync.unsynced_reasons(goal);
+        let own = [
+            (s.stage == Stage::Finished, Unsynced::Switched),
+            (!s.errors.is_empty(), Unsynced::Failed),
+            (s.shards.as_ref().is_some_and(|shards| shards.ddl.is_some()), Unsynced::ShardDdl),
+            (
+                s.findings.get(STAGING_COLUMNS).is_some_and(|findings| !findings.is_empty()),
+                Unsynced::StagingColumns,
+            ),
+            // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
+            (self.verification.read(Ledger::withholds_synced), Unsynced::Healing),
+        ];
+        reasons.extend(own.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)));
+        reasons
     }
 
     fn update_and_notify(&self, update: impl FnOnce(&mut State)) {

@@ -1,29 +1,33 @@
 //! Progress of one sync unit.
-use super::slow_tables::SlowTables;
-use dm_target::TableCost;
-use std::{collections::HashMap, time::Duration};
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::worker::SyncProgress;
-use dm_target::{ExecutedSet, TxnId};
+use dm_target::{ExecutedSet, TableCost, TxnId};
 use dm_worker_db::source::SourceEnd;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::{ReplicaLag, rate::Rate};
+use super::{ReplicaLag, Unsynced, rate::Rate, slow_tables::SlowTables};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_IN_FLIGHT_ENTRIES: usize = 4096;
 /// The lag from which the status names the tables that take the most time.
 const SLOW_TABLES_LAG_SECONDS: u64 = 10;
+
+/// A position on `server`, with the equivalent `gtids`.
+pub struct BinlogGoal<'a> {
+    pub server: &'a str,
+    pub position: &'a BinlogPosition,
+    pub gtids: Option<&'a GtidSet>,
+}
 
 /// A submitted batch or concurrent DDL that is not acknowledged yet.
 #[derive(Debug)]
@@ -252,9 +256,21 @@ impl SyncStats {
         self.lock().has_reached_end()
     }
 
-    /// Returns whether everything is applied up to `position` on `server`, or up to the equivalent `gtids`.
-    pub fn has_reached(&self, server: &str, position: &BinlogPosition, gtids: Option<&GtidSet>) -> bool {
-        self.lock().has_reached(server, position, gtids)
+    /// Returns the stream's part of the reasons why the subtask is not synced up to `goal`, or up to the last polled end
+    /// of the binlog.
+    pub(super) fn unsynced_reasons(&self, goal: Option<&BinlogGoal<'_>>) -> Vec<Unsynced> {
+        let s = self.lock();
+        let has_arrived = match goal {
+            Some(goal) => s.has_reached(goal.server, goal.position, goal.gtids),
+            None => s.has_reached_end(),
+        };
+        let reasons = [
+            (s.synced_withheld, Unsynced::DamagedRows),
+            (!has_arrived, Unsynced::Behind),
+            (s.replica_lag.is_behind(), Unsynced::SourceLags),
+            (!s.is_end_guarded(), Unsynced::GuardCheck),
+        ];
+        reasons.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)).collect()
     }
 
     /// Asks the sync unit to record its progress now.
@@ -320,6 +336,11 @@ impl SyncStats {
             .then_some(s.rows)
     }
 
+    /// Returns whether the stream has applied all that it has received.
+    pub(super) fn is_idle(&self) -> bool {
+        self.lock().is_idle()
+    }
+
     pub fn is_running_ddl(&self) -> bool {
         !self.lock().blocking_ddl.is_empty()
     }
@@ -351,15 +372,14 @@ impl SyncStats {
         (s.source_end().clone(), s.applied.clone())
     }
 
-    /// Builds the sync progress for a report, including the lag and whether the task is `synced`.
+    /// Builds the sync progress for a report. The subtask adds whether it is `synced`.
     pub fn progress(&self) -> SyncProgress {
         let mut s = self.lock();
         let (now, transactions, rows) = (Instant::now(), s.transactions, s.rows_applied);
         let recent_tps = s.transaction_rate.per_second(now, transactions);
         let recent_rps = s.row_rate.per_second(now, rows);
         let reached_end = s.has_reached_end();
-        let synced = s.is_idle() && (s.end.is_none() || reached_end);
-        let trusted = !s.synced_withheld && s.is_end_guarded() && !s.replica_lag.is_behind();
+        let is_idle = s.is_idle() && (s.end.is_none() || reached_end);
         let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
         let applied_gtids = s.low.as_ref().map(format_gtids).unwrap_or_default();
         let source = s.source_end();
@@ -367,7 +387,7 @@ impl SyncStats {
             source_binlog: source.text(),
             source_binlog_gtid: match &s.end {
                 // In position mode, the applied GTIDs are unknown.
-                _ if synced && !applied_gtids.is_empty() => applied_gtids.clone(),
+                _ if is_idle && !applied_gtids.is_empty() => applied_gtids.clone(),
                 Some(end) => end.gtids.to_string(),
                 None => String::new(),
             },
@@ -386,10 +406,8 @@ impl SyncStats {
             total_rps: Some(rows / uptime),
             recent_rps: Some(recent_rps),
             rows_missed_by_table: s.rows_missed_by_table.clone(),
-            synced: synced && trusted,
-            reached_end: reached_end && trusted,
             seconds_behind: s.seconds_behind(),
-            receive_lag_seconds: if synced || s.received_timestamp == 0 {
+            receive_lag_seconds: if is_idle || s.received_timestamp == 0 {
                 0
             } else {
                 seconds_since(s.received_timestamp)
@@ -406,6 +424,7 @@ impl SyncStats {
             undecided_xa: s.prepared_xa.clone(),
             spool_bytes: self.spool_bytes(),
             from_relay: self.is_relayed(),
+            ..SyncProgress::default()
         }
     }
 

@@ -5,7 +5,6 @@ use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName};
 use dm_worker_db::{failure::Failure, source};
 
-use super::names::lowercase_name;
 use crate::{
     context::SubtaskContext,
     guards::{
@@ -25,8 +24,6 @@ pub struct ForeignKeys {
     graph: Option<ForeignKeyGraph>,
     /// Derived from the keys when a transaction first needs it.
     risky: Option<RiskyChanges>,
-    /// Whether the source logs the rows that cascading actions change.
-    logs_cascades: bool,
     /// Whether the target sessions have `foreign_key_checks` on.
     checked: bool,
 }
@@ -49,7 +46,7 @@ impl ForeignKeyGraph {
         let groups = group_tokens(&keys, all);
         let mut children: HashMap<_, Vec<_>> = HashMap::new();
         for (child, parent, cascades) in &keys {
-            children.entry(lowercase_name(parent)).or_default().push((child.clone(), *cascades));
+            children.entry(parent.folded()).or_default().push((child.clone(), *cascades));
         }
         let cascading =
             keys.iter().filter(|k| k.2).map(|(child, parent, _)| (child.clone(), parent.clone())).collect();
@@ -59,8 +56,8 @@ impl ForeignKeyGraph {
 
 impl ForeignKeys {
     /// Creates an empty cache. `checked` is whether the target sessions have `foreign_key_checks` on.
-    pub fn new(logs_cascades: bool, checked: bool) -> Self {
-        Self { graph: None, risky: None, logs_cascades, checked }
+    pub fn new(checked: bool) -> Self {
+        Self { graph: None, risky: None, checked }
     }
 
     async fn graph(&mut self, definitions: &mut TargetCatalog) -> Result<&ForeignKeyGraph, Failure> {
@@ -92,14 +89,14 @@ impl ForeignKeys {
     }
 
     /// Returns the updates and deletes of parent tables whose cascading actions the target would miss because
-    /// of the task's filters. The result is cached, and is empty if the source logs cascades.
+    /// of the task's filters. The result is cached.
     pub async fn risky_changes(
         &mut self,
         context: &SubtaskContext,
         rules: &Rules,
         definitions: &mut TargetCatalog,
     ) -> Result<&RiskyChanges, Failure> {
-        if self.risky.is_none() && !self.logs_cascades {
+        if self.risky.is_none() {
             let keys = self.graph(definitions).await?;
             let finding = find_risky_changes(&keys.cascading, context, rules);
             self.risky = Some(
@@ -117,12 +114,7 @@ impl ForeignKeys {
         target: &TableName,
         definitions: &mut TargetCatalog,
     ) -> Result<Option<u64>, Failure> {
-        // With foreign key checks, order matters even without cascades: a child row must not precede its
-        // parent.
-        if self.logs_cascades && !self.checked {
-            return Ok(None);
-        }
-        Ok(self.graph(definitions).await?.groups.get(&lowercase_name(target)).copied())
+        Ok(self.graph(definitions).await?.groups.get(&target.folded()).copied())
     }
 
     /// Reads the definitions of the tables that a deletion in `target` can change or has to check. Returns `None` if they
@@ -136,7 +128,7 @@ impl ForeignKeys {
         let mut names = Vec::new();
         let mut parents = vec![target];
         while let Some(parent) = parents.pop() {
-            for (child, cascades) in graph.children.get(&lowercase_name(parent)).into_iter().flatten() {
+            for (child, cascades) in graph.children.get(&parent.folded()).into_iter().flatten() {
                 if names.len() == MAX_DESCENDANTS || names.contains(&child) {
                     return None;
                 }
@@ -156,7 +148,7 @@ impl ForeignKeys {
     }
 
     /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`
-    /// if there is no such key, or if the source logs cascades. Call [`Self::group_token`] first, which loads
+    /// if there is no such key. Call [`Self::group_token`] first, which loads
     /// the keys.
     pub async fn referenced_columns(
         &self,
@@ -164,19 +156,13 @@ impl ForeignKeys {
         target: &TableName,
         definitions: &TargetCatalog,
     ) -> Result<Option<Vec<usize>>, Failure> {
-        let rules = self.graph.iter().filter(|_| !self.logs_cascades).flat_map(|keys| &keys.cascading);
-        let keys: Vec<_> =
-            rules.filter(|(_, parent)| lowercase_name(parent) == lowercase_name(target)).cloned().collect();
+        let rules = self.graph.iter().flat_map(|keys| &keys.cascading);
+        let keys: Vec<_> = rules.filter(|(_, parent)| parent.folded() == target.folded()).cloned().collect();
         if keys.is_empty() {
             return Ok(None);
         }
         let columns = definitions.referenced_columns(&keys).await?;
         Ok(Some(columns.iter().filter_map(|name| source.column_index(name)).collect()))
-    }
-
-    /// Returns whether the source omits the effects of cascading actions from its binlog.
-    pub fn has_unlogged_cascades(&self) -> bool {
-        !self.logs_cascades
     }
 
     /// Returns whether the target sessions have `foreign_key_checks` on.
@@ -211,17 +197,14 @@ async fn find_risky_changes(
         return Ok(RiskyChanges::default());
     }
     let source_keys = cascades::read_cascading_keys(&mut source::connect(&context.source).await?).await?;
-    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lowercase_name(child)).collect();
+    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| child.folded()).collect();
     let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
     lost.retain(
-        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&lowercase_name(&child))),
+        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&child.folded())),
     );
-    let parents: HashSet<TableName> = source_keys.iter().map(|key| lowercase_name(&key.parent)).collect();
+    let parents: HashSet<TableName> = source_keys.iter().map(|key| key.parent.folded()).collect();
     for (child, parent) in suspects {
-        if !rules.migrates(parent)
-            && !rules.may_write_to(parent)
-            && !parents.contains(&lowercase_name(parent))
-        {
+        if !rules.migrates(parent) && !rules.may_write_to(parent) && !parents.contains(&parent.folded()) {
             lost.extend(LostCascade::for_excluded_parent(child, parent));
         }
     }
@@ -231,11 +214,11 @@ async fn find_risky_changes(
 /// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
 /// case. `keys` holds `(child, parent, cascades)` triples.
 pub fn connected_tables(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
-    let mut all: Vec<TableName> = targets.iter().map(lowercase_name).collect();
+    let mut all: Vec<TableName> = targets.iter().map(TableName::folded).collect();
     let mut next = 0;
     while let Some(table) = all.get(next).cloned() {
         for (child, parent, _) in keys {
-            let (child, parent) = (lowercase_name(child), lowercase_name(parent));
+            let (child, parent) = (child.folded(), parent.folded());
             let other = if child == table {
                 parent
             } else if parent == table {
@@ -261,11 +244,11 @@ fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<Tab
     let mut group: HashMap<TableName, TableName> = HashMap::new();
     for (child, parent, _) in keys {
         let name = |of: &TableName, group: &HashMap<TableName, TableName>| {
-            group.get(&lowercase_name(of)).cloned().unwrap_or_else(|| lowercase_name(of))
+            group.get(&of.folded()).cloned().unwrap_or_else(|| of.folded())
         };
         let (from, into) = (name(child, &group), name(parent, &group));
-        group.entry(lowercase_name(child)).or_insert_with(|| from.clone());
-        group.entry(lowercase_name(parent)).or_insert_with(|| into.clone());
+        group.entry(child.folded()).or_insert_with(|| from.clone());
+        group.entry(parent.folded()).or_insert_with(|| into.clone());
         for member in group.values_mut().filter(|g| **g == from) {
             member.clone_from(&into);
         }
@@ -284,11 +267,8 @@ fn group_tokens(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<Tab
             name.clone_from(least);
         }
     }
-    let cascading: Vec<TableName> = keys
-        .iter()
-        .filter(|k| all || k.2)
-        .filter_map(|k| group.get(&lowercase_name(&k.0)).cloned())
-        .collect();
+    let cascading: Vec<TableName> =
+        keys.iter().filter(|k| all || k.2).filter_map(|k| group.get(&k.0.folded()).cloned()).collect();
     group
         .into_iter()
         .filter(|(_, name)| cascading.contains(name))

@@ -20,7 +20,9 @@ mod row_definition;
 mod running_ddl;
 pub mod schema_tracker;
 pub mod table;
+pub mod target_definitions;
 mod token_modes;
+pub mod unexplained;
 mod unverified;
 mod writers;
 

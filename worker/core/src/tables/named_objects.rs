@@ -9,7 +9,6 @@ use dm_schema::{
 use dm_target::ExecutedSet;
 use dm_worker_db::failure::Failure;
 
-use super::names::lowercase_name;
 use crate::{checkpoint::unapplied_ddl::scan_unapplied_ddl, context::SubtaskContext};
 
 /// The tables and databases that DDL statements name, by their names in lower case.
@@ -39,7 +38,7 @@ impl NamedObjects {
         Self(
             parts
                 .flat_map(|part| part.tables.iter().chain(part.new_name.as_ref().map(|new| &new.name)))
-                .map(|name| (lowercase_name(name), name.clone()))
+                .map(|name| (name.folded(), name.clone()))
                 .collect(),
         )
     }
@@ -50,7 +49,7 @@ impl NamedObjects {
 
     /// Returns whether a statement names the table or its database.
     pub fn contains(&self, table: &TableName) -> bool {
-        let table = lowercase_name(table);
+        let table = table.folded();
         self.0.contains_key(&table) || self.0.contains_key(&TableName::schema_only(table.schema))
     }
 }

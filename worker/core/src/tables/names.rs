@@ -2,13 +2,9 @@
 use dm_schema::TableName;
 use xxhash_rust::xxh3::xxh3_64;
 
-pub fn lowercase_name(name: &TableName) -> TableName {
-    TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
-}
-
 /// Returns the case-insensitive hash by which the target protocol identifies a table.
 pub fn table_number(target: &TableName) -> u64 {
-    let name = lowercase_name(target);
+    let name = target.folded();
     xxh3_64(format!("{}\0{}", name.schema, name.table).as_bytes())
 }
 

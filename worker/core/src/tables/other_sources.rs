@@ -11,7 +11,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::{TableName, quote_string};
-use dm_target::{ALL_DEFINITIONS, TABLES_ROW};
+use dm_target::{ALL_DEFINITIONS, MetaTable, TABLES_ROW};
 use dm_worker_db::{
     connection::{QueryTimeout, none_if_missing},
     failure::{Failure, from_mysql},
@@ -156,7 +156,7 @@ impl OtherSources {
             }
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",
-                self.meta_table_name("definition"),
+                self.meta_table_name(MetaTable::Definition),
                 quote_string(&id)
             );
             let rows: Vec<(String, String, bool)> =
@@ -167,9 +167,9 @@ impl OtherSources {
         Ok(sources)
     }
 
-    fn meta_table_name(&self, suffix: &str) -> String {
+    fn meta_table_name(&self, table: MetaTable) -> String {
         let task = &self.subtask.task;
-        TableName::new(self.subtask.meta_schema.as_str(), format!("{task}_{suffix}")).quoted()
+        table.quoted(&self.subtask.meta_schema, task)
     }
 
     /// Returns a meta record of source `id`, if it exists. Downloads the record only if its length or
@@ -183,13 +183,13 @@ impl OtherSources {
         let (column, table, row) = match record {
             RecordKind::Definitions => {
                 let row = format!("schema_name = '' AND table_name = {}", quote_string(ALL_DEFINITIONS));
-                ("definition", "definition", row)
+                ("definition", MetaTable::Definition, row)
             }
             RecordKind::GlobalState => {
-                ("definition", "definition", "schema_name = '' AND table_name = ''".to_owned())
+                ("definition", MetaTable::Definition, "schema_name = '' AND table_name = ''".to_owned())
             }
-            RecordKind::Listed => ("table_schemas", "checkpoint", format!("stream = {TABLES_ROW}")),
-            RecordKind::Load => ("bounds", "load", "chunk < 0".to_owned()),
+            RecordKind::Listed => ("table_schemas", MetaTable::Checkpoint, format!("stream = {TABLES_ROW}")),
+            RecordKind::Load => ("bounds", MetaTable::Load, "chunk < 0".to_owned()),
         };
         let from =
             format!("FROM {} WHERE source_id = {} AND {row}", self.meta_table_name(table), quote_string(id));

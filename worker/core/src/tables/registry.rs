@@ -1,5 +1,4 @@
 //! Resolves row events to their table, its definition and its row writer.
-use dm_target::{DdlTracking, Profile};
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, TableMap};
@@ -7,6 +6,7 @@ use dm_proto::error::Code;
 use dm_schema::{
     RowWriter, RowWriterOptions, TableModel, TableName, TableTokenReason, has_unchecked_generated_columns,
 };
+use dm_target::{DdlTracking, Profile};
 use dm_worker_db::{
     failure::{Failure, TableDefect},
     privileges::Grants,
@@ -76,7 +76,7 @@ impl TableRegistry {
             profile: Arc::clone(&context.profile),
             status: Arc::clone(&context.status),
             time_zone: (context.subtask.timezone.clone(), None),
-            foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
+            foreign_keys: ForeignKeys::new(checked),
             writers: WriterCache::default(),
             unverified: UnverifiedTables::new(Arc::clone(&context.status)),
             running: None,
@@ -244,7 +244,7 @@ impl TableRegistry {
             source: name,
             hints: model.column_hints(),
             writer,
-            cascades: group.is_some() && self.foreign_keys.has_unlogged_cascades(),
+            cascades: group.is_some(),
             referenced,
             foreign_key_checks: self.foreign_keys.checks_enabled(),
             number: table_number(&target),

@@ -3,7 +3,6 @@ use dm_binlog::TableMap;
 use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
-use super::names::lowercase_name;
 use crate::{checkpoint::stored::PendingDdl, rules::Rules};
 
 #[derive(Debug)]
@@ -18,6 +17,6 @@ impl RunningDdl {
     /// Returns whether the rows of a table have to wait for this statement.
     pub fn blocks(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
         let target = rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
-        Ok(target.is_some_and(|target| self.targets.contains(&lowercase_name(&target))))
+        Ok(target.is_some_and(|target| self.targets.contains(&target.folded())))
     }
 }

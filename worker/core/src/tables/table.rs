@@ -13,8 +13,8 @@ pub struct ReplicatedTable {
     pub source: TableName,
     pub hints: Vec<ColumnHint>,
     pub writer: RowWriter,
-    /// Whether cascading foreign keys change rows of this table or of its children without the source logging
-    /// them.
+    /// Whether cascading foreign keys change rows of this table or of its children. Each row event says whether the
+    /// source has logged those changes.
     pub cascades: bool,
     /// The columns that such keys refer to, or `None` if no such key refers to this table.
     pub referenced: Option<Vec<usize>>,

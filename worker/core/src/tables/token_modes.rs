@@ -32,7 +32,7 @@ impl TokenModes {
             TokenMode::Keys => None,
             TokenMode::Table { token, .. } => Some(*token),
         };
-        let key = TableName::new(target.schema.to_lowercase(), target.table.to_lowercase());
+        let key = target.folded();
         let before = *self.by_target.entry(key.clone()).or_insert(own);
         match (before, own) {
             (Some(token), None) => TokenAdjustment::Adopt(token),
@@ -57,8 +57,9 @@ impl TokenModes {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use dm_schema::TableTokenReason;
+
+    use super::*;
 
     #[test]
     fn the_tables_token_wins() {

@@ -111,8 +111,7 @@ fn may_heal(
     source: &TableName,
     target: &TableName,
 ) -> Result<bool, Failure> {
-    Ok(status.verification.read(|ledger| ledger.heals && ledger.healing_obstacle(target).is_none())
-        && tracker.healing_exclusion(status, source, target)?.is_none())
+    Ok(tracker.table_facts(status, source, target)?.may_heal())
 }
 
 fn suspicion() -> Suspicion {

@@ -5,7 +5,7 @@ use dm_binlog::TableMap;
 use dm_schema::{RowWriter, TableName, TableTokenReason};
 
 use super::{
-    names::{lowercase_name, table_number},
+    names::table_number,
     table::ReplicatedTable,
     token_modes::{TokenAdjustment, TokenModes},
 };
@@ -66,8 +66,7 @@ impl WriterCache {
             TokenAdjustment::Unchanged => {}
             TokenAdjustment::Adopt(token) => writer.use_table_token(REASON, Some(token)),
             TokenAdjustment::SwitchAll(token) => {
-                let same =
-                    |table: &ReplicatedTable| lowercase_name(table.writer.target()) == lowercase_name(target);
+                let same = |table: &ReplicatedTable| table.writer.target().folded() == target.folded();
                 for table in self.by_name.values_mut().filter(|t| same(t)) {
                     let mut changed = ReplicatedTable::clone(table);
                     changed.writer.use_table_token(REASON, Some(token));
@@ -98,7 +97,7 @@ impl WriterCache {
                 || ddl.gone.iter().any(|(s, t)| *s == name.schema && *t == name.table)
         };
         let other = |table: &ReplicatedTable| {
-            !targets.contains(&lowercase_name(table.writer.target())) && !named(&table.source)
+            !targets.contains(&table.writer.target().folded()) && !named(&table.source)
         };
         self.by_map.retain(|_, (_, table)| table.as_deref().is_none_or(other));
         self.by_name.retain(|_, table| other(table));

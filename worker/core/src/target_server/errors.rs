@@ -45,6 +45,9 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
         .scope(Scope::Downstream)
         .cause(error.user_cause())
         .retry_policy(retry_policy(error));
+    failure.is_unclassified = error.is_unclassified();
+    // Such an error of a row change rarely has to do with the row. TiDB also rejects some DDL statements with it.
+    failure.forbids_skip |= failure.is_unclassified && !error.is_ddl_error();
     if let TargetError::Foreign { found, .. } = error {
         failure.owner_cluster = Some(found.clone());
     }

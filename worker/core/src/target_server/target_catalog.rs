@@ -1,9 +1,7 @@
 //! Reads table definitions and foreign keys from the target.
-use parking_lot::Mutex;
-use std::sync::Weak;
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -12,10 +10,11 @@ use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset
 use dm_target::{DdlTracking, Feature, Profile};
 use dm_worker_db::{
     catalog::{self, definition_from_result, show_create_table_sql},
-    connection::{BatchQuery as _, QueryTimeout, SharedConnection, StatementRows, convert_rows},
+    connection::{BatchQuery as _, QueryTimeout, SharedConnection, convert_rows},
     failure::{Failure, UNPARSEABLE_TARGET_TABLE_WORKAROUND},
 };
 use mysql_async::prelude::FromRow;
+use parking_lot::Mutex;
 
 use crate::context::SubtaskContext;
 
@@ -94,15 +93,20 @@ impl TargetCatalog {
         }
         names.sort_unstable();
         names.dedup();
-        let queries: Vec<String> = names.iter().map(|name| show_create_table_sql(name)).collect();
-        let message = "cannot read the table definitions of the target";
-        let results = LIST_TIMEOUT.query(message, self.connection.query_batch(&queries)).await?;
-        let named = |(name, results): (&TableName, StatementRows)| {
-            Some((name.clone(), (Instant::now(), definition_from_result(results)?)))
-        };
+        let names = Vec::from_iter(names.into_iter().cloned());
+        let results = self.read_definitions(&names).await?;
+        let named = |(name, create): (TableName, Option<String>)| Some((name, (Instant::now(), create?)));
         self.prefetched.retain(|_, (at, _)| at.elapsed() < MAX_PREFETCH_AGE);
         self.prefetched.extend(names.into_iter().zip(results).filter_map(named));
         Ok(())
+    }
+
+    /// Reads the `CREATE TABLE` statements of several tables in one batch. A missing table has none.
+    pub async fn read_definitions(&mut self, names: &[TableName]) -> Result<Vec<Option<String>>, Failure> {
+        let queries: Vec<String> = names.iter().map(show_create_table_sql).collect();
+        let message = "cannot read the table definitions of the target";
+        let results = LIST_TIMEOUT.query(message, self.connection.query_batch(&queries)).await?;
+        Ok(results.into_iter().map(definition_from_result).collect())
     }
 
     /// Returns the `CREATE TABLE` statement of a table on the target, or `None` if the table does not exist.

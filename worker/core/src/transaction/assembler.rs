@@ -395,7 +395,12 @@ impl Assembler {
         }
         let held = if self.is_excluded(&rows.table) {
             let (kind, table) = (rows.kind, Arc::clone(&rows.table));
-            SpooledEvent::Excluded(ExcludedRows { kind, rows: rows.count(), table })
+            SpooledEvent::Excluded(ExcludedRows {
+                kind,
+                rows: rows.count(),
+                may_cascade: rows.may_have_unlogged_cascades(),
+                table,
+            })
         } else {
             let end = raw.len().saturating_sub(self.checksum.map_or(0, ChecksumAlgorithm::size));
             SpooledEvent::Rows(SpooledRows {

@@ -52,6 +52,8 @@ impl SpooledRows {
 pub struct ExcludedRows {
     pub kind: RowsKind,
     pub rows: u64,
+    /// See [`RowsEvent::may_have_unlogged_cascades`].
+    pub may_cascade: bool,
     pub table: Arc<TableMap>,
 }
 
@@ -242,7 +244,11 @@ impl SpoolFile {
                 self.buffer.extend_from_slice(event);
             }
             SpooledEvent::Excluded(passed) => {
-                self.buffer.extend_from_slice(&[FRAME_EXCLUDED_ROWS, passed.kind as u8]);
+                self.buffer.extend_from_slice(&[
+                    FRAME_EXCLUDED_ROWS,
+                    passed.kind as u8,
+                    passed.may_cascade.into(),
+                ]);
                 self.buffer.extend_from_slice(&table);
                 self.buffer.extend_from_slice(&passed.rows.to_le_bytes());
             }
@@ -327,7 +333,7 @@ fn read_frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<Sp
             }))
         }
         [FRAME_EXCLUDED_ROWS] => {
-            let [kind] = read_array(stream)?;
+            let [kind, may_cascade] = read_array(stream)?;
             let kind = [RowsKind::Write, RowsKind::Update, RowsKind::Delete]
                 .into_iter()
                 .find(|k| *k as u8 == kind)
@@ -335,6 +341,7 @@ fn read_frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<Sp
             let table = table(read_array(stream)?)?;
             Ok(SpooledEvent::Excluded(ExcludedRows {
                 kind,
+                may_cascade: may_cascade != 0,
                 table,
                 rows: u64::from_le_bytes(read_array(stream)?),
             }))
@@ -356,7 +363,7 @@ fn event_length(raw: &Bytes) -> u32 {
 fn size_in_file(held: &SpooledEvent) -> u64 {
     match held {
         SpooledEvent::Rows(rows) => 9 + rows.event.len() as u64,
-        SpooledEvent::Excluded(_) => 14,
+        SpooledEvent::Excluded(_) => 15,
     }
 }
 

@@ -36,7 +36,7 @@ pub fn miss_observer(
     let budget = Mutex::new((Instant::now(), MAX_LOGGED_STATEMENTS));
     MissObserver::new(move |sql| {
         update(&status, |ledger| {
-            if may_heal && ledger.heals && ledger.healing_obstacle(&table).is_none() {
+            if may_heal && ledger.facts(&table).may_heal() {
                 // A DELETE that compares the whole row misses it if DDL has given it other values, so the row stays.
                 let follows_ddl = ledger.suspicion(&table).is_some_and(|found| found.rows >= RowEffect::Keys);
                 let keeps_row = follows_ddl && sql.trim_ascii_start().starts_with(b"DELETE");

@@ -1,6 +1,6 @@
 //! Tracks which target tables a diff has verified, and which need a diff because of a later event.
 //!
-//! The rules are in [`Ledger`], which lives in the subtask's status. This layer keeps the ledger on the target.
+//! The rules are in [`Ledger`]. This layer keeps the ledger on the target.
 mod background;
 mod missed_rows;
 mod store;
@@ -11,20 +11,17 @@ use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
 };
+pub use dm_table_state::{
+    ALL_TABLES, Outcome, Ownership, PendingEvents, RowEffect, Suspicion, TableEvent, TableResult,
+};
+use dm_table_state::{Ledger, Obstacle, TableFacts, TableRecord};
 use dm_worker_db::{connection::QueryTimeout, failure::Failure};
 use tracing::warn;
 
 pub use self::background::start_reporting;
 pub(crate) use self::missed_rows::miss_observer;
 use self::store::LedgerStore;
-pub use crate::status::{
-    ALL_TABLES, Outcome, Ownership, PendingEvents, RowEffect, Suspicion, TableEvent, TableResult,
-};
-use crate::{
-    context::SubtaskContext,
-    rules::Rules,
-    status::{Ledger, SubtaskStatus},
-};
+use crate::{context::SubtaskContext, rules::Rules, status::SubtaskStatus};
 
 /// The name of the guards' finding that rows may be wrong. An equal diff of all tables removes the finding.
 pub(crate) const DAMAGE_FINDING: &str = "damaged_rows";
@@ -62,9 +59,31 @@ pub async fn kept_rows_reason(
     context: &SubtaskContext,
     table: &TableName,
 ) -> Result<Option<String>, Failure> {
+    Ok(stored_records(context, table).await?.into_iter().find_map(|record| record.kept_rows))
+}
+
+/// Returns the obstacles that the target has stored for the rows of `table`. Unlike the ledger, this needs no takeover.
+pub async fn stored_row_obstacles(
+    context: &SubtaskContext,
+    table: &TableName,
+) -> Result<Vec<Obstacle>, Failure> {
+    Ok(stored_records(context, table).await?.iter().filter_map(TableRecord::row_obstacle).collect())
+}
+
+async fn stored_records(context: &SubtaskContext, table: &TableName) -> Result<Vec<TableRecord>, Failure> {
     let others = context.other_subtasks.iter().map(|other| other.source_id.as_str());
     let sources: Vec<&str> = others.chain([context.source_id.as_str()]).collect();
-    Box::pin(LedgerStore::new(context).read_kept_rows(&context.target_connection, &sources, table)).await
+    Box::pin(LedgerStore::new(context).read_records(&context.target_connection, &sources, table)).await
+}
+
+/// Returns the event that has a table verified by a task that may heal it, and that names it as outdated otherwise.
+pub fn doubt_event(facts: &TableFacts, reason: &str) -> TableEvent {
+    let table = facts.table().clone();
+    if facts.may_heal() {
+        TableEvent::Suspect(table, Suspicion::of_rows(reason, RowEffect::Keys))
+    } else {
+        TableEvent::Risk(table, reason.to_owned())
+    }
 }
 
 /// Stores the results of a diff. An equal result clears only the risks up to its serial.
@@ -139,7 +158,8 @@ pub async fn flush(context: &SubtaskContext) {
     }
 }
 
-async fn load(context: &SubtaskContext) -> Result<(), Failure> {
+/// Reads the ledger from the target, unless it has been read in this epoch.
+pub(crate) async fn load(context: &SubtaskContext) -> Result<(), Failure> {
     if context.status.verification.read(|ledger| ledger.loaded_epoch == Some(context.epoch)) {
         return Ok(());
     }

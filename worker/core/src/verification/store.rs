@@ -7,7 +7,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::error::{Code, Scope};
 use dm_schema::{TableName, quote_string};
-use dm_target::OwnerSql;
+use dm_table_state::{Ledger, TableRecord};
+use dm_target::{MetaTable, OwnerSql};
 use dm_worker_db::{
     connection::{BatchQuery, QueryTimeout, SharedConnection, StatementRows, convert_rows},
     failure::{Failure, RetryPolicy, from_mysql},
@@ -18,7 +19,7 @@ use tracing::info;
 use super::{ALL_TABLES, DAMAGE_FINDING, DAMAGE_REASON};
 use crate::{
     context::{SubtaskContext, target_spec},
-    status::{Ledger, SubtaskStatus, TableRecord},
+    status::SubtaskStatus,
 };
 
 const TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
@@ -43,7 +44,7 @@ fn literal(value: &str) -> String {
 
 impl LedgerStore {
     pub fn new(context: &SubtaskContext) -> Self {
-        let table = TableName::new(&context.subtask.meta_schema, format!("{}_verification", context.task));
+        let table = TableName::new(&context.subtask.meta_schema, MetaTable::Verification.name(&context.task));
         Self {
             status: Arc::clone(&context.status),
             table: table.quoted(),
@@ -107,13 +108,13 @@ impl LedgerStore {
         }
     }
 
-    /// Reads why `name` has rows that one of `sources` has removed. An unreadable record may hide such a reason.
-    pub async fn read_kept_rows(
+    /// Reads the records that `sources` have for `name`. An unreadable record counts as one with kept rows.
+    pub async fn read_records(
         &self,
         target: &SharedConnection,
         sources: &[&str],
         name: &TableName,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Vec<TableRecord>, Failure> {
         let sources: Vec<String> = sources.iter().copied().map(literal).collect();
         let select = format!(
             "SELECT `record` FROM {} WHERE `source_id` IN ({}) AND `schema_name` = {} AND `table_name` = {}",
@@ -123,10 +124,14 @@ impl LedgerStore {
             literal(&name.table)
         );
         let records: Vec<String> = self.convert(self.query(target, &[select]).await?.pop().flatten())?;
-        Ok(records.iter().find_map(|json| match serde_json::from_str::<TableRecord>(json) {
-            Ok(record) => record.kept_rows,
-            Err(_) => Some(UNREADABLE_REASON.to_owned()),
-        }))
+        let parse = |json: &String| {
+            serde_json::from_str(json).unwrap_or_else(|_| {
+                let mut record = TableRecord::default();
+                record.kept_rows = Some(UNREADABLE_REASON.to_owned());
+                record
+            })
+        };
+        Ok(records.iter().map(parse).collect())
     }
 
     /// Stores the changed records of the loaded ledger. Sends nothing if there are none.

@@ -2,7 +2,8 @@
 
 use dm_proto::worker::CutoverStep;
 use dm_schema::TableName;
-use dm_worker_core::{guards::format_name_list, rules::META_TABLE_SUFFIXES};
+use dm_target::MetaTable;
+use dm_worker_core::guards::{format_name_list, switched_tables::keep_seals};
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{Steps, audit_entry, barriers, confirm::ensure_primaries};
@@ -102,9 +103,11 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
         let link = &gate.main;
         let idle = steps.plan.idle.get(&server.key);
         let plan = idle.cloned().unwrap_or_default().on(&gate.info);
+        let is_in_charge = server.key == TARGET && topology.cutover.target_in_charge();
         // Without its meta tables, a subtask that is still running cannot write, and so cannot fire the triggers.
         let statements =
-            [plan.admit_replication_sql(), drop_meta_tables_sql(topology, tasks(server))].concat();
+            [plan.admit_replication_sql(), drop_meta_tables_sql(topology, tasks(server), is_in_charge)]
+                .concat();
         link.execute_tolerating("remove the meta tables", &statements, &MISSING_TABLE).await?;
         let saved = SavedTriggers::new(link, topology, steps.plan.idle_switch_id);
         let (count, names) = if idle.is_some() { saved.restore().await? } else { (0, Vec::new()) };
@@ -146,14 +149,16 @@ pub async fn clean_up(steps: &Steps) -> StepResult {
 }
 
 /// Returns the statements that drop the tables of the tasks that write to a server, and the definitions for those that read it.
-fn drop_meta_tables_sql(topology: &Topology, writers: &[String]) -> Vec<String> {
+/// A target that `is_in_charge` keeps the record of that, so that no later migration overwrites it.
+fn drop_meta_tables_sql(topology: &Topology, writers: &[String], is_in_charge: bool) -> Vec<String> {
     let schema = topology.meta_schema();
-    let suffixes =
-        META_TABLE_SUFFIXES.iter().filter(|suffix| !["_triggers", "_barrier", "_start"].contains(suffix));
-    let names = writers.iter().flat_map(|task| suffixes.clone().map(move |suffix| format!("{task}{suffix}")));
+    let kept = [MetaTable::Triggers, MetaTable::Barrier, MetaTable::Start, MetaTable::Switched];
+    let dropped = MetaTable::ALL.iter().filter(|table| !kept.contains(table));
+    let names = writers.iter().flat_map(|task| dropped.clone().map(|table| table.name(task)));
     let names = names
-        .chain(topology.tasks().map(|task| format!("{task}_start")))
+        .chain(topology.tasks().map(|task| MetaTable::Start.name(task)))
         .filter(|name| name.chars().count() <= MAX_TABLE_NAME_CHARS);
+    let marks = is_in_charge.then(|| keep_seals(schema, &topology.cutover.task)).into_iter().flatten();
     let drops = names.map(|name| format!("DROP TABLE IF EXISTS {}", TableName::new(schema, name).quoted()));
-    [use_sql(schema)].into_iter().chain(drops).collect()
+    [use_sql(schema)].into_iter().chain(marks).chain(drops).collect()
 }

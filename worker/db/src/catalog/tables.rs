@@ -135,7 +135,7 @@ pub async fn existing_tables(
     let sql = tables_sql(NAMES, &format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", ")));
     let listed = to_table_names(server.query_rows(sql).await?);
     let key = |name: &TableName| match ignore_case {
-        true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
+        true => name.folded(),
         false => name.clone(),
     };
     let listed: HashSet<TableName> = listed.iter().map(key).collect();

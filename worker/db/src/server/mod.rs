@@ -32,7 +32,7 @@ const VARIABLES: &str = "aurora_version auto_increment_increment auto_increment_
     binlog_storage_engine character_set_server collation_server default_week_format div_precision_increment \
     event_scheduler expire_logs_days explicit_defaults_for_timestamp group_replication_group_name \
     group_replication_single_primary_mode gtid_binlog_pos gtid_domain_id gtid_executed gtid_mode gtid_slave_pos \
-    gtid_strict_mode innodb_flush_log_at_trx_commit innodb_native_foreign_keys lc_time_names log_bin \
+    gtid_strict_mode innodb_flush_log_at_trx_commit innodb_native_foreign_keys innodb_read_only lc_time_names log_bin \
     log_bin_trust_function_creators log_replica_updates log_slave_updates max_allowed_packet max_connections old_mode \
     partial_revokes performance_schema read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
     tx_isolation wsrep_gtid_mode wsrep_on";
@@ -221,12 +221,14 @@ impl ServerInfo {
         self.enforces_gtids() || (self.flavor == Flavor::MariaDb && source.enable_gtid)
     }
 
-    /// Returns whether the binlog contains the row changes of referential actions such as ON DELETE CASCADE.
-    /// On MariaDB and before MySQL 9.6, the storage engine performs them without logging.
+    /// Returns whether the binlog is expected to contain the row changes of referential actions such as ON DELETE
+    /// CASCADE. On MariaDB and before MySQL 9.6, the storage engine performs them without logging, and so does a
+    /// replica of such a server. Only a row event's own flag is certain.
     pub fn logs_cascades(&self) -> bool {
         self.flavor == Flavor::MySql
             && self.version_at_least([9, 6])
             && !self.is_on("innodb_native_foreign_keys")
+            && self.upstreams.iter().all(Vec::is_empty)
     }
 
     /// Returns whether `REFERENCES` in a column definition creates a foreign key.

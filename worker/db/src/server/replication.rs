@@ -131,6 +131,9 @@ impl ServerInfo {
             Role::ReadOnly => "read-only, like a demoted primary".to_owned(),
             Role::Replica => format!("a replica{origin}"),
             Role::StoppedReplica => format!("a stopped replica{origin}"),
+            Role::Secondary if self.has_read_only_storage() => {
+                "a reader instance with `innodb_read_only`".to_owned()
+            }
             Role::Secondary => "not a primary of its cluster".to_owned(),
         }
     }
@@ -145,9 +148,14 @@ impl ServerInfo {
             }
     }
 
-    /// Returns whether `read_only` is in effect. TiDB shows the variable, but ignores it.
+    /// Returns whether `read_only` or `innodb_read_only` is in effect. TiDB shows both variables, but ignores them.
     pub fn is_read_only(&self) -> bool {
-        self.is_on("read_only") && !self.is_tidb()
+        (self.is_on("read_only") && !self.is_tidb()) || self.has_read_only_storage()
+    }
+
+    /// Returns whether no account can write, and no statement can change that. Aurora's readers are such servers.
+    fn has_read_only_storage(&self) -> bool {
+        self.is_on("innodb_read_only") && !self.is_tidb()
     }
 
     /// Returns whether a replication channel is applying changes.
@@ -201,6 +209,7 @@ impl ServerInfo {
 
     fn is_secondary(&self) -> bool {
         match (self.cluster(), self.group_primary()) {
+            _ if self.has_read_only_storage() => true,
             (None, _) => false,
             (Some(Cluster::Galera), _) => self.variable("wsrep_cluster_status") != "Primary",
             (Some(Cluster::SinglePrimaryGroup), Some(primary)) => primary != self.variable("server_uuid"),
@@ -219,6 +228,7 @@ mod tests {
         for (settings, role) in [
             ("read_only=OFF", Role::Primary),
             ("read_only=ON", Role::ReadOnly),
+            ("read_only=OFF innodb_read_only=ON", Role::Secondary),
             ("read_only=ON tidb_txn_mode=pessimistic", Role::Primary),
             ("Slaves_running=1", Role::Replica),
             ("wsrep_cluster_size=2 wsrep_cluster_status=Primary", Role::Primary),

@@ -46,9 +46,13 @@ pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>,
     Ok(Some(BinlogStatus { location, do_db: text(2), ignore_db: text(3) }))
 }
 
-/// Returns the statement that shows the end of the binlog on a MySQL server.
+/// Returns the statement that shows the end of the binlog.
 pub fn binlog_status_sql(identity: &ServerInfo) -> &'static str {
-    if identity.version_at_least([8, 2]) { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" }
+    if identity.flavor == dm_binlog::Flavor::MySql && identity.version_at_least([8, 2]) {
+        "SHOW BINARY LOG STATUS"
+    } else {
+        "SHOW MASTER STATUS"
+    }
 }
 
 /// Lists the server's binlog files with their sizes in bytes, oldest first.

@@ -1,15 +1,18 @@
 //! Converts a binlog position into a GTID set.
-use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet};
+use std::collections::BTreeMap;
+
+use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, Gtid, GtidSet};
 use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_replication::StartAt;
+use mysql_async::Conn;
 
 use super::{
     binlog::{connect_binlog, corrupt_event_failure, next_event},
-    connect,
+    connect, list_binlog_files,
 };
 use crate::{
     failure::{Failure, from_mysql},
@@ -22,40 +25,58 @@ pub async fn gtids_at(
     identity: &ServerInfo,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
-    match identity.flavor {
-        Flavor::MariaDb => {
-            let mut conn = connect(source).await?;
-            let file = dm_schema::quote_string(&position.file);
-            let sql = format!("SELECT BINLOG_GTID_POS({file}, {})", position.pos);
-            let set: Option<Option<String>> = conn.query_first(sql).await.map_err(|e| {
-                from_mysql(
-                    &e,
-                    Scope::Upstream,
-                    "cannot read the GTID set of the start position from the source",
-                )
-            })?;
-            // The result is NULL for a file that does not exist, and empty at the very beginning of the
-            // binlog.
-            set.flatten().ok_or_else(|| {
-                let message =
-                    format!("position {} does not exist in the binlog of the source", position.text());
-                Failure::new(Code::PositionBeyondEnd, message)
-            })
-        }
-        Flavor::MySql => scan_gtids_up_to(source, identity, position).await,
+    if identity.flavor == Flavor::MariaDb
+        && let Some(gtids) = query_mariadb_gtids(&mut connect(source).await?, position).await?
+    {
+        return Ok(gtids);
     }
+    if identity.flavor == Flavor::MariaDb && !has_position(source, position).await? {
+        let message = format!("position {} does not exist in the binlog of the source", position.text());
+        return Err(Failure::new(Code::PositionBeyondEnd, message));
+    }
+    scan_gtids_up_to(source, identity, position).await
 }
 
-/// Computes the GTID set before `position` on MySQL, from the file's Previous_gtids event and the GTID events
-/// that follow.
-async fn scan_gtids_up_to(
+async fn has_position(source: &SourceConfig, position: &BinlogPosition) -> Result<bool, Failure> {
+    let files = list_binlog_files(&mut connect(source).await?).await;
+    let files =
+        files.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source"))?;
+    Ok(files.iter().any(|(file, size)| *file == position.file && *size >= position.pos))
+}
+
+/// Has MariaDB compute the GTID position. Returns `None` if the position does not exist, or if an earlier event of its
+/// file exceeds `max_allowed_packet`.
+pub async fn query_mariadb_gtids(
+    conn: &mut Conn,
+    position: &BinlogPosition,
+) -> Result<Option<String>, Failure> {
+    let sql =
+        format!("SELECT BINLOG_GTID_POS({}, {})", dm_schema::quote_string(&position.file), position.pos);
+    let gtids: Option<Option<String>> = conn.query_first(sql).await.map_err(|e| {
+        from_mysql(
+            &e,
+            Scope::Upstream,
+            format!("cannot read the GTIDs at {} from the source", position.text()),
+        )
+    })?;
+    Ok(gtids.flatten())
+}
+
+/// Computes the GTID set before `position`, from the list at the start of its file and the GTID events that follow.
+pub async fn scan_gtids_up_to(
     source: &SourceConfig,
     identity: &ServerInfo,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
     let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(&position.file)).await?;
-    let mut decoder = Decoder::new(Flavor::MySql);
-    let mut set = GtidSet::new(Flavor::MySql);
+    let mut decoder = Decoder::new(identity.flavor);
+    let mut set = GtidSet::new(identity.flavor);
+    // Without `gtid_strict_mode`, the last GTID of a domain need not be its highest.
+    let mut last_gtids = BTreeMap::new();
+    let with_domain = |gtid: &Gtid| match gtid {
+        Gtid::MariaDb { domain, .. } => Some((*domain, gtid.clone())),
+        Gtid::MySql { .. } => None,
+    };
     let mut at = BinlogPosition::new(&position.file, 4);
     while at < *position {
         let bytes = next_event(&mut client).await?;
@@ -67,6 +88,8 @@ async fn scan_gtids_up_to(
                     set.add(gtid);
                 }
             }
+            Event::MariaGtidList(list) => last_gtids.extend(list.gtids.iter().filter_map(with_domain)),
+            Event::MariaGtid(event) => last_gtids.extend(with_domain(&event.gtid)),
             Event::Rotate(rotate) if rotate.file != position.file.as_bytes() => break,
             _ => {}
         }
@@ -82,5 +105,6 @@ async fn scan_gtids_up_to(
         );
         return Err(Failure::new(Code::PositionBeyondEnd, message));
     }
+    last_gtids.values().for_each(|gtid| set.add(gtid));
     Ok(set.to_string())
 }

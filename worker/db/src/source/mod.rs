@@ -21,8 +21,7 @@ pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read
 pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};
-pub use gtids_at::gtids_at;
-
+pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};
 pub use location::ServerLocation;
 pub use source_catalog::SourceCatalog;
 pub use source_fingerprint::{

@@ -9,10 +9,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
-use crate::{
-    errors::table_write_error,
-    plan::{Chunk, LoadTable},
-};
+use crate::plan::{Chunk, LoadTable, table_write_error};
 
 /// Larger statements run more slowly on the server, and smaller statements cost more parsing.
 const MAX_STATEMENT_ROWS: u64 = 500;
@@ -44,9 +41,8 @@ pub struct ChunkBatch {
 /// The ways in which the rows of one table can be written.
 pub struct RowWriters {
     pub inserting: LoadWriter,
-    pub replacing: LoadWriter,
-    /// Whether the rows must replace target rows that have the same key.
-    pub replaces: bool,
+    /// Set if the rows must replace target rows that have the same key.
+    pub replacing: Option<LoadWriter>,
     /// The writer for `LOAD DATA`, if the table uses it.
     pub load_data: Option<LoadDataWriter>,
 }
@@ -90,11 +86,12 @@ impl<'a> BatchBuilder<'a> {
         max_packet: usize,
         growth: usize,
     ) -> Self {
-        let replace = writers.replaces && !table.keeps_rows;
+        let replacing = writers.replacing.as_ref().filter(|_| !table.keeps_rows);
+        let replace = replacing.is_some();
         Self {
             chunk,
             table,
-            writer: if replace { &writers.replacing } else { &writers.inserting },
+            writer: replacing.unwrap_or(&writers.inserting),
             replace,
             // The check of generated columns for an entire LOAD DATA would not fit into a request.
             load_data: writers

@@ -2,24 +2,20 @@
 use std::sync::Arc;
 
 use dm_binlog::Flavor;
-use dm_worker_core::scan::{RowQuery, RowReader, text_values};
+use dm_worker_core::scan::{RowReader, text_values};
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Row};
 use tokio::sync::mpsc::Sender;
 
 use super::{
     batches::{BatchBuilder, ChunkBatch},
+    buffered_rows::{MAX_BUFFERED_BYTES, row_bytes},
     row_format::RowFormat,
 };
 use crate::{
     plan::{LoadPlan, LoadTable},
     switches::uses_tiny_rounds,
 };
-
-/// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
-pub const MAX_BUFFERED_BYTES: usize = 32 << 20;
-/// The memory that a value needs in addition to its bytes.
-const VALUE_OVERHEAD_BYTES: usize = 32;
 
 /// The state that the readers of one table share.
 pub struct TableCopy {
@@ -31,33 +27,6 @@ pub struct TableCopy {
 impl TableCopy {
     pub fn table(&self) -> &LoadTable {
         &self.plan.tables[self.plan_index]
-    }
-}
-
-/// The first rows of a chunk of a non-transactional table, as one statement has read them.
-pub struct BufferedRows {
-    rows: Vec<Row>,
-    /// Whether the chunk has no further rows.
-    is_complete: bool,
-}
-
-impl BufferedRows {
-    /// Reads up to `limit` rows. Keeps the first row, and further rows while the `budget` of bytes lasts.
-    pub async fn read(
-        conn: &mut Conn,
-        query: RowQuery<'_>,
-        limit: u64,
-        budget: &mut usize,
-    ) -> Result<Self, Failure> {
-        let mut reader = RowReader::start(conn, RowQuery { limit: Some(limit), ..query }).await?;
-        let mut buffered = Self { rows: Vec::new(), is_complete: true };
-        while let Some(row) = reader.next_row().await? {
-            *budget = budget.saturating_sub(row_bytes(&row));
-            buffered.is_complete = *budget > 0 || buffered.rows.is_empty();
-            buffered.rows.extend(buffered.is_complete.then_some(row));
-        }
-        buffered.is_complete &= (buffered.rows.len() as u64) < limit;
-        Ok(buffered)
     }
 }
 
@@ -157,13 +126,4 @@ impl ChunkReader {
             Failure::internal("cannot send copied rows to the target because the load has stopped")
         })
     }
-}
-
-/// Estimates the memory that a row occupies.
-fn row_bytes(row: &Row) -> usize {
-    let bytes = |i| match row.as_ref(i) {
-        Some(mysql_async::Value::Bytes(bytes)) => bytes.len(),
-        _ => 0,
-    };
-    (0..row.len()).map(|i| bytes(i) + VALUE_OVERHEAD_BYTES).sum()
 }

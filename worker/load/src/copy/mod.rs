@@ -1,11 +1,15 @@
 //! The copy phase: reads the chunks on the snapshot's connections and submits them to the target in batches.
 mod batches;
+pub mod buffered_rows;
 mod chunk_queue;
 pub mod chunk_reader;
 pub mod row_format;
 mod table_group;
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::HashSet,
+    sync::{Arc, atomic::AtomicU64},
+};
 
 use dm_schema::TableName;
 use dm_target::{Attachment, Batch};
@@ -29,7 +33,7 @@ use self::{
     table_group::TableGroup,
 };
 use super::{
-    errors::target_error,
+    errors::{history_too_long_error, target_error},
     plan::{LoadPlan, LoadTable},
 };
 use crate::{
@@ -60,6 +64,8 @@ pub struct Copier<'a> {
     pub ending: &'a CancellationToken,
     /// The number of tables, from the start of the plan, that exist on the target.
     pub created_tables: watch::Receiver<usize>,
+    /// The bytes that were read although the history list was too long, see [`Throttle::pause_in_snapshot`].
+    pub overdraft: AtomicU64,
 }
 
 impl Copier<'_> {
@@ -210,14 +216,22 @@ impl Copier<'_> {
     ) -> Result<(Batch, CopiedBatch), Failure> {
         let ChunkBatch { mut batch, rows, bytes, last_key } = read;
         let chunk = &table.chunks[chunk];
-        if table.order.is_some() || table.must_finish {
-            self.throttle.wait().await;
-        } else if batch.chunk.as_ref().is_some_and(|mark| mark.last) {
-            // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to wait.
-            self.ending.run_until_cancelled(self.throttle.wait_for_rate()).await;
-        } else {
-            // The round cannot end before this small table, so a pause would only keep the snapshot open.
-            self.throttle.wait_for_rate().await;
+        let is_last = batch.chunk.as_ref().is_some_and(|mark| mark.last);
+        let pause = async {
+            if table.order.is_some() || table.must_finish {
+                self.throttle.wait().await;
+            } else if is_last {
+                // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to wait.
+                self.ending.run_until_cancelled(self.throttle.wait_for_rate()).await;
+            } else {
+                // The round cannot end before this small table, so a pause would only keep the snapshot open.
+                self.throttle.wait_for_rate().await;
+            }
+        };
+        if table.order.is_some() && !table.must_finish {
+            pause.await;
+        } else if !self.throttle.pause_in_snapshot(pause, bytes, &self.overdraft).await {
+            return Err(history_too_long_error());
         }
         self.throttle.count(rows, bytes);
         if self.lock.covers(&table.source) {

@@ -1,6 +1,6 @@
 //! Chooses how the rows of a table are selected and written.
 use dm_binlog::Flavor;
-use dm_proto::{config::OnDuplicate, error::Code};
+use dm_proto::error::Code;
 use dm_schema::{LoadWriter, quote_identifier};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -13,10 +13,7 @@ use dm_worker_db::failure::Failure;
 use mysql_async::Row;
 
 use super::batches::RowWriters;
-use crate::{
-    errors::table_write_error,
-    plan::{Chunk, LoadTable},
-};
+use crate::plan::{Chunk, LoadTable, table_write_error};
 
 pub struct RowFormat {
     pub writers: RowWriters,
@@ -64,9 +61,7 @@ impl RowFormat {
                 None => ((0..key_columns.len()).collect(), key_columns),
             };
         let writers = RowWriters {
-            replacing: writer.replacing(),
-            replaces: table.replaces
-                || context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.defers_indexes,
+            replacing: table.replacing(context.subtask.loader.on_duplicate).map(|_permit| writer.replacing()),
             load_data: if use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
                 writer.load_data_writer()
             } else {

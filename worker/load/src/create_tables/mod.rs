@@ -10,17 +10,18 @@ use dm_target::{Attachment, DdlClass, DdlObject, DdlPool, DdlStep, DdlTracking, 
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
+    tables::target_definitions::record_replaced_tables,
     translation::{self, DEFINITION_SESSION, target_definition},
 };
 use dm_worker_db::{catalog, failure::Failure};
 
 use self::sequences::{has_sequence_default, sequences_unsupported_error};
 use super::{
-    deferred_indexes::without_deferred_indexes,
+    deferrable_indexes::without_deferred_indexes,
     errors::{ddl_error, target_error},
-    overwrite::TARGET_SCAN_TIMEOUT,
     plan::LoadPlan,
     switches::hold,
+    target_queries::TARGET_SCAN_TIMEOUT,
 };
 
 /// The maximum number of statements that share one DDL record, and therefore its round trips and commits.
@@ -119,28 +120,6 @@ pub async fn create_tables(
     Ok(())
 }
 
-/// Drops a table that the load has created, so that it can be created with another definition.
-pub async fn drop_table(
-    context: &SubtaskContext,
-    attachment: &Attachment,
-    table: &TableName,
-) -> Result<(), Failure> {
-    let step = DdlStep {
-        txn: None,
-        ordinal: 0,
-        last: false,
-        sql: format!("DROP TABLE IF EXISTS {}", table.quoted()).into_bytes(),
-        class: DdlClass::Repeatable,
-        objects: Vec::new(),
-        session: vec!["SET SESSION foreign_key_checks = 0".to_owned()],
-        concurrent: false,
-    };
-    attachment
-        .execute_ddl(step)
-        .await
-        .map_err(|e| ddl_error(context, &e, format!("cannot drop {table} on the target")))
-}
-
 /// Returns the statements that prepare a session for DDL on a table or a database.
 pub(crate) fn definition_session(object: &TableName) -> Vec<String> {
     // A replica with `replicate-do-db` filters DDL on tables by the default database.
@@ -222,6 +201,8 @@ impl DdlBatcher<'_> {
             concurrent: false,
         };
         self.execute(step, more, &names).await?;
+        let tables = Vec::from_iter(names.into_iter().filter(|name| !name.is_schema()));
+        record_replaced_tables(self.context, &tables).await?;
         (self.on_created)(self.handled_tables);
         Ok(())
     }

@@ -5,7 +5,7 @@
 mod directory;
 mod table;
 
-use std::time::Duration;
+use std::{sync::atomic::AtomicU64, time::Duration};
 
 use dm_proto::{
     error::{Code, Scope},
@@ -15,17 +15,25 @@ use dm_schema::TableName;
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    scan::{DatabaseList, Progress, Snapshot, TableDefinition, list_tables, read_lock_for_dump},
+    scan::{
+        DatabaseList, Progress, Snapshot, TableDefinition, Throttle, apply_rate_limit, list_tables,
+        read_lock_for_dump,
+    },
     unit::UnitEnd,
 };
 use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, RetryPolicy},
 };
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
+use mysql_async::Conn;
+use parking_lot::Mutex;
 use tracing::info;
 
-use self::{directory::DumpWriter, table::TableFileWriter};
+use self::{
+    directory::DumpWriter,
+    table::{Pace, TableFileWriter},
+};
 use crate::errors::gave_way_error;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -50,16 +58,19 @@ pub fn dump(context: &SubtaskContext) -> BoxFuture<'_, Result<UnitEnd, Failure>>
         context.status.set_stage(Stage::Running);
         context.status.set_failure(None);
         let progress = Progress::new();
+        let throttle = Throttle::new(context).blocked_until_probed();
         let reporter = async {
             loop {
-                context.status.set_load(progress.report(u64::MAX));
+                let (limit, pause) = throttle.limit_and_delay();
+                context.status.set_load(apply_rate_limit(progress.report(u64::MAX), &limit, pause));
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
             }
         };
         let end = tokio::select! {
             biased;
             () = context.drain.cancelled() => Ok(UnitEnd::Drained),
-            end = write_dump(context, &progress) => end.map(|()| UnitEnd::Finished),
+            end = write_dump(context, &progress, &throttle) => end.map(|()| UnitEnd::Finished),
+            failure = Box::pin(throttle.pause_while_overloaded(|reason| progress.set_throttled(reason))) => Err(failure),
             () = reporter => Ok(UnitEnd::Drained),
         };
         context.status.set_load(progress.report(u64::MAX));
@@ -68,13 +79,19 @@ pub fn dump(context: &SubtaskContext) -> BoxFuture<'_, Result<UnitEnd, Failure>>
 }
 
 /// Opens a snapshot, and writes all definitions and rows to the dump directory.
-async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(), Failure> {
+async fn write_dump(
+    context: &SubtaskContext,
+    progress: &Progress,
+    throttle: &Throttle,
+) -> Result<(), Failure> {
     let output = DumpWriter::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
     let wanted = |name: &TableName| Ok(rules.selects_for_load(name));
     let lock = read_lock_for_dump(context, wanted).await?;
-    let (mut snapshot, guard) = Snapshot::open(context, 1, wanted, &lock).await?;
+    throttle.wait().await;
+    let (mut snapshot, guard) =
+        Snapshot::open(context, context.subtask.mydumper.threads, wanted, &lock).await?;
     let started = directory::metadata_timestamp();
     let at = snapshot.location.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %output, "snapshot opened for a dump");
@@ -96,24 +113,31 @@ async fn write_dump(context: &SubtaskContext, progress: &Progress) -> Result<(),
         .iter()
         .map(|t| progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate))
         .collect();
-    let writing = async {
-        for (table, index) in plan.tables.iter().zip(progress_indexes) {
-            output
-                .write_definition(&table.source.schema, Some(&table.source.table), &table.definition.create)
-                .await?;
+    // The first connection has the metadata locks of all tables, so the others read the same definitions.
+    let queue = Mutex::new(plan.tables.iter().zip(progress_indexes));
+    let overdraft = AtomicU64::new(0);
+    let write_tables = async |conn: &mut Conn| {
+        loop {
+            let next = queue.lock().next();
+            let Some((DumpTable { source, definition, .. }, index)) = next else {
+                return Ok::<_, Failure>(());
+            };
+            output.write_definition(&source.schema, Some(&source.table), &definition.create).await?;
             progress.start_table(index);
-            TableFileWriter::new(
-                context,
-                &output,
-                &table.source,
-                &table.definition.model,
-                rules.where_condition(),
-            )?
-            .write(&mut snapshot.conns[0], flavor, progress, index)
-            .await?;
+            let pace = Pace { progress, index, throttle, overdraft: &overdraft };
+            TableFileWriter::new(context, &output, source, &definition.model, rules.where_condition())?
+                .write(conn, flavor, pace)
+                .await?;
             progress.mark_fully_read(index);
-            lock.mark_read(&table.source);
+            lock.mark_read(source);
         }
+    };
+    let mut writers = Vec::new();
+    for conn in snapshot.conns.iter_mut().take(snapshot.threads) {
+        writers.push(write_tables(conn));
+    }
+    let writing = async {
+        try_join_all(writers).await?;
         lock.mark_all_read();
         Ok(())
     };

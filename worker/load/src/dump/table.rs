@@ -1,15 +1,29 @@
 //! Writes one table's rows to files as `INSERT` statements.
+use std::sync::atomic::AtomicU64;
+
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{LoadWriter, TableModel, TableName};
 use dm_worker_core::{
     context::SubtaskContext,
-    scan::{Progress, RowQuery, RowReader, text_values},
+    scan::{Progress, RowQuery, RowReader, Throttle, text_values},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use mysql_async::Conn;
 
 use super::directory::{DataFile, DumpWriter};
+use crate::errors::history_too_long_error;
+
+/// Reports and limits the speed at which one table is written.
+#[derive(Clone, Copy)]
+pub struct Pace<'a> {
+    pub progress: &'a Progress,
+    /// The table's index in `progress`.
+    pub index: usize,
+    pub throttle: &'a Throttle,
+    /// See [`Throttle::pause_in_snapshot`].
+    pub overdraft: &'a AtomicU64,
+}
 
 /// The writer of one table's data files.
 pub struct TableFileWriter<'a> {
@@ -59,15 +73,8 @@ impl<'a> TableFileWriter<'a> {
         })
     }
 
-    /// Reads the table's rows on a snapshot connection and writes them to files. `index` identifies the table
-    /// in `progress`.
-    pub async fn write(
-        mut self,
-        conn: &mut Conn,
-        flavor: Flavor,
-        progress: &Progress,
-        index: usize,
-    ) -> Result<(), Failure> {
+    /// Reads the table's rows on a snapshot connection and writes them to files.
+    pub async fn write(mut self, conn: &mut Conn, flavor: Flavor, pace: Pace<'_>) -> Result<(), Failure> {
         let source = self.source;
         let condition = self.condition.take();
         let query = RowQuery {
@@ -93,11 +100,11 @@ impl<'a> TableFileWriter<'a> {
                 .map_err(|e| encoding_error(source, &e))?;
             self.rows += 1;
             if self.statement.len() >= self.max_statement_bytes {
-                self.flush_statement(progress, index).await?;
+                self.flush_statement(pace).await?;
             }
         }
         drop(rows);
-        self.flush_statement(progress, index).await?;
+        self.flush_statement(pace).await?;
         match self.file.take() {
             Some(file) => file.close().await,
             None => Ok(()),
@@ -106,10 +113,15 @@ impl<'a> TableFileWriter<'a> {
 
     /// Appends the buffered `INSERT` statement to the current file, or to a new file if the current one is
     /// full.
-    async fn flush_statement(&mut self, progress: &Progress, index: usize) -> Result<(), Failure> {
+    async fn flush_statement(&mut self, pace: Pace<'_>) -> Result<(), Failure> {
         if self.rows == 0 {
             return Ok(());
         }
+        let Pace { progress, index, throttle, overdraft } = pace;
+        if !throttle.pause_in_snapshot(throttle.wait(), self.bytes, overdraft).await {
+            return Err(history_too_long_error());
+        }
+        throttle.count(self.rows, self.bytes);
         self.statement.extend_from_slice(b";\n");
         if let Some(full) = self.file.take_if(|f| f.bytes >= self.max_file_bytes) {
             full.close().await?;

@@ -8,6 +8,7 @@ pub mod table;
 use std::{collections::BTreeMap, ops::Range};
 
 use dm_schema::TableName;
+use dm_table_state::Permit;
 use dm_target::{Attachment, ChunkMark, ChunkState};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -21,7 +22,8 @@ use tracing::warn;
 
 use self::{ranges::Ranges, table::TableState};
 use crate::{
-    errors::{ddl_error, missing_chunks_error, shared_table_error, target_error},
+    destroy::{emptying_permits, truncate_table},
+    errors::{missing_chunks_error, protected_table_error, shared_table_error, target_error},
     manifest::{LoadManifest, ManifestTable},
 };
 
@@ -114,11 +116,18 @@ impl<'a> Ledger<'a> {
 
     /// Starts an empty load, which replaces the stored `chunks` and the `previous` manifest.
     pub fn replace(&self, previous: Option<LoadManifest>, chunks: &[ChunkState]) {
-        let shared_targets = previous.unwrap_or_default().all_shared_targets();
+        let previous = previous.unwrap_or_default();
+        let shared_targets = previous.all_shared_targets();
+        let ended_runs = previous.ended_runs;
         let last_copy_id = highest_copy_id(chunks);
         let mut state = self.lock();
-        state.header =
-            LoadManifest { has_ranges: true, last_copy_id, shared_targets, ..LoadManifest::default() };
+        state.header = LoadManifest {
+            has_ranges: true,
+            last_copy_id,
+            shared_targets,
+            ended_runs,
+            ..LoadManifest::default()
+        };
         state.removed.push(0..(last_copy_id + 1) << u32::BITS);
     }
 
@@ -199,29 +208,30 @@ impl<'a> Ledger<'a> {
     /// Stores the pending changes, and truncates the tables that were reset. After a crash in between, the next attempt
     /// repeats the step.
     pub async fn empty_tables(&self) -> Result<(), Failure> {
+        let entries = Vec::from_iter(
+            self.lock().tables.values().map(|table| &table.entry).filter(|entry| entry.must_empty).cloned(),
+        );
+        let mut permits = Vec::new();
+        if !entries.is_empty() {
+            for (entry, permit) in
+                entries.iter().zip(Box::pin(emptying_permits(self.context, &entries)).await?)
+            {
+                permits.push(permit.map_err(|obstacle| protected_table_error(entry, "TRUNCATE", &obstacle))?);
+            }
+        }
         if !self.lock().removed.is_empty() {
             self.store().await?;
         }
-        let targets: Vec<TableName> = self
-            .lock()
-            .tables
-            .values()
-            .filter(|table| table.entry.must_empty)
-            .map(|table| table.entry.target())
-            .collect();
-        if targets.is_empty() {
+        if permits.is_empty() {
             return Ok(());
         }
         // The earlier risks of a table end with its rows, and no diff has compared the new rows.
-        let events = targets.iter().flat_map(|to| {
+        let events = permits.iter().map(Permit::table).flat_map(|to| {
             [TableEvent::Truncated(to.clone()), TableEvent::RowsReceived { from: None, to: to.clone() }]
         });
         let events = verification::begin_events(self.context, &Vec::from_iter(events)).await?;
-        for target in &targets {
-            let truncated = self.attachment.truncate_table(&target.schema, &target.table).await;
-            truncated.map_err(|e| {
-                ddl_error(self.context, &e, format!("cannot empty table {target} on the target"))
-            })?;
+        for permit in &permits {
+            truncate_table(self.context, self.attachment, permit).await?;
         }
         verification::finish_events(&self.context.status, events);
         self.lock().tables.values_mut().for_each(|table| table.entry.must_empty = false);

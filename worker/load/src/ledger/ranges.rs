@@ -6,7 +6,7 @@ use dm_target::{ChunkMark, ChunkState, LoadChunk};
 use dm_worker_core::scan::{KeyBound, KeyRange, SplitKey};
 use serde::{Deserialize, Serialize};
 
-/// The key by which a table is divided. Its ranges stay valid while the table's definition yields an equal value.
+/// The key by which a table is divided. Another value invalidates the ranges, but an equal one does not prove them valid.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeKey {
     pub key: SplitKey,
@@ -88,7 +88,10 @@ impl Ranges {
             }
             let StoredRange { key, lower, upper } = serde_json::from_slice(&record.chunk.bounds).ok()?;
             reaches_end = upper.is_none();
-            ranges.key = key.map(|key| Arc::new(key.into_owned()));
+            // DDL that keeps the ranges updates the key only in the unfinished chunks.
+            if !record.done || ranges.chunks.is_empty() {
+                ranges.key = key.map(|key| Arc::new(key.into_owned()));
+            }
             ranges.is_started |= record.done || record.batches > 0;
             ranges.rows += record.rows;
             if !record.done {

@@ -77,6 +77,8 @@ pub struct TableState {
     /// Whether deferred indexes may still be missing.
     pub lacks_indexes: bool,
     pub progress_index: usize,
+    /// The key that the ranges have after the running DDL statement, which keeps their values and their order.
+    pub next_key: Option<Arc<RangeKey>>,
 }
 
 impl TableState {
@@ -90,7 +92,14 @@ impl TableState {
         if ranges.is_complete() {
             progress.mark_fully_read(progress_index);
         }
-        Self { lacks_indexes: entry.defers_indexes, entry, ranges, shape: Arc::default(), progress_index }
+        Self {
+            lacks_indexes: entry.defers_indexes,
+            entry,
+            ranges,
+            shape: Arc::default(),
+            progress_index,
+            next_key: None,
+        }
     }
 
     /// Derives the shape from the table's definition at the stream's position.

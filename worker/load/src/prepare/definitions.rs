@@ -104,5 +104,5 @@ async fn visible_location(context: &SubtaskContext, conn: &mut Conn) -> Result<B
         Some(position) => position,
         None => read_binlog_end(conn).await?,
     };
-    with_executed_gtids(conn, context.identity.flavor, position).await
+    with_executed_gtids(context, conn, position).await
 }

@@ -1,6 +1,7 @@
 //! Adds tables to the manifest of a load.
 use dm_binlog::BinlogLocation;
 use dm_schema::{TableName, extracted_column_errors};
+use dm_table_state::{Consent, Obstacle, action::Empty};
 use dm_worker_core::{
     checkpoint::start::read_fingerprint_text,
     context::SubtaskContext,
@@ -21,9 +22,11 @@ use crate::{
     deferred_indexes::choose_deferred_indexes,
     duplicates::keeps_target_rows,
     errors::keyless_table_not_empty_error,
+    history::{EarlierWrites, list_removed_sources, release_switched_tables},
     manifest::{ManifestTable, SnapshotPoint},
-    overwrite::{ExistingRows, TargetWriters, list_removed_sources, target_occupancies},
+    overwrite::{ExistingRows, TargetWriters},
     plan::LoadPlan,
+    target_queries::target_occupancies,
 };
 
 /// The tables of the source, as the rules select and route them.
@@ -73,18 +76,24 @@ pub async fn add_tables(
     let existing_rows = ExistingRows::new(rules, translation::binlog_dialect(context), &removed_sources);
     let mut target_catalog = TargetCatalog::new(context);
     let mut entries = Vec::new();
-    for (table, found) in plan.tables.iter().zip(target_occupancies(context, &plan.targets()).await?) {
+    let earlier_writes = EarlierWrites::read(context).await;
+    let occupancies = target_occupancies(context, &plan.targets()).await?;
+    let mut empty = Vec::new();
+    for (table, found) in plan.tables.iter().zip(occupancies) {
         let target = &table.target;
         if found == Occupancy::Missing {
             table.definition.check_creatable(&table.source, target)?;
         }
-        let is_sole_writer = writers.is_sole_writer(&table.source, target);
-        let has_old_rows = is_sole_writer && found == Occupancy::HasRows;
+        let mut facts = writers.facts(&table.source, target);
+        facts.add_if(found == Occupancy::HasRows, Obstacle::RowsBeforeLoad);
+        empty.extend((found != Occupancy::HasRows).then_some(target));
+        let has_old_rows = writers.is_sole_writer(&table.source, target) && found == Occupancy::HasRows;
         if has_old_rows && table.model().identity_key().is_none() {
             return Err(keyless_table_not_empty_error(target));
         }
-        let replaces =
-            has_old_rows && load.replaces && existing_rows.can_replace(table, &mut target_catalog).await?;
+        let replaces = has_old_rows
+            && load.replaces
+            && existing_rows.replace_permit(table, writers, &mut target_catalog).await?.is_some();
         if replaces {
             info!(table = %target, "the target table is not empty; replacing rows that have the same key");
         }
@@ -92,7 +101,7 @@ pub async fn add_tables(
             create: table.definition.create.clone(),
             rows: table.rows_estimate,
             row_bytes: table.row_bytes,
-            may_empty: is_sole_writer && !has_old_rows,
+            may_empty: facts.permit::<Empty>(Consent::Load).is_ok(),
             replaces,
             keeps_rows: has_old_rows && keeps_target_rows(context),
             created_by_load: found == Occupancy::Missing,
@@ -101,10 +110,15 @@ pub async fn add_tables(
         });
     }
     choose_deferred_indexes(context, plan, &mut entries).await?;
+    Box::pin(release_switched_tables(context, &empty)).await?;
     let source_fingerprint = read_fingerprint_text(context, &start.position.file).await?;
     info!(tables = entries.len(), "planned the load");
     entries.into_iter().for_each(|entry| load.ledger.insert(entry));
     let header = &mut load.ledger.lock().header;
+    earlier_writes.end_for(&empty, &mut header.ended_runs);
+    for table in empty {
+        header.shared_targets.remove(&table.quoted());
+    }
     header.snapshots = vec![SnapshotPoint::new(context, start)];
     header.rules = Some(load_rules_text(&context.subtask));
     header.source_fingerprint = source_fingerprint;

@@ -1,6 +1,10 @@
 //! Checks what may have changed since an earlier attempt has stored the load.
 use dm_proto::{config::OnDuplicate, error::Code};
 use dm_schema::TableName;
+use dm_table_state::{
+    Consent, Obstacle,
+    action::{Empty, Replace},
+};
 use dm_target::ResumeState;
 use dm_worker_core::{
     checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
@@ -15,9 +19,11 @@ use dm_worker_db::{
 
 use crate::{
     errors::{rules_changed_error, shared_table_error},
+    history::list_removed_sources,
     ledger::Ledger,
     manifest::{LoadManifest, ManifestTable, SnapshotPoint},
-    overwrite::{TargetWriters, list_removed_sources, target_occupancies},
+    overwrite::TargetWriters,
+    target_queries::target_occupancies,
 };
 
 /// Fails if the task's rules have changed in a way that the load cannot follow. Once the stream runs, it adds and
@@ -49,11 +55,15 @@ pub async fn protect_shared_tables(
     // The operator may have changed the setting after a duplicate key stopped the load.
     let setting = context.subtask.loader.on_duplicate;
     for entry in &mut manifest.tables {
-        let is_sole_writer = !has_unknown_writer && writers.is_sole_writer(&entry.source(), &entry.target());
+        let mut facts = writers.facts(&entry.source(), &entry.target());
+        facts.add_if(has_unknown_writer, Obstacle::SeveralWriters);
+        let is_sole_writer = facts.permit::<Empty>(Consent::Load).is_ok();
         entry.may_empty &= is_sole_writer;
-        entry.replaces |=
-            setting == OnDuplicate::Replace && !entry.may_empty && manifest.removed_sources.is_empty();
-        entry.replaces &= is_sole_writer;
+        if setting == OnDuplicate::Replace && !entry.may_empty && !entry.replaces {
+            facts.add_if(!manifest.removed_sources.is_empty(), Obstacle::RemovedSource);
+            entry.replaces = true;
+        }
+        entry.replaces &= facts.permit::<Replace>(Consent::EarlierCopy).is_ok();
         entry.keeps_rows = setting == OnDuplicate::Ignore && !entry.may_empty && is_sole_writer;
         if entry.must_empty && !entry.may_empty {
             return Err(shared_table_error(context, entry, "its copy was discarded"));

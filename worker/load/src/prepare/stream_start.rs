@@ -20,8 +20,8 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 
 use crate::{
-    errors::{invalid_manifest_error, target_error},
-    manifest::LoadManifest,
+    errors::target_error,
+    manifest::{LoadManifest, invalid_manifest_error},
 };
 
 /// Returns the first checkpoint of a stream that starts at the manifest's first position.

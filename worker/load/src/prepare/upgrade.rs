@@ -5,6 +5,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_schema::{TableName, quote_identifier};
+use dm_table_state::Consent;
 use dm_target::{ChunkMark, ChunkState};
 use dm_worker_core::{
     context::foreign_key_checks,
@@ -16,8 +17,8 @@ use dm_worker_db::{failure::Failure, source::connect_for_scan};
 
 use crate::{
     attempt::Load,
-    create_tables::drop_table,
-    errors::missing_chunks_error,
+    destroy::{drop_table, stored_facts},
+    errors::{missing_chunks_error, protected_table_error},
     ledger::ranges::{RangeKey, Ranges},
     manifest::{LoadManifest, ManifestTable, logs_full_row_images},
     overwrite::is_replace_safe,
@@ -51,7 +52,9 @@ pub async fn upgrade(
         }
         if entry.must_empty && entry.created_by_load {
             // The manifest already has the definition with which the earlier release was about to recreate the table.
-            drop_table(context, load.attachment, &target).await?;
+            let permit = stored_facts(&entry).permit(Consent::Load);
+            let permit = permit.map_err(|obstacle| protected_table_error(&entry, "DROP", &obstacle))?;
+            drop_table(context, load.attachment, &permit).await?;
         }
         let model = parse_definition(&entry.create, &source)?;
         if entry.must_empty || old.iter().all(|chunk| chunk.batches == 0) {

@@ -1,10 +1,7 @@
 //! Sends the statements of a dump's data files to the target.
 use std::collections::BTreeMap;
 
-use dm_proto::{
-    config::OnDuplicate,
-    error::{Code, Scope},
-};
+use dm_proto::error::{Code, Scope};
 use dm_schema::{Column, ColumnFit, LoadWriter, TableModel, TypeKind, normalise_charset};
 use dm_target::{Attachment, Batch, ChunkMark};
 use dm_worker_core::{
@@ -23,8 +20,8 @@ use super::{
     statements::{Insert, StatementReader},
 };
 use crate::{
-    errors::{table_write_error, target_error},
-    plan::{Chunk, LoadPlan, LoadTable, PREFETCH_TABLES},
+    errors::target_error,
+    plan::{Chunk, LoadPlan, LoadTable, PREFETCH_TABLES, table_write_error},
 };
 
 /// The space that the fence, the guards and the chunk record need in a request.
@@ -96,8 +93,8 @@ impl FileLoader<'_> {
         writer: &LoadWriter,
     ) -> Result<(), Failure> {
         // With coarse keys REPLACE could remove another row of the dump, so a duplicate stops the load.
-        let replace = (table.replaces || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace)
-            && !writer.has_coarse_keys();
+        let replace =
+            table.replacing(self.context.subtask.loader.on_duplicate).is_some() && !writer.has_coarse_keys();
         let mut statements = StatementReader::open(file.path.clone()).await?;
         let zeros = EnumZeroCounter::new(table.model());
         // Measure the file's own text, so that batch boundaries do not depend on the target's table name or

@@ -22,9 +22,12 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::{DataFile, DumpDirectory};
 use crate::{
-    errors::{invalid_manifest_error, keyless_table_not_empty_error, rules_changed_error, target_error},
-    overwrite::{ExistingRows, TargetWriters, list_removed_sources, target_occupancies},
+    errors::{keyless_table_not_empty_error, rules_changed_error, target_error},
+    history::list_removed_sources,
+    manifest::invalid_manifest_error,
+    overwrite::{ExistingRows, TargetWriters},
     plan::{Chunk, LoadPlan, LoadTable},
+    target_queries::target_occupancies,
 };
 
 /// The SQL size of one batch, unless a single statement is longer.
@@ -133,9 +136,9 @@ pub async fn mark_replacing_tables(
     let mut target_catalog = TargetCatalog::new(context);
     let found = target_occupancies(context, &plan.targets()).await?;
     for (table, found) in plan.tables.iter_mut().zip(found) {
-        table.replaces = (resuming || found == Occupancy::HasRows)
-            && writers.is_sole_writer(&table.source, &table.target)
-            && existing_rows.can_replace(table, &mut target_catalog).await?;
+        if resuming || found == Occupancy::HasRows {
+            table.replace_permit = existing_rows.replace_permit(table, &writers, &mut target_catalog).await?;
+        }
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
 //! Keeps the ledger valid across the DDL that the stream applies to partly copied tables.
+use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
     ddl::{DdlKind, DdlStatement},
@@ -14,10 +15,11 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::Failure;
 
-use super::Rounds;
+use super::state::Rounds;
 use crate::{
     attempt::Load,
     manifest::{PendingMoves, StoredName},
+    outside_tables::reload_advice,
 };
 
 impl Rounds<'_> {
@@ -75,18 +77,18 @@ impl Rounds<'_> {
         for part in statement.statements.iter().filter(|part| needs_all_rows(part)) {
             let tables = &part.tables;
             if ledger.lock().incomplete().any(|(name, _)| tables.contains(name)) {
-                for name in tables {
-                    self.reset_table(name, "a DDL statement needs all of its rows", definitions)?;
-                }
+                self.reset_for_statement(tables, definitions).await?;
             }
         }
         let online = definitions.online_ddls();
         for change in online.iter().filter(|change| swap_adds_unique_key(change, &statement.statements)) {
             let real = change.real_table();
             if ledger.lock().incomplete().any(|(name, _)| *name == real) {
-                self.reset_table(&real, "an online schema change may have removed duplicates", definitions)?;
+                self.reset_table(&real, "an online schema change may have removed duplicates", definitions)
+                    .await?;
             }
         }
+        self.carry_ranges(statement, definitions).await?;
         self.settle(definitions).await?;
         let has_changed = {
             let mut state = ledger.lock();
@@ -109,12 +111,37 @@ impl Rounds<'_> {
         if has_changed { ledger.store().await } else { Ok(()) }
     }
 
+    /// Resets the tables of a statement that needs all their rows. Fails if one of them may not be emptied.
+    async fn reset_for_statement(
+        &self,
+        tables: &[TableName],
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        let reason = "a DDL statement needs all of its rows";
+        let mut kept = Vec::new();
+        for name in tables {
+            if !self.reset_table(name, reason, definitions).await? {
+                kept.push(name.clone());
+            }
+        }
+        let Some(first) = kept.first() else { return Ok(()) };
+        let message = format!(
+            "a DDL statement exchanges rows between {first} and a table that is not completely copied"
+        );
+        let stop = Failure::new(Code::LoadNotRestartable, message).workaround(format!(
+            "The running load may not empty all tables of the statement. {}",
+            reload_advice(&kept)
+        ));
+        Err(self.load.request_rebuild(&kept, reason).await?.unwrap_or(stop.without_skip()))
+    }
+
     pub(super) async fn complete_ddl(
         &self,
         statement: &Statement,
         definitions: &SchemaTracker,
     ) -> Result<(), Failure> {
         self.resolve_moves().await?;
+        self.adopt_next_keys().await?;
         for name in NamedObjects::of(&statement.statements).iter() {
             if self.load.ledger.lock().tables.contains_key(name) {
                 self.describe(name, definitions)?;

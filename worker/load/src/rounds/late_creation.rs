@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use dm_schema::TableName;
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
-use super::{Rounds, order::MAX_TABLES};
+use super::{order::MAX_TABLES, state::Rounds};
 use crate::{
     attempt::Load, create_tables::MIN_POOLED_TABLES, ledger::table::TableState,
     prepare::create_planned_tables,

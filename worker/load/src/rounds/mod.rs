@@ -4,6 +4,7 @@
 //! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is
 //! impossible. `late_creation` creates many tables during the first rounds, and `rebuild` replaces tables.
 mod ddl;
+mod kept_ranges;
 pub mod late_creation;
 mod open;
 pub mod order;
@@ -11,8 +12,9 @@ mod rebuild;
 mod round;
 pub mod row_filter;
 mod settle;
+pub mod state;
 
-use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+use std::{convert::Infallible, time::Duration};
 
 use dm_binlog::{BinlogPosition, RowsEvent, TableMap};
 use dm_schema::TableName;
@@ -33,7 +35,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use self::{order::ForeignKeyOrder, round::Setbacks, row_filter::OpenWindow};
+use self::{
+    round::Setbacks,
+    state::{Phase, Rounds},
+};
 use crate::{
     attempt::Load, errors::target_error, ledger::table::TableState, manifest::SnapshotPoint,
     start_location::report_start_location, window::TableWindow,
@@ -46,35 +51,13 @@ const MAX_CAUGHT_UP_TIME: Duration = Duration::from_secs(8);
 /// The longest pause before another attempt to open a round.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The part of a round that the stream is in.
-#[derive(Default)]
-enum Phase {
-    #[default]
-    Between,
-    /// The snapshots are open, and the stream advances to their upper bound.
-    Window(OpenWindow),
-    /// The stream continues until it reaches a change of these source tables, or of the `related` target tables.
-    Copying { tables: BTreeSet<TableName>, related: BTreeSet<TableName> },
-}
-
-/// A load that runs with the binlog stream.
-pub struct Rounds<'a> {
-    load: &'a Load<'a>,
-    /// The lock order is `phase`, `order`, then the ledger.
-    phase: Mutex<Phase>,
-    order: Mutex<ForeignKeyOrder>,
-    /// When the stream last passed a change that may have been logged before it was visible.
-    last_late_change: Mutex<Option<Instant>>,
-    /// The source tables whose target tables are still being created.
-    uncreated: watch::Sender<BTreeSet<TableName>>,
-}
-
 impl<'a> Rounds<'a> {
     pub fn new(load: &'a Load<'a>) -> Self {
         Self {
             load,
             phase: Mutex::default(),
             order: Mutex::default(),
+            exposed: Mutex::default(),
             last_late_change: Mutex::default(),
             uncreated: watch::Sender::new(late_creation::uncreated_tables(load)),
         }
@@ -216,6 +199,18 @@ impl OnlineLoad for Rounds<'_> {
         !state.header.is_live && state.tables.values().all(|table| !table.ranges.is_started)
     }
 
+    async fn before_cascading_rows(
+        &self,
+        table: &TableMap,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        if self.exposed.lock().is_empty() {
+            return Ok(());
+        }
+        self.doubt_exposed_tables(&TableName::new(table.schema_lossy(), table.table_lossy()), definitions)
+            .await
+    }
+
     fn discards(&self, table: &TableMap) -> bool {
         self.has_no_use_for(&TableName::new(table.schema_lossy(), table.table_lossy()))
     }
@@ -246,7 +241,7 @@ impl OnlineLoad for Rounds<'_> {
         definitions: &SchemaTracker,
     ) -> Result<(), Failure> {
         for target in tables {
-            for name in self.reset_target(target, reason, definitions)? {
+            for name in self.reset_target(target, reason, definitions).await?.reset {
                 self.load.ledger.lock().table_mut(&name)?.entry.resets += 1;
                 self.describe(&name, definitions)?;
             }

@@ -21,13 +21,13 @@ use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
 use super::{
-    Rounds,
     order::{Candidate, Group, RoundKind},
+    state::Rounds,
 };
 use crate::{
     attempt::Load,
     copy::{
-        chunk_reader::{BufferedRows, MAX_BUFFERED_BYTES},
+        buffered_rows::{BufferedRows, MAX_BUFFERED_BYTES},
         row_format::RowFormat,
     },
     ledger::table::ReadMethod,
@@ -46,6 +46,8 @@ pub struct RoundRequest<'a> {
     pub kind: RoundKind,
     pub groups: Vec<Group>,
     pub readers: usize,
+    /// Whether the round has one reader, whose window should be as short as possible.
+    pub is_narrow: bool,
     /// Whether to open the snapshot again until no transaction commits meanwhile.
     pub waits_for_gap: bool,
     /// Whether to block writes to the tables and their parents, which makes the window empty.
@@ -111,7 +113,11 @@ impl Rounds<'_> {
             .map(|conn| SourceSnapshot::begin_between_commits(conn, &context.identity, deadline));
         let mut bounds = try_join_all(opening).await?;
         for bounds in &mut bounds {
-            bounds.lower.get_or_insert_with(|| visible.clone());
+            // MariaDB's own lower bound can be that of an older snapshot of another session.
+            bounds.lower = bounds.lower.take().max(Some(visible.clone()));
+        }
+        if request.is_narrow && context.identity.flavor == Flavor::MariaDb {
+            SourceSnapshot::narrow(&mut bounds[0], &mut conns[0], conn).await?;
         }
         if !was_locked && widen_window(readers).await {
             bounds[0].upper = read_binlog_end(conn).await?;

@@ -21,7 +21,7 @@ pub struct ForeignKeyOrder {
     pub parents: TableGraph,
     /// The edges from each child to the parents that must be complete before it has a row.
     pub prerequisites: TableGraph,
-    /// The edges from each parent to the children that its unlogged actions change.
+    /// The edges from each parent to the children that its referential actions change.
     pub cascades: TableGraph,
     /// All edges in both directions.
     pub related: TableGraph,
@@ -42,7 +42,9 @@ impl ForeignKeyOrder {
             prerequisites: TableGraph::new(
                 unlogged().chain(upwards().filter(|(child, _)| is_checked(child))),
             ),
-            cascades: TableGraph::new(unlogged().map(|(child, parent)| (parent, child))),
+            cascades: TableGraph::new(
+                keys.iter().filter(|key| key.2).map(|(child, parent, _)| (parent, child)),
+            ),
             related: TableGraph::new(
                 upwards().flat_map(|(child, parent)| [(child, parent), (parent, child)]),
             ),

@@ -15,10 +15,12 @@ use dm_worker_db::failure::Failure;
 use mysql_async::Conn;
 use tracing::{debug, info};
 
-use super::Rounds;
+use super::state::Rounds;
 use crate::{
     attempt::Load,
-    create_tables::{create_tables, drop_table},
+    create_tables::create_tables,
+    destroy::{drop_table, dropping_permits},
+    errors::protected_table_error,
     manifest::ManifestTable,
     plan::LoadPlan,
     prepare::plan_current_tables,
@@ -93,7 +95,12 @@ impl Rounds<'_> {
             let create = planned.map(|table| strip_auto_increment(&table.definition.create));
             // The target may have rejected this definition, and the user has then created the table.
             if create.as_ref() != Some(&entry.create) {
-                drop_table(context, attachment, &entry.target()).await?;
+                // The user may have altered the table since its rebuild was planned.
+                for permit in Box::pin(dropping_permits(context, std::slice::from_ref(entry), &[])).await? {
+                    let permit =
+                        permit.map_err(|obstacle| protected_table_error(entry, "DROP", &obstacle))?;
+                    drop_table(context, attachment, &permit).await?;
+                }
                 ledger.lock().table_mut(&entry.source())?.entry.create = create.unwrap_or_default();
             }
         }

@@ -11,7 +11,7 @@ use dm_schema::TableName;
 use dm_worker_core::{
     online_load::{LoadHalt, LoadStream, Until},
     scan::{KeyBound, ReadLock},
-    tables::{names::lowercase_name, schema_tracker::SchemaTracker},
+    tables::schema_tracker::SchemaTracker,
 };
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
@@ -23,16 +23,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::{
-    Phase, Rounds,
     open::{OpenRound, Opening, RoundRequest},
     order::{Candidate, Group, RoundKind, choose_round, ready_groups},
-    row_filter::OpenWindow,
+    state::{OpenWindow, Phase, Rounds},
 };
 use crate::{
-    attempt::Load,
-    binlog_hold::BinlogHold,
-    errors::{history_too_long_error, target_error},
-    ledger::table::TableState,
+    attempt::Load, binlog_hold::BinlogHold, errors::target_error, ledger::table::TableState,
     window::TableWindow,
 };
 
@@ -42,8 +38,6 @@ const ROUND_TIME: Duration = Duration::from_secs(20);
 const MAX_ADDED_LAG: Duration = Duration::from_secs(1);
 /// The share of a round in which keys are scanned for the bounds of chunks.
 const SPLIT_TIME: Duration = Duration::from_secs(4);
-/// A small table that cannot be interrupted may exceed `max-history-length` for this long.
-const HISTORY_GRACE_TIME: Duration = Duration::from_secs(5);
 const DEADLINE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// After this many spoiled windows, a round has one group and one reader, which makes its window shorter.
@@ -99,7 +93,8 @@ impl Rounds<'_> {
             groups.truncate(if kind == RoundKind::Urgent { usize::MAX } else { 1 });
         }
         let waits_for_gap = (SPOILED_BEFORE_WAITING..SPOILED_BEFORE_LOCKING).contains(&setbacks.spoiled);
-        let request = RoundRequest { kind, groups, readers, waits_for_gap, locks, position };
+        let is_narrow = setbacks.spoiled >= SPOILED_BEFORE_NARROWING && !locks;
+        let request = RoundRequest { kind, groups, readers, is_narrow, waits_for_gap, locks, position };
         let opening = self.open(conn, request, stream.tables());
         let mut round =
             match context.drain.run_until_cancelled(Box::pin(opening)).await.ok_or(LoadHalt::Stopped)? {
@@ -139,7 +134,7 @@ impl Rounds<'_> {
     fn ready_groups(&self, definitions: &SchemaTracker) -> Vec<Group> {
         let candidate = |(name, table): (&TableName, &TableState)| Candidate {
             source: name.clone(),
-            target: lowercase_name(&table.entry.target()),
+            target: table.entry.target().folded(),
             method: table.shape.method,
             bytes: table.remaining_bytes(),
             is_urgent: table.is_urgent(self.load.rules),
@@ -230,7 +225,7 @@ impl Rounds<'_> {
     /// Copies until the tables are complete or the round must end. Meanwhile, the stream applies the changes of
     /// unrelated tables.
     async fn copy(&self, stream: &mut dyn LoadStream, round: OpenRound) -> Result<(), LoadHalt> {
-        let Load { context, attachment, throttle, .. } = self.load;
+        let Load { context, attachment, .. } = self.load;
         let OpenRound { snapshot, guard, read_lock, plan, started, .. } = round;
         self.load.announce_snapshot(&snapshot);
         context.status.set_load_start(snapshot.location.clone());
@@ -248,11 +243,6 @@ impl Rounds<'_> {
         let copying = async {
             let _done = done.drop_guard_ref();
             let read_lock = read_lock;
-            let is_unlimited = plan.tables.iter().any(|table| table.must_finish || table.order.is_none());
-            let exceeding_history = async {
-                throttle.wait_for_long_history().await;
-                sleep(HISTORY_GRACE_TIME).await;
-            };
             let plan = Arc::new(plan);
             let copier = self.load.copier(&read_lock, &ending);
             // A blocked stream does not notice that its connection was killed.
@@ -262,7 +252,6 @@ impl Rounds<'_> {
             let idle = tokio::select! {
                 idle = guard.run(copier.run(snapshot.conns, &plan)) => idle?,
                 () = context.drain.cancelled() => None,
-                () = exceeding_history, if is_unlimited => return Err(history_too_long_error().into()),
                 never = self.end_in_time(started, earlier_batches, &blocked_at, &ending) => match never {},
                 never = binlog_hold.renew_periodically(context, &since) => match never {},
             };

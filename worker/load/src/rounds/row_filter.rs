@@ -1,71 +1,19 @@
 //! Restricts the stream's row changes to the copied ranges, and collects the changes in a round's window.
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use dm_binlog::{RowsEvent, RowsKind};
 use dm_schema::{RowChange, TableName};
 use dm_worker_core::{
-    context::SnapshotBounds,
-    online_load::{EventRouting, RowRouting, WindowRow},
+    online_load::{EventRouting, RowRouting},
     scan::{KeyBound, SplitKey},
-    tables::{names::lowercase_name, table::ReplicatedTable},
+    tables::table::ReplicatedTable,
     transaction::{assembler::Transaction, spool::SpooledEvent, xid::XaStep},
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use tokio::time::Instant;
 
-use super::{Phase, Rounds};
-use crate::{
-    errors::shared_table_error, ledger::table::ReadMethod, switches::ignores_windows, window::TableWindow,
-};
-
-const MAX_WINDOW_BYTES: usize = 32 << 20;
-
-/// The changes of a round's tables between the bounds of its snapshots.
-pub struct OpenWindow {
-    /// The bounds of each reader's snapshot.
-    snapshots: Vec<SnapshotBounds>,
-    /// Whether a lock has waited for all changes of the tables, including those that become visible late.
-    was_locked: bool,
-    /// Whether a snapshot may lack the current transaction.
-    is_uncertain: bool,
-    bytes: usize,
-    pub tables: BTreeMap<TableName, TableWindow>,
-}
-
-impl OpenWindow {
-    pub fn new(
-        snapshots: Vec<SnapshotBounds>,
-        was_locked: bool,
-        tables: impl Iterator<Item = TableName>,
-    ) -> Self {
-        let tables = tables.map(|name| (name, TableWindow::default())).collect();
-        Self { snapshots, was_locked, is_uncertain: false, bytes: 0, tables }
-    }
-
-    /// Returns whether the window needs the current transaction's changes of a table. After its first change, it needs
-    /// all of them, because a recorded image must not become outdated.
-    fn watches(&self, table: &TableName, method: ReadMethod) -> bool {
-        let is_uncertain = self.is_uncertain || (method == ReadMethod::BufferedRanges && !self.was_locked);
-        !ignores_windows()
-            && self
-                .tables
-                .get(table)
-                .is_some_and(|window| !window.is_spoiled && (is_uncertain || window.has_rows()))
-    }
-
-    pub fn spoil(&mut self, table: &TableName) {
-        self.tables.get_mut(table).into_iter().for_each(TableWindow::spoil);
-    }
-
-    pub fn record(&mut self, table: &TableName, rows: Vec<WindowRow>, max_packet: usize) {
-        let Some(window) = self.tables.get_mut(table) else { return };
-        self.bytes += rows.into_iter().map(|row| window.record(row)).sum::<usize>();
-        // All rows of a table may have to join one batch.
-        if self.bytes > MAX_WINDOW_BYTES || window.sql_bytes > max_packet / 4 {
-            window.spoil();
-        }
-    }
-}
+use super::state::{Phase, Rounds};
+use crate::{errors::shared_table_error, ledger::table::ReadMethod};
 
 /// The keys of one row change.
 pub struct ChangedKeys {
@@ -111,7 +59,7 @@ impl Rounds<'_> {
             let SpooledEvent::Rows(rows) = event else { continue };
             let name = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
             let is_related = !related.is_empty()
-                && self.load.rules.target_of(&name)?.is_some_and(|to| related.contains(&lowercase_name(&to)));
+                && self.load.rules.target_of(&name)?.is_some_and(|to| related.contains(&to.folded()));
             if is_related || tables.contains(&name) {
                 return Ok(true);
             }
@@ -165,9 +113,20 @@ impl Rounds<'_> {
         already_reset: &[TableName],
     ) -> Result<EventRouting, Failure> {
         let name = &table.source;
+        let cascades = table.cascades && !rows.logs_cascades();
         let mut broken = self.follow_cascades(rows, table)?;
         // A table that does not belong to the task keeps its rows.
         broken.retain(|target| !already_reset.contains(target));
+        {
+            // The target runs the update for a table that the load may not empty, and rejects it if a parent is missing.
+            let state = self.load.ledger.lock();
+            let is_listed = |target: &TableName| {
+                state.tables.values().any(|table| table.entry.target().folded() == *target)
+            };
+            let mut kept = self.load.lacking_parents.lock();
+            kept.extend(broken.extract_if(.., |target| state.header.is_live && !is_listed(target)));
+            broken.retain(|target| !kept.contains(target) || is_listed(target));
+        }
         if !broken.is_empty() {
             return Ok(EventRouting::Reset(
                 broken,
@@ -180,7 +139,7 @@ impl Rounds<'_> {
                 return Ok(EventRouting::Apply);
             };
             if copy.entry.has_stray_rows {
-                if table.cascades || table.foreign_key_checks || !has_full_after_images(rows, table)? {
+                if cascades || table.foreign_key_checks || !has_full_after_images(rows, table)? {
                     let reason = "its copy was interrupted, and it has changed since";
                     return Err(shared_table_error(self.load.context, &copy.entry, reason));
                 }
@@ -234,7 +193,7 @@ impl Rounds<'_> {
             };
             // The rows of an earlier copy lie in all ranges. They must follow the source until they are replaced,
             // unless foreign keys would act on them.
-            if is_replayed && !table.cascades && !table.foreign_key_checks {
+            if is_replayed && !cascades && !table.foreign_key_checks {
                 routing = RowRouting { has_before: true, needs_after: has_after, replaces: true, ..routing };
             }
             routing.replaces |= is_replayed && !(has_before && needs_after);
@@ -260,17 +219,18 @@ impl Rounds<'_> {
         rows: &RowsEvent<'_>,
         table: &ReplicatedTable,
     ) -> Result<Vec<TableName>, Failure> {
-        if table.referenced.is_none() || !triggers_cascade(rows, table)? {
+        if table.referenced.is_none() || !rows.may_have_unlogged_cascades() || !triggers_cascade(rows, table)?
+        {
             return Ok(Vec::new());
         }
-        let target = lowercase_name(table.writer.target());
+        let target = table.writer.target().folded();
         let mut phase = self.phase.lock();
         let order = self.order.lock();
         let descendants = order.cascades.reachable(&target);
         if let Phase::Window(window) = &mut *phase {
             for (name, copy) in self.load.ledger.lock().incomplete() {
                 if window.watches(name, copy.shape.method)
-                    && descendants.contains(&lowercase_name(&copy.entry.target()))
+                    && descendants.contains(&copy.entry.target().folded())
                 {
                     window.spoil(name);
                 }

@@ -5,21 +5,28 @@
 use std::collections::BTreeSet;
 
 use dm_schema::TableName;
+use dm_table_state::{Consent, Obstacle, Permit, action::Empty};
 use dm_target::CheckpointUpdate;
 use dm_worker_core::{
     checkpoint::{rule_history::StoredRules, stored::StoredTable},
     context::foreign_key_checks,
-    tables::{names::lowercase_name, schema_tracker::SchemaTracker},
+    tables::{provenance::read_provenance, schema_tracker::SchemaTracker},
     target_server::TargetCatalog,
+    verification,
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{catalog::Occupancy, failure::Failure};
+use tracing::warn;
 
-use super::{Phase, Rounds, order::ForeignKeyOrder};
+use super::{
+    order::ForeignKeyOrder,
+    state::{Phase, Rounds},
+};
 use crate::{
     attempt::Load,
     errors::{rules_changed_error, target_error},
     ledger::table::{MAX_RESETS, TableState},
     manifest::ManifestTable,
+    target_queries::target_occupancies,
 };
 
 impl Rounds<'_> {
@@ -79,9 +86,8 @@ impl Rounds<'_> {
         let context = self.load.context;
         let keys = TargetCatalog::new(context).foreign_keys().await?;
         let often_reset = self.targets_where(|table| table.entry.resets >= MAX_RESETS);
-        let is_checked = |child: &TableName| {
-            foreign_key_checks(&context.subtask) || often_reset.contains(&lowercase_name(child))
-        };
+        let is_checked =
+            |child: &TableName| foreign_key_checks(&context.subtask) || often_reset.contains(&child.folded());
         *self.order.lock() = ForeignKeyOrder::new(&keys, context.identity.logs_cascades(), is_checked);
         Ok(())
     }
@@ -93,7 +99,7 @@ impl Rounds<'_> {
             .tables
             .values()
             .filter(|table| selected(table))
-            .map(|table| lowercase_name(&table.entry.target()))
+            .map(|table| table.entry.target().folded())
             .collect()
     }
 
@@ -110,7 +116,7 @@ impl Rounds<'_> {
             .filter_map(|(name, table)| Some((name.clone(), table.invalid_ranges_reason()?)))
             .collect();
         for (name, reason) in invalid.iter().filter(|(name, _)| !copying.contains(name)) {
-            self.reset_table(name, reason, definitions)?;
+            self.reset_table(name, reason, definitions).await?;
         }
         let incomplete = self.targets_where(|table| !table.ranges.is_complete());
         let exempt =
@@ -122,10 +128,60 @@ impl Rounds<'_> {
             };
             graph.origins().filter(|child| !exempt.contains(child) && is_orphan(child)).cloned().collect()
         };
+        let reason = "a table that its foreign keys refer to is incomplete";
+        let mut kept = Vec::new();
         for child in orphans {
-            self.reset_target(&child, "a table that its foreign keys refer to is incomplete", definitions)?;
+            if !self.load.lacking_parents.lock().contains(&child) {
+                kept.extend(self.reset_target(&child, reason, definitions).await?.kept);
+            }
         }
-        ledger.empty_tables().await
+        ledger.empty_tables().await?;
+        if !kept.is_empty()
+            && let Some(rebuild) = self.load.request_rebuild(&kept, reason).await?
+        {
+            return Err(rebuild);
+        }
+        self.find_exposed_tables();
+        Ok(())
+    }
+
+    /// Finds the tables with rows that would miss the cascades of an incomplete table.
+    fn find_exposed_tables(&self) {
+        let incomplete = self.targets_where(|table| !table.ranges.is_complete());
+        let empty = self.empty_targets();
+        let order = self.order.lock();
+        let parents = order.cascades.origins().filter(|parent| incomplete.contains(parent));
+        let children = parents.flat_map(|parent| order.cascades.reachable(parent));
+        *self.exposed.lock() = children.filter(|child| !empty.contains(child)).cloned().collect();
+    }
+
+    /// Has the tables verified in which the target may not repeat the cascades of a change of the source table `parent`.
+    pub(super) async fn doubt_exposed_tables(
+        &self,
+        parent: &TableName,
+        definitions: &SchemaTracker,
+    ) -> Result<(), Failure> {
+        let Load { context, rules, .. } = *self.load;
+        let Some(parent) = rules.target_of(parent)? else { return Ok(()) };
+        let affected: Vec<TableName> = {
+            let order = self.order.lock();
+            let mut exposed = self.exposed.lock();
+            order.cascades.reachable(&parent).into_iter().filter_map(|child| exposed.take(child)).collect()
+        };
+        if affected.is_empty() {
+            return Ok(());
+        }
+        read_provenance(context).await?;
+        let reason = format!("it may have missed cascades from {parent} during a load");
+        let mut events = Vec::new();
+        let sources = Vec::from_iter(affected.iter().flat_map(|child| self.sources_of(child, definitions)));
+        for (source, target) in rules.routed_tables(sources.iter())? {
+            events.push(verification::doubt_event(
+                &definitions.table_facts(&context.status, &source, &target)?,
+                &reason,
+            ));
+        }
+        verification::begin_events(context, &events).await.map(drop)
     }
 
     /// Returns the target tables, in lower case, that have no copied row.
@@ -143,48 +199,85 @@ impl Rounds<'_> {
                 .ok()
                 .flatten()
                 .or_else(|| rules.load_target_of(name).ok()?)
-                .is_some_and(|to| lowercase_name(&to) == *target)
+                .is_some_and(|to| to.folded() == *target)
         };
         definitions.known_names().filter(routed).cloned().collect()
     }
 
-    /// Resets the source tables of a target table, and returns their names.
-    pub(super) fn reset_target(
+    /// Resets the source tables of a target table, as far as the load may.
+    pub(super) async fn reset_target(
         &self,
         target: &TableName,
         reason: &str,
         definitions: &SchemaTracker,
-    ) -> Result<BTreeSet<TableName>, Failure> {
-        let sources = self.sources_of(&lowercase_name(target), definitions);
-        for name in &sources {
-            self.reset_table(name, reason, definitions)?;
+    ) -> Result<ResetTables, Failure> {
+        let mut tables = ResetTables::default();
+        for name in self.sources_of(&target.folded(), definitions) {
+            if self.reset_table(&name, reason, definitions).await? {
+                tables.reset.push(name);
+            } else {
+                self.load.lacking_parents.lock().insert(target.folded());
+                tables.kept.push(name);
+            }
         }
-        Ok(sources)
+        Ok(tables)
     }
 
-    /// Resets a table in the ledger. A table that the ledger does not list is complete, and joins the load.
-    pub(super) fn reset_table(
+    /// Resets a table in the ledger. A table that the ledger does not list is complete, and joins the load if it may be
+    /// emptied. Returns false if it may not.
+    pub(super) async fn reset_table(
         &self,
         name: &TableName,
         reason: &str,
         definitions: &SchemaTracker,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
         let Load { ledger, rules, .. } = *self.load;
-        let Some(target) = rules.load_target_of(name)?.or(rules.target_of(name)?) else { return Ok(()) };
-        // Another shard may have been created since the manifest was stored.
-        let is_sole_writer = !definitions.others_write_to(&target)
-            && self.sources_of(&lowercase_name(&target), definitions).iter().all(|source| source == name);
+        let Some(target) = rules.load_target_of(name)?.or(rules.target_of(name)?) else { return Ok(true) };
         if !ledger.lock().tables.contains_key(name) {
-            let is_shared = ledger.lock().header.shared_targets.contains(&target.quoted());
-            let may_empty = !is_shared && rules.selects_for_load(name) && rules.keeps_all_rows(name);
-            ledger.insert(ManifestTable { may_empty, ..ManifestTable::new(name, &target) });
+            let permit = match Box::pin(self.joining_permit(name, &target, definitions)).await? {
+                Ok(permit) => permit,
+                Err(obstacle) => {
+                    warn!(table = %target, reason, %obstacle, "keeping the rows of a table instead of copying it again");
+                    return Ok(false);
+                }
+            };
+            ledger.insert(ManifestTable { may_empty: true, ..ManifestTable::new(name, permit.table()) });
             ledger.lock().table_mut(name)?.ranges.is_started = true;
         }
+        // Another shard may have been created since the manifest was stored.
+        let is_sole_writer = !definitions.others_write_to(&target)
+            && self.sources_of(&target.folded(), definitions).iter().all(|source| source == name);
         ledger.lock().table_mut(name)?.entry.may_empty &= is_sole_writer;
         ledger.reset(name, reason)?;
         if let Phase::Window(window) = &mut *self.phase.lock() {
             window.spoil(name);
         }
-        self.describe(name, definitions)
+        self.describe(name, definitions).map(|()| true)
     }
+
+    /// Returns the permit to empty a table that the load does not list, or the obstacle.
+    async fn joining_permit(
+        &self,
+        name: &TableName,
+        target: &TableName,
+        definitions: &SchemaTracker,
+    ) -> Result<Result<Permit<Empty>, Obstacle>, Failure> {
+        let Load { context, ledger, rules, .. } = *self.load;
+        read_provenance(context).await?;
+        let mut facts = definitions.table_facts(&context.status, name, target)?;
+        facts.add_if(ledger.lock().header.is_live, Obstacle::InUse);
+        // A copy would add the rows that the filters have kept from the table.
+        facts.is_empty = rules.selects_for_load(name)
+            && rules.keeps_all_rows(name)
+            && target_occupancies(context, &[target]).await? != [Occupancy::HasRows];
+        Ok(facts.permit(Consent::JoinLoad))
+    }
+}
+
+/// The source tables of one target table, after the attempt to reset them.
+#[derive(Default)]
+pub(super) struct ResetTables {
+    pub reset: Vec<TableName>,
+    /// The tables that the load may not empty.
+    pub kept: Vec<TableName>,
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_dial::Query;
 use dm_proto::config::SubtaskConfig;
 use dm_schema::{TableName, quote_string};
+use dm_target::MetaTable;
 use dm_worker_db::{
     connection::{BatchQuery, none_if_missing},
     failure::Failure,
@@ -46,7 +47,7 @@ pub struct AccountLedger {
 }
 
 fn table_name(subtask: &SubtaskConfig) -> TableName {
-    TableName::new(&subtask.meta_schema, format!("{}_accounts", subtask.task))
+    TableName::new(&subtask.meta_schema, MetaTable::Accounts.name(&subtask.task))
 }
 
 impl AccountLedger {

@@ -1,8 +1,10 @@
 //! One classified statement.
 
-use crate::lex::{Cursor, tokenize};
-use crate::name::TableName;
-use crate::sql_mode::SqlMode;
+use crate::{
+    lex::{Cursor, tokenize},
+    name::TableName,
+    sql_mode::SqlMode,
+};
 
 /// Verb of an XA statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -275,7 +277,7 @@ impl DdlStatement {
     /// Converts the table and database names to lower case, as a server with `lower_case_table_names=1` does.
     #[must_use]
     pub fn with_lower_case_names(mut self) -> Self {
-        let lower = |name: &TableName| TableName::new(name.schema.to_lowercase(), name.table.to_lowercase());
+        let lower = |name: &TableName| name.folded();
         (self.text, self.names) = self.rewrite_with_spans(lower);
         self.tables = self.tables.iter().map(lower).collect();
         if let Some(new) = &mut self.new_name {

@@ -10,6 +10,7 @@ mod columns;
 mod defaults;
 mod edits;
 mod expressions;
+mod foreign_keys;
 mod keys;
 mod options;
 mod outline;

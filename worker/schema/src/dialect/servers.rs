@@ -35,6 +35,8 @@ pub(super) enum Syntax {
     DatabaseEncryption,
     /// Partitions in a general tablespace or in the system tablespace.
     PartitionsInSharedTablespaces,
+    /// Two tables of one database can have foreign keys with the same name.
+    ForeignKeyNamesPerTable,
 }
 
 impl ServerVersion {
@@ -71,6 +73,9 @@ impl ServerVersion {
             Syntax::RenameColumn => ([8, 0, 0], Some([10, 5, 2]), true),
             Syntax::EngineAttributes => ([8, 0, 23], None, false),
             Syntax::DatabaseEncryption => ([8, 0, 16], None, false),
+            Syntax::ForeignKeyNamesPerTable => {
+                return matches!(self, Self::MariaDb(version) if version >= [12, 1, 0]);
+            }
             Syntax::PartitionsInSharedTablespaces => {
                 return matches!(self, Self::MySql(version) if version < [8, 0, 13]);
             }

@@ -1,13 +1,12 @@
 //! The entry points of the translation, and the rules that replace single words.
-use std::borrow::Cow;
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use dm_binlog::Flavor;
 
 use super::{
     alter, checks, columns,
     edits::Edits,
-    expressions, keys, options,
+    expressions, foreign_keys, keys, options,
     outline::Outline,
     servers::{ServerVersion, Servers, Syntax},
 };
@@ -96,6 +95,7 @@ impl Dialect {
                 columns::adapt_column(&mut edits, servers, column);
             }
             keys::adapt_table_indexes(&mut edits, servers, &outline);
+            foreign_keys::rename_numbered_keys(&mut edits, servers, &outline);
             options::adapt_table_options(&mut edits, servers, &outline);
             // The names of the constraints that an ALTER TABLE adds depend on the table.
             if checks::remove_unsupported(&mut edits, servers, &outline) && outline.is_create {

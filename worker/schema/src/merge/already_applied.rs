@@ -44,16 +44,17 @@ impl fmt::Display for DefinitionConflict {
 /// Returns the part of a routed ALTER TABLE, CREATE INDEX or DROP INDEX that is not yet applied on the
 /// target. Fails if the target has a conflicting object.
 ///
-/// `create` is the target's `SHOW CREATE TABLE` output. `after` is the source table after the statement, if
-/// known.
+/// `create` is the target's `SHOW CREATE TABLE` output. `before` and `after` are the source table before and
+/// after the statement, if known.
 pub fn remaining_ddl(
     sql: &str,
     target: &TableModel,
     create: &str,
+    before: Option<&TableModel>,
     after: Option<&TableModel>,
 ) -> Result<RemainingDdl, DefinitionConflict> {
     let Some(alter) = AlterStatement::parse(sql) else { return Ok(RemainingDdl::All) };
-    let table = ClauseChecker { target, create, source: after, alter: &alter };
+    let table = ClauseChecker { target, create, before, source: after, alter: &alter };
     let (mut remaining, mut any_applied) = (Vec::new(), false);
     for clause in &alter.clauses {
         // The server evaluates `IF [NOT] EXISTS` itself.
@@ -81,7 +82,7 @@ pub(super) fn is_clause_applied(
     target: &TableModel,
     create: &str,
 ) -> bool {
-    ClauseChecker { target, create, source: None, alter }.is_applied(clause) == Ok(true)
+    ClauseChecker { target, create, before: None, source: None, alter }.is_applied(clause) == Ok(true)
 }
 
 /// Describes the first relevant difference between the table that a CREATE TABLE defines and the existing
@@ -166,6 +167,8 @@ fn is_conditional(text: &str) -> bool {
 struct ClauseChecker<'a> {
     target: &'a TableModel,
     create: &'a str,
+    /// The source table before the statement, if known.
+    before: Option<&'a TableModel>,
     /// The source table after the statement, if known.
     source: Option<&'a TableModel>,
     alter: &'a AlterStatement,
@@ -186,17 +189,38 @@ impl ClauseChecker<'_> {
                 target.column(to).map_or(Ok(false), |actual| self.is_column_renamed(clause, from, actual))
             }
             ClauseKind::AddKey => self.is_key_added(clause),
-            ClauseKind::DropKey(name) => Ok(key(name).is_none()),
+            ClauseKind::DropKey(name) => Ok(key(name).is_none() && self.is_known_index(name)),
             ClauseKind::RenameKey(from, to) => Ok(key(from).is_none() && key(to).is_some()),
             ClauseKind::AddForeignKey => self.is_foreign_key_added(clause),
             ClauseKind::DropConstraint(name) => {
                 let named = format!("CONSTRAINT {} ", quote_identifier(name)).to_lowercase();
                 let exists = key(name).is_some() || self.create.to_lowercase().contains(&named);
-                Ok(!exists && !self.has_extra_foreign_key())
+                Ok(!exists
+                    && !self.has_extra_foreign_key()
+                    && !self.may_drop_unknown_foreign_key(clause, name))
             }
             ClauseKind::AddCheck => self.is_check_added(clause),
             _ => Ok(false),
         }
+    }
+
+    /// Returns false if the source's table is known, and has no such index. The target may then have it under another name.
+    fn is_known_index(&self, name: &str) -> bool {
+        self.before.is_none_or(|table| table.keys.iter().any(|key| same_name(&key.name, name)))
+    }
+
+    /// Returns whether a clause may drop one of the target's foreign keys by a name that the source's definition lacks.
+    /// That key would keep deleting rows on the target.
+    fn may_drop_unknown_foreign_key(&self, clause: &Clause, name: &str) -> bool {
+        let Some(before) = self.before else { return false };
+        let tokens = tokenize(&clause.text, SqlMode::default()).unwrap_or_default();
+        // The model has no CHECK constraints, which DROP CONSTRAINT can also name.
+        let names_foreign_key = tokens.get(1).is_some_and(|kind| {
+            kind.is_word("FOREIGN") || (kind.is_word("CONSTRAINT") && name.parse::<u32>().is_ok())
+        });
+        names_foreign_key
+            && !self.target.foreign_keys.is_empty()
+            && !before.foreign_keys.iter().any(|key| key.is_named(name))
     }
 
     /// Returns whether the target has a foreign key that the source lacks after the statement. It may be the

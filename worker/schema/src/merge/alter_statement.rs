@@ -1,7 +1,10 @@
 //! Splits an ALTER TABLE, CREATE INDEX or DROP INDEX into clauses.
 
-use crate::lex::{Cursor, Token, TokenKind, tokenize};
-use crate::sql_mode::SqlMode;
+use crate::{
+    lex::{Cursor, Token, TokenKind, tokenize},
+    model::same_name,
+    sql_mode::SqlMode,
+};
 
 /// The kind of a clause, with the names that it affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +135,24 @@ impl AlterStatement {
     pub fn sql_with(&self, parts: &[String]) -> String {
         if self.head.is_empty() { parts.join("; ") } else { format!("{} {}", self.head, parts.join(", ")) }
     }
+}
+
+/// Returns the name that column `name` has after an ALTER TABLE, CREATE INDEX or DROP INDEX. Returns `None` if the
+/// statement drops the column, or may do so.
+pub fn column_name_after(sql: &str, name: &str) -> Option<String> {
+    for clause in AlterStatement::parse(sql)?.clauses {
+        // A clause that ends with partitioning options is not classified as a whole.
+        match classify_clause(&clause.text) {
+            Some(ClauseKind::DropColumn(dropped))
+                if clause.kind != ClauseKind::Partitions && same_name(&dropped, name) =>
+            {
+                return None;
+            }
+            Some(ClauseKind::ChangeColumn(from, to)) if same_name(&from, name) => return Some(to),
+            _ => {}
+        }
+    }
+    Some(name.to_owned())
 }
 
 /// Classifies CREATE INDEX and DROP INDEX. Returns `None` for other statements.

@@ -11,6 +11,7 @@ mod clauses;
 mod compatibility;
 mod forced;
 mod keys;
+mod numbered_keys;
 mod renames;
 mod shape;
 mod shard_merge;
@@ -21,8 +22,10 @@ mod staging;
 mod tests;
 
 pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
+pub use alter_statement::column_name_after;
 pub use clauses::AlterClauses;
 pub use compatibility::shard_load_problems;
+pub use numbered_keys::resolve_numbered_foreign_keys;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
 pub use shard_state::{MergeTurn, ShardMergeState, added_columns};
 pub use split::split_alter;

@@ -1,12 +1,7 @@
 //! The generated names and implicit indexes of foreign keys.
 
-use super::column::same_name;
-use super::error::ModelError;
-use super::key::Key;
-use super::key_parser::NewForeignKey;
-use super::table::TableModel;
-use crate::name::TableName;
-use crate::sql_mode::SqlMode;
+use super::{error::ModelError, key::Key, key_parser::NewForeignKey, table::TableModel};
+use crate::{name::TableName, sql_mode::SqlMode};
 
 const GENERATED_NAME_INFIX: &str = "_ibfk_";
 
@@ -37,6 +32,7 @@ impl TableModel {
         let key_name = foreign.name.clone().or_else(|| index_name.clone()).unwrap_or_default();
         if foreign.name.is_none() {
             foreign.name = index_name.filter(|_| names.mariadb).or_else(|| {
+                foreign.number.0 = self.next_foreign_key_number().unwrap_or_default();
                 names.last = names.last.saturating_add(1);
                 Some(format!("{}{GENERATED_NAME_INFIX}{}", self.name.table, names.last))
             });
@@ -49,6 +45,20 @@ impl TableModel {
             return Ok(None);
         }
         self.add_key(key)
+    }
+
+    /// Returns the name that MariaDB 12.1 gives to the next unnamed foreign key. It is unknown if an earlier version
+    /// has named one of the table's keys.
+    fn next_foreign_key_number(&self) -> Option<String> {
+        let mut highest: u32 = 0;
+        for key in &self.foreign_keys {
+            let name = if key.number.0.is_empty() { key.name.as_deref()? } else { &key.number.0 };
+            if name.contains(GENERATED_NAME_INFIX) {
+                return None;
+            }
+            highest = highest.max(name.parse().unwrap_or(0));
+        }
+        Some(highest.checked_add(1)?.to_string())
     }
 
     /// Renames the table and the foreign keys whose names were generated from the table name.
@@ -67,6 +77,6 @@ impl TableModel {
     }
 
     pub(super) fn drop_foreign_key(&mut self, name: &str) {
-        self.foreign_keys.retain(|f| !f.name.as_deref().is_some_and(|own| same_name(own, name)));
+        self.foreign_keys.retain(|key| !key.is_named(name));
     }
 }

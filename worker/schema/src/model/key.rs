@@ -90,4 +90,14 @@ pub struct ForeignKey {
     pub cascades: bool,
     /// The text after the parent table's name: the referenced columns and the referential actions.
     pub reference_tail: Verbatim,
+    /// For a key that a statement has not named: the number that is its name on MariaDB 12.1 and later, if known.
+    pub number: Verbatim,
+}
+
+impl ForeignKey {
+    /// Returns whether the key has this name on any server version.
+    pub fn is_named(&self, name: &str) -> bool {
+        self.name.as_deref().is_some_and(|own| same_name(own, name))
+            || (!name.is_empty() && self.number.0 == name)
+    }
 }

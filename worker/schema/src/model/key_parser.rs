@@ -145,6 +145,7 @@ pub(super) fn parse_references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, Mod
         parent_table: parse_identifier(c)?,
         cascades: false,
         reference_tail: Verbatim::default(),
+        number: Verbatim::default(),
     };
     if c.eat_punct('.') {
         key.parent_schema = Some(std::mem::replace(&mut key.parent_table, parse_identifier(c)?));

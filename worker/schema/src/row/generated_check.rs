@@ -8,15 +8,19 @@ use std::sync::Arc;
 
 use dm_binlog::{DecodeError, Value};
 
-use super::change::RowImage;
-use super::key_list::KeyList;
-use super::literal::{push_selected, shift_timestamp_literal};
-use super::plan::ColumnPlan;
-use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
-use super::sorted_rows::{SortedRows, parse_integer, push_integer};
-use crate::ALLOW_ZERO_DATES_SQL;
-use crate::model::{Column, Generated, TableModel, TypeKind};
-use crate::quote::quote_identifier;
+use super::{
+    change::RowImage,
+    key_list::KeyList,
+    literal::{push_selected, shift_timestamp_literal},
+    plan::ColumnPlan,
+    predicate::{push_exact_condition, push_json_value_condition, push_key_condition},
+    sorted_rows::{SortedRows, parse_integer, push_integer},
+};
+use crate::{
+    ALLOW_ZERO_DATES_SQL,
+    model::{Column, Generated, TableModel, TypeKind},
+    quote::quote_identifier,
+};
 
 /// A longer comparison is omitted, because it could push a row that fits beyond `max_allowed_packet`.
 const MAX_COMPARISON_BYTES: usize = 64 << 10;
@@ -89,7 +93,14 @@ impl GeneratedCheck {
         );
         let integer_column =
             matches!(verified[..], [only] if only.ty.kind.is_integer()).then(|| first.clone());
-        let head = format!("UPDATE {table}{hint} SET {first}=DEFAULT WHERE ").into_bytes();
+        // TiDB rejects DEFAULT for a NOT NULL column. Elsewhere, assigning a column of the key would be slower.
+        let assignment = if target.utf8_only {
+            let column = quote_identifier(&source.columns[*key.first()?].name);
+            format!("{column}={column}")
+        } else {
+            format!("{first}=DEFAULT")
+        };
+        let head = format!("UPDATE {table}{hint} SET {assignment} WHERE ").into_bytes();
         Some(Self {
             head,
             key,

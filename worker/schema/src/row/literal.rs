@@ -4,13 +4,14 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use dm_binlog::{DecodeError, Value, inflate_column};
 
-use super::byte_literal::{push_binary_literal, push_utf8_literal};
-use super::digits::{decode_vector, strip_zerofill};
-use super::fit::ColumnFit;
-use super::json_numbers;
-use super::plan::{ColumnPlan, StringEncoding};
-use crate::model::TypeKind;
-use crate::quote::push_quoted_bytes;
+use super::{
+    byte_literal::{push_binary_literal, push_utf8_literal},
+    digits::{decode_vector, strip_zerofill},
+    fit::ColumnFit,
+    json_numbers,
+    plan::{ColumnPlan, StringEncoding},
+};
+use crate::{model::TypeKind, quote::push_quoted_bytes};
 
 /// Appends the SQL literal of a binlog value.
 pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
@@ -52,6 +53,10 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         // Parsing the shortest text of a FLOAT as a DOUBLE would give a different number.
         Value::Float(x) if plan.target_kind == TypeKind::Double => {
             Value::Double(f64::from(*x)).write_text(out)?;
+        }
+        Value::Double(x) if plan.printed_decimals.is_some() => {
+            let digits = plan.printed_decimals.unwrap_or_default();
+            Value::Double(format!("{x:.digits$}").parse().unwrap_or(*x)).write_text(out)?;
         }
         // FLOAT and DOUBLE always come with an exponent, which makes them DOUBLE literals (and keeps -0).
         Value::Int(_)

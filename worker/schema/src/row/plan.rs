@@ -78,6 +78,11 @@ pub(super) struct ColumnPlan {
     pub unreliable: bool,
     /// Whether JSON numbers may be written with other digits that denote the same DOUBLE. A dump file keeps the source's.
     pub respells_numbers: bool,
+    /// The D of a source's DOUBLE(M,D), if the target stores its values differently. MySQL stores 1.14 in such a
+    /// column as 1.1400000000000001, but prints 1.14, which a load copies.
+    pub printed_decimals: Option<usize>,
+    /// Whether the target stores -0 as 0.
+    pub drops_sign_of_zero: bool,
 }
 
 /// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
@@ -209,9 +214,18 @@ fn plan_column(source: &TableModel, column: &Column, target: &TableModel) -> Res
             (fit, Some(Arc::new(value_check)))
         }
     };
+    // TiDB rounds a DOUBLE(M,D) to the number that is closest to its text.
+    let has_other_rounding =
+        column.ty.kind == TypeKind::Double && (other.ty.decimals.is_none() || target.utf8_only);
     Ok(ColumnPlan {
         name: column.name.clone(),
         quoted: quote_identifier(&other.name).into_bytes(),
+        printed_decimals: if has_other_rounding {
+            column.ty.decimals.map(|digits| digits as usize)
+        } else {
+            None
+        },
+        drops_sign_of_zero: target.utf8_only,
         source_kind: column.ty.kind,
         target_kind: other.ty.kind,
         target_charset: other.charset.clone(),

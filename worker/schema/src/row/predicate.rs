@@ -2,11 +2,12 @@
 
 use dm_binlog::{DecodeError, Value};
 
-use super::json_numbers::{has_integral_double, other_spellings};
-use super::literal::{member_label, push_member_number, push_value};
-use super::plan::{ColumnPlan, StringEncoding};
-use crate::model::TypeKind;
-use crate::quote::push_quoted_bytes;
+use super::{
+    json_numbers::{has_integral_double, other_spellings},
+    literal::{member_label, push_member_number, push_value},
+    plan::{ColumnPlan, StringEncoding},
+};
+use crate::{model::TypeKind, quote::push_quoted_bytes};
 
 /// Appends `column=value` or `column IS NULL` for a key column. The comparison uses the column's type and
 /// collation.
@@ -73,6 +74,16 @@ pub(super) fn push_exact_condition(
             out.push(b'\'');
             Ok(())
         }
+        // Earlier releases wrote the number that the binlog has.
+        Value::Double(_) if plan.printed_decimals.is_some() => {
+            push_wrapped_column(out, b"", plan, b" IN (");
+            push_value(out, plan, value)?;
+            out.push(b',');
+            value.write_text(out)?;
+            out.push(b')');
+            Ok(())
+        }
+        Value::Float(_) | Value::Double(_) if plan.drops_sign_of_zero => push_key_condition(out, plan, value),
         Value::Float(x) if *x == 0.0 => push_zero_condition(out, plan, x.is_sign_negative()),
         Value::Double(x) if *x == 0.0 => push_zero_condition(out, plan, x.is_sign_negative()),
         _ => push_key_condition(out, plan, value),

@@ -46,7 +46,7 @@ impl HashInput {
         match to {
             _ if from.is_integer() && to.is_integer() => Some(Self::Number),
             _ if from.is_text() && to.is_text() && keeps_bytes => Some(Self::Bytes),
-            _ if !is_same => None,
+            _ if !is_same || plan.printed_decimals.is_some() => None,
             Decimal => Some(Self::Number),
             Enum if plan.labels.is_none() => Some(Self::EnumIndex),
             Date | Time | DateTime | Timestamp => Some(Self::Temporal),

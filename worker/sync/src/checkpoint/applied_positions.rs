@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_schema::{TableName, quote_string};
-use dm_target::{ExecutedSet, TxnId};
+use dm_target::{ExecutedSet, MetaTable, TxnId};
 use dm_worker_core::context::SubtaskContext;
 use dm_worker_db::source::SourceFingerprint;
 use parking_lot::{Mutex, MutexGuard};
@@ -77,7 +77,7 @@ impl AppliedPositions {
         let mut state = self.lock();
         let name = TableName::new(
             context.subtask.meta_schema.as_str(),
-            format!("{}_syncer_checkpoint", context.task),
+            MetaTable::SyncerCheckpoint.name(&context.task),
         );
         state.table = name.quoted();
         state.source.clone_from(&context.source_id);
@@ -267,8 +267,9 @@ fn dm_gtids(set: &ExecutedSet) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use dm_worker_db::source::AppliedEvent;
+
+    use super::*;
 
     fn at(pos: u64) -> BinlogPosition {
         BinlogPosition::new("b.000001", pos)

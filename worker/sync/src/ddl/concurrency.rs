@@ -3,7 +3,7 @@ use dm_schema::{TableName, ddl::DdlKind};
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
     rules::{OnlineDdlRole, Rules},
-    tables::{names::lowercase_name, registry::TableRegistry},
+    tables::registry::TableRegistry,
     transaction::assembler::Statement,
 };
 use dm_worker_db::failure::Failure;
@@ -73,7 +73,7 @@ fn changes_only_tables(rules: &Rules, targets: &[TableName], pending: &PendingDd
     let gone = pending.gone.iter().map(|(schema, table)| TableName::new(schema, table));
     for name in pending.after.iter().map(StoredTable::name).chain(gone) {
         let waits = match rules.target_of(&name)? {
-            Some(target) => targets.contains(&lowercase_name(&target)),
+            Some(target) => targets.contains(&target.folded()),
             None => true,
         };
         if !waits && rules.online_ddl_role(&name) == OnlineDdlRole::Ordinary {

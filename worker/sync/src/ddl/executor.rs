@@ -1,17 +1,17 @@
 //! The path of a DDL event from the binlog to the target. Read it from [`DdlExecutor::apply_ddl`] downwards.
-use super::concurrency::tables_outdated_by_creation;
 use dm_proto::config::ObjectGroup;
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement, StoredObject},
 };
+use dm_table_state::Consent;
 use dm_target::{ConcurrentDdl, DdlRecord, DdlStep, TxnId};
 use dm_worker_core::{
     added::{changed_tables, objects_changed_by},
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
-    tables::{names::table_number, provenance::foreign_rows_reason, schema_tracker::SchemaTracker},
+    tables::{names::table_number, provenance::read_provenance, schema_tracker::SchemaTracker},
     transaction::{
         assembler::{Statement, Transaction, abbreviate_sql},
         recent::{OpenDdl, RecentTransactions},
@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use super::{
     adapt::{remaining_steps, rewrite::rewrite_for_target},
-    concurrency::{affected_tables, is_excluded},
+    concurrency::{affected_tables, is_excluded, tables_outdated_by_creation},
     cross_source_guard::check_other_sources,
     kept_rows::row_removals,
     normalise::view_renames::skip_view_renames,
@@ -59,6 +59,8 @@ pub struct DdlExecutor<'a> {
     runner: RuleRunner<'a>,
     /// The steps that an earlier attempt executed for transactions that are not in the executed set yet.
     executed_steps: Vec<DdlRecord>,
+    /// A task that does not heal needs the history of its tables only when one is renamed.
+    has_read_provenance: bool,
 }
 
 impl<'a> DdlExecutor<'a> {
@@ -69,7 +71,15 @@ impl<'a> DdlExecutor<'a> {
         recent: &'a RecentTransactions,
         executed_steps: Vec<DdlRecord>,
     ) -> Self {
-        Self { context, metrics, checkpoint, recent, runner: RuleRunner::new(context), executed_steps }
+        Self {
+            context,
+            metrics,
+            checkpoint,
+            recent,
+            runner: RuleRunner::new(context),
+            executed_steps,
+            has_read_provenance: false,
+        }
     }
 
     /// Makes the rules treat the lookalikes that a statement introduces as ordinary tables. They are stored with the
@@ -189,16 +199,10 @@ impl<'a> DdlExecutor<'a> {
         plan: &mut Plan,
         event: DdlEvent<'_>,
     ) -> Result<(), Failure> {
-        swap.deletion_obstacle = match self.context.switch_position() {
-            Some(_) => Some("the application may have to return to the target after the cutover".to_owned()),
-            None => {
-                let history = (self.context.read_target_history)(self.context).await?;
-                let SchemaTracker { rules, merges_shards, .. } = state.catalog();
-                let foreign =
-                    foreign_rows_reason(&history, rules, *merges_shards, (&swap.real, &swap.target));
-                foreign.or(verification::kept_rows_reason(self.context, &swap.target).await?)
-            }
-        };
+        read_provenance(self.context).await?;
+        let mut facts = state.catalog().table_facts(&self.context.status, &swap.real, &swap.target)?;
+        facts.extend(verification::stored_row_obstacles(self.context, &swap.target).await?);
+        swap.deletion = facts.permit(Consent::OnlineSchemaChange);
         set_event_position(&mut plan.pending, event.transaction);
         let executed = self.executed_steps.iter().filter(|done| done.txn.as_ref() == Some(event.txn));
         let executed: Vec<u32> = executed.map(|done| done.ordinal).collect();
@@ -211,6 +215,7 @@ impl<'a> DdlExecutor<'a> {
             info!(ddl = %sql, "preparing the target table for an online schema change");
             state.drain().await?;
             state.record_ddl_intent(&plan.pending).await?;
+            state.begin_alteration(std::slice::from_ref(&step)).await?;
             self.context.status.sync.set_blocking_ddl(&sql);
             state
                 .target()
@@ -218,6 +223,7 @@ impl<'a> DdlExecutor<'a> {
                 .await
                 .map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
             self.context.status.sync.set_blocking_ddl("");
+            state.finish_alteration().await?;
             // The cached foreign keys may be outdated now.
             state.tables_mut().apply_ddl(PendingDdl::default());
         }
@@ -345,20 +351,30 @@ impl<'a> DdlExecutor<'a> {
             events.extend_from_slice(&plan.suspicions);
         }
         state.tables_mut().servers.target.stop_reuse();
+        state.begin_alteration(&plan.steps).await?;
         state.begin_table_events(&events).await
     }
 
-    /// Returns whether the task verifies the tables of a statement by itself.
-    async fn prepare_healing(&self, catalog: &SchemaTracker, statement: &Statement) -> Result<bool, Failure> {
+    /// Keeps renamed tables protected, and returns whether the task verifies the tables of a statement by itself.
+    async fn prepare_healing(
+        &mut self,
+        catalog: &SchemaTracker,
+        statement: &Statement,
+    ) -> Result<bool, Failure> {
         let status = &self.context.status;
-        if !self.context.subtask.diff.auto_repair {
-            return Ok(false);
+        let heals = self.context.subtask.diff.auto_repair;
+        if !heals
+            && !self.has_read_provenance
+            && statement.statements.iter().any(|part| part.new_name.is_some())
+        {
+            read_provenance(self.context).await?;
+            self.has_read_provenance = true;
         }
         let exclusions = inherited_exclusions(status, catalog, &statement.statements)?;
         if !exclusions.is_empty() {
             verification::begin_events(self.context, &exclusions).await?;
         }
-        can_heal(status, catalog, &statement.statements)
+        Ok(heals && can_heal(status, catalog, &statement.statements)?)
     }
 
     /// Plans a DDL event, and updates the catalog's list of the tables that exist on the source.

@@ -3,11 +3,12 @@ use dm_schema::{
     Generated, TableName,
     ddl::{DdlKind, DdlStatement},
 };
+use dm_table_state::Obstacle;
 use dm_worker_core::{
     added::{changed_tables, moves_partition},
     status::SubtaskStatus,
-    tables::{provenance::definition_ownership, schema_tracker::SchemaTracker},
-    verification::{Ownership, RowEffect, Suspicion, TableEvent},
+    tables::schema_tracker::SchemaTracker,
+    verification::{RowEffect, Suspicion, TableEvent},
 };
 use dm_worker_db::failure::Failure;
 
@@ -26,15 +27,14 @@ pub fn can_heal(
     let tables = changed_tables(&catalog.rules, parts);
     for source in &tables {
         let Some(target) = catalog.rules.target_of(source)? else { continue };
-        let has_obstacle = status.verification.read(|ledger| ledger.healing_obstacle(&target).is_some());
-        if has_obstacle || catalog.healing_exclusion(status, source, &target)?.is_some() {
+        if !catalog.table_facts(status, source, &target)?.may_heal() {
             return Ok(false);
         }
     }
     Ok(!tables.is_empty())
 }
 
-/// Returns the events that keep renamed tables excluded from healing. The task's history knows only their old names.
+/// Returns the events that keep renamed tables protected. The task's history knows only their old names.
 pub fn inherited_exclusions(
     status: &SubtaskStatus,
     catalog: &SchemaTracker,
@@ -43,8 +43,13 @@ pub fn inherited_exclusions(
     let mut events = Vec::new();
     for source in parts.iter().filter(|part| part.new_name.is_some()).filter_map(DdlStatement::subject) {
         let Some(target) = catalog.rules.target_of(source)? else { continue };
-        let reason = catalog.healing_exclusion(status, source, &target)?;
-        events.extend(reason.map(|reason| TableEvent::HasForeignRows(target, reason)));
+        for obstacle in catalog.table_facts(status, source, &target)?.obstacles() {
+            if obstacle.concerns_rows() {
+                events.push(TableEvent::HasForeignRows(target.clone(), obstacle.to_string()));
+            } else if *obstacle == Obstacle::EventFilter {
+                events.push(TableEvent::HasForeignDefinition(target.clone(), obstacle.to_string()));
+            }
+        }
     }
     Ok(events)
 }
@@ -84,7 +89,6 @@ pub fn suspect_tables(
             let suspicion = Suspicion {
                 concerns_definition: true,
                 concerns_references: part.new_name.is_some(),
-                ownership: ownership(facts, before)?,
                 ..suspicion
             };
             events.push(TableEvent::Suspect(target, suspicion));
@@ -125,13 +129,4 @@ pub fn removes_rows(part: &DdlStatement) -> bool {
         && (has_words(part.canonical(), &["IGNORE", "TABLE"])
             || moves_partition(part)
             || ["DROP", "TRUNCATE"].iter().any(|verb| has_words(part.canonical(), &[verb, "PARTITION"])))
-}
-
-fn ownership(facts: &Facts<'_>, source: &TableName) -> Result<Ownership, RuleError> {
-    let Some(target) = facts.catalog.rules.target_of(source)? else { return Ok(Ownership::Unknown) };
-    Ok(match (facts.catalog.get(source), facts.target_create_table(&target, None)?) {
-        (_, None) => Ownership::Task,
-        (Some(tracked), Some(create)) => definition_ownership(tracked, create, facts.target),
-        (None, Some(_)) => Ownership::Unknown,
-    })
 }

@@ -14,7 +14,6 @@ use dm_schema::{
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    tables::names::lowercase_name,
     target_server::TargetCatalog,
     transaction::{Transaction, spool::SpooledEvent},
 };
@@ -97,13 +96,15 @@ async fn count_rows(transaction: &Transaction) -> Result<(RowCounts, bool), Fail
 async fn may_cascade(context: &SubtaskContext, counts: &RowCounts) -> Result<bool, Failure> {
     let (rules, mut changed) = (Rules::for_attempt(context)?, Vec::new());
     for (name, _) in counts.iter().filter(|(_, table)| table.updated + table.deleted > 0) {
-        changed.extend(rules.target_of(name)?.as_ref().map(lowercase_name));
+        changed.extend(rules.target_of(name)?.as_ref().map(TableName::folded));
     }
-    if changed.is_empty() || context.identity.logs_cascades() {
+    if changed.is_empty()
+        || (context.identity.logs_cascades() && !context.status.guards.has_seen_unlogged_cascades())
+    {
         return Ok(false);
     }
     let keys = QueryTimeout::target(FOREIGN_KEYS_TIMEOUT)
         .run("cannot read the foreign keys of the target", TargetCatalog::new(context).foreign_keys())
         .await?;
-    Ok(keys.iter().any(|(_, parent, cascades)| *cascades && changed.contains(&lowercase_name(parent))))
+    Ok(keys.iter().any(|(_, parent, cascades)| *cascades && changed.contains(&parent.folded())))
 }

@@ -15,7 +15,7 @@ use dm_worker_core::{
     checkpoint::stored::{StoredTable, StoredTables},
     context::SubtaskContext,
     rules::Rules,
-    tables::{names::lowercase_name, persisted::PersistedDefinitions},
+    tables::persisted::PersistedDefinitions,
     target_server::{TargetCatalog, errors::target_failure},
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
@@ -121,7 +121,7 @@ fn check_single_create_table(create: &str, name: &TableName) -> Result<(), Strin
     let statements = parse(create, SqlMode::default(), &name.schema).map_err(|e| e.to_string())?;
     let Some(statement) = statements.first() else { return Err("the text is empty".to_owned()) };
     match (statement.kind, statement.subject()) {
-        (DdlKind::CreateTable, Some(subject)) if lowercase_name(subject) == lowercase_name(name) => Ok(()),
+        (DdlKind::CreateTable, Some(subject)) if subject.folded() == name.folded() => Ok(()),
         (DdlKind::CreateTable, Some(subject)) => Err(format!("the statement defines table {subject}")),
         (DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), _) => {
             Err("the text contains more than one statement".to_owned())

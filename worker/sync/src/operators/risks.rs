@@ -6,7 +6,7 @@ use dm_schema::{TableName, ddl::DdlKind};
 use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{
     rules::{OnlineDdlRole, Rules},
-    tables::{names::lowercase_name, registry::TableRegistry},
+    tables::registry::TableRegistry,
     transaction::Transaction,
     verification::{ALL_TABLES, TableEvent},
 };
@@ -43,13 +43,13 @@ pub async fn operator_risks(
     if !transaction.skipped_tables.is_empty() {
         // The binlog lacks the rows that foreign key actions have changed.
         let keys = tables.servers.target.foreign_keys().await?;
-        let mut parents: Vec<TableName> = targets.iter().map(lowercase_name).collect();
+        let mut parents: Vec<TableName> = targets.iter().map(TableName::folded).collect();
         while let Some(table) = parents.pop() {
             for (child, _, _) in
-                keys.iter().filter(|(_, parent, cascades)| *cascades && lowercase_name(parent) == table)
+                keys.iter().filter(|(_, parent, cascades)| *cascades && parent.folded() == table)
             {
                 if targets.insert(child.clone()) {
-                    parents.push(lowercase_name(child));
+                    parents.push(child.folded());
                 }
             }
         }

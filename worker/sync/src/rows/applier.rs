@@ -34,6 +34,8 @@ pub struct RowApplier<'a> {
     metrics: &'a SubtaskSyncMetrics,
     safe_mode: SafeMode,
     loops: LoopGuard<'a>,
+    /// Whether the source's version logs cascades, and no event has contradicted that.
+    expects_logged_cascades: bool,
     /// Set while [`Self::overwrite_rows`] runs.
     overwritable: Option<OverwritableTables>,
     /// The unfinished load, which decides which changes the target needs.
@@ -42,7 +44,15 @@ pub struct RowApplier<'a> {
 
 impl<'a> RowApplier<'a> {
     pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
-        Self { context, metrics, safe_mode, loops: LoopGuard::new(context), overwritable: None, load: None }
+        Self {
+            context,
+            metrics,
+            safe_mode,
+            loops: LoopGuard::new(context),
+            expects_logged_cascades: context.identity.logs_cascades(),
+            overwritable: None,
+            load: None,
+        }
     }
 
     pub fn safe_mode(&self) -> &SafeMode {
@@ -74,11 +84,17 @@ impl<'a> RowApplier<'a> {
             let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
             match held {
                 SpooledEvent::Rows(rows) => {
+                    if state.batcher_mut().may_exceed_packet(&changes, rows.event.len()) {
+                        is_split = true;
+                        state.batcher_mut().submit_part(txn, &mut changes).await?;
+                    }
                     let table = || TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
                     let converted =
                         self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await;
-                    total +=
-                        converted.map_err(|failure| failure.concerning(TableFault::Rows, vec![table()]))?;
+                    total += converted.map_err(|failure| match failure.tables {
+                        Some(_) => failure,
+                        None => failure.concerning(TableFault::Rows, vec![table()]),
+                    })?;
                 }
                 SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }
@@ -135,6 +151,15 @@ impl<'a> RowApplier<'a> {
             changes.skip_event(&rows);
             return Ok(0);
         };
+        if rows.may_have_unlogged_cascades() {
+            if self.expects_logged_cascades {
+                self.expects_logged_cascades = false;
+                self.context.status.guards.record_unlogged_cascades();
+            }
+            if let Some(load) = self.load {
+                load.before_cascading_rows(&rows.table, state.catalog()).await?;
+            }
+        }
         if self.load.is_some_and(|load| load.discards(&rows.table)) {
             changes.skip_event(&rows);
             return Ok(0);

@@ -24,6 +24,9 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 /// the lanes' queue.
 const COLLECT_BYTES: usize = 2 << 20;
 
+/// The room in a request for the fence check and the progress record.
+const OVERHEAD_BYTES: usize = 128 << 10;
+
 /// The full batches per lane that may be in flight. In a longer queue, more batches conflict with each other, and
 /// their conflict tokens no longer fit into the CPU's cache. Enlarged batches count twice.
 const BATCHES_PER_LANE: u64 = 4;
@@ -123,11 +126,16 @@ impl<'a> Batcher<'a> {
             > if is_split && !changes.has_scans { self.max_bytes.min(part_bytes) } else { self.max_bytes }
     }
 
+    /// Returns whether the changes so far must be submitted before an event of `event_bytes` is added to them. Escaping
+    /// can double the size of its values.
+    pub fn may_exceed_packet(&self, changes: &TransactionChanges, event_bytes: usize) -> bool {
+        !changes.encoded.is_empty()
+            && changes.sql_bytes() + 2 * event_bytes + OVERHEAD_BYTES > self.max_allowed_packet
+    }
+
     /// Fails if the changes exceed the target's `max_allowed_packet`. The target would otherwise close the
     /// connection on every retry.
     pub fn check_max_allowed_packet(&self, changes: &TransactionChanges) -> Result<(), Failure> {
-        // Room for the fence check and the batch's progress record.
-        const OVERHEAD_BYTES: usize = 128 << 10;
         if changes.sql_bytes().saturating_add(OVERHEAD_BYTES) <= self.max_allowed_packet {
             return Ok(());
         }

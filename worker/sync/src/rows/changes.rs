@@ -57,6 +57,8 @@ pub struct TransactionChanges {
     pub(super) replay: ReplayMode,
     /// The next event resets the columns that its after images omit to their defaults.
     pub(super) resets_omitted: bool,
+    /// The source has logged the referential actions of the current event.
+    logs_cascades: bool,
     /// The next changes delete the target rows that they conflict with.
     pub(super) overwrites: bool,
     /// The number of row changes so far, before filtering. With `checksum`, it identifies the end of a part.
@@ -64,8 +66,6 @@ pub struct TransactionChanges {
     pub checksum: u64,
 }
 
-/// Flag of a row event: the source's session had `foreign_key_checks=0`.
-pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
 /// The approximate size of the keywords and the row count check of a single-row statement.
 const STATEMENT_OVERHEAD_BYTES: usize = 160;
 
@@ -109,6 +109,7 @@ impl TransactionChanges {
         table: &Arc<ReplicatedTable>,
     ) -> Result<(u64, u64), Failure> {
         self.replay.check_table(table)?;
+        self.logs_cascades = rows.logs_cascades();
         let before = self.rows;
         let routed = self.routings.len() as u64;
         let skipped = self.encode_rows(rows, table)?;
@@ -148,7 +149,7 @@ impl TransactionChanges {
                     ));
                 }
             };
-            let cascades = rows.flags & NO_FOREIGN_KEY_CHECKS == 0 && table.triggers_cascade(change);
+            let cascades = rows.may_have_unlogged_cascades() && table.triggers_cascade(change);
             let (before, after) = (row.before.as_deref(), row.after.as_deref());
             let written = match routing {
                 Some(routing) => self.encode_routed(routing, before, after, table, cascades),
@@ -264,6 +265,7 @@ impl TransactionChanges {
             RowChange::Delete { before } => (Some(before), None),
             RowChange::Update { before, after }
                 if table.cascades
+                    && !self.logs_cascades
                     && !table.writer.same_keys(before, after)
                     && (!table.foreign_key_checks || table.triggers_cascade(change)) =>
             {

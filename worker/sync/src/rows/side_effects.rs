@@ -15,8 +15,6 @@ use dm_worker_db::{
 };
 use dm_worker_objects::count_object_changes;
 
-use super::changes::NO_FOREIGN_KEY_CHECKS;
-
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
 
 /// Detects triggers, functions and foreign key cascades that change migrated tables without a row event.
@@ -134,10 +132,11 @@ impl<'a> SideEffectGuard<'a> {
         let mut events = transaction.events.read()?;
         while let Some(held) = events.next_event()? {
             let (kind, map) = match &held {
+                SpooledEvent::Excluded(passed) if !passed.may_cascade => continue,
                 SpooledEvent::Excluded(passed) => (passed.kind, &passed.table),
                 SpooledEvent::Rows(rows) => {
                     match rows.decode().map_err(|e| corrupt_event_failure(transaction.end.text(), e))? {
-                        event if event.flags & NO_FOREIGN_KEY_CHECKS != 0 => continue,
+                        event if !event.may_have_unlogged_cascades() => continue,
                         event => (event.kind, &rows.table),
                     }
                 }

@@ -7,6 +7,7 @@ use dm_proto::{
     worker::{RowCounts, RowError, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind},
 };
 use dm_schema::{TableName, quote_string};
+use dm_target::MetaTable;
 use dm_worker_core::context::SubtaskContext;
 use dm_worker_db::failure::{Failure, from_mysql};
 use mysql_async::{Conn, Row};
@@ -73,13 +74,13 @@ fn map_target_error(message: &'static str) -> impl Fn(mysql_async::Error) -> Fai
 
 impl ValidationStore {
     pub fn new(context: &SubtaskContext) -> Self {
-        let table = |suffix: &str| {
-            let name = format!("{}_{suffix}", context.task);
+        let table = |table: MetaTable| {
+            let name = table.name(&context.task);
             TableName::new(context.subtask.meta_schema.as_str(), name).quoted()
         };
         Self {
-            progress: table("validation"),
-            errors: table("validation_error"),
+            progress: table(MetaTable::Validation),
+            errors: table(MetaTable::ValidationError),
             source: utf8_literal(&context.source_id),
             server: context.identity.unique_id(),
             flavor: context.identity.flavor,

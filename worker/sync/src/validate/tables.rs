@@ -135,7 +135,7 @@ impl ValidatedTables {
 
     /// Discards the cached definitions of the named tables, and returns their table numbers.
     pub fn invalidate(&mut self, names: &[TableName]) -> Vec<u32> {
-        let lower = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
+        let lower = TableName::folded;
         let altered: Vec<_> = names.iter().map(lower).collect();
         // One of the tables may be new, and share its target with other tables.
         self.listed = None;

@@ -9,26 +9,27 @@ mod previous_owner;
 mod takeover;
 mod tasks;
 
-use std::fmt;
-use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    fmt,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use dm_binlog::BinlogPosition;
 use parking_lot::Mutex;
-use tokio::sync::mpsc::UnboundedSender;
-use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::{sync::mpsc::UnboundedSender, task::JoinSet, time::timeout};
 
 use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, place_batch};
 use crate::{
-    batch::{Batch, FOREIGN_KEY_CHECKS_OFF},
-    ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep},
+    batch::Batch,
+    ddl::{DdlDecision, DdlRecord, DdlStep},
     ddl_run::DdlLayout,
     error::TargetError,
     executed::ExecutedSet,
     lane::QueuedBatch,
-    literal::quote_identifier,
     load::{ChunkState, LoadChunk},
     resume::{AddedTables, CheckpointUpdate, ResumeState, StartPoint, TargetStats},
     round_trip::RoundTripTime,
@@ -372,24 +373,6 @@ impl Attachment {
         self.shared
             .with_control_lane(async |shared, control| {
                 shared.change_plan(control, chunks, removed, manifest).await
-            })
-            .await
-    }
-
-    /// Drains all batches and truncates a table under the fence, to restart its load.
-    pub async fn truncate_table(&self, schema: &str, table: &str) -> Result<(), TargetError> {
-        self.shared.drained().await?;
-        self.shared
-            .run_ddl(DdlStep {
-                txn: None,
-                ordinal: 0,
-                last: false,
-                sql: format!("TRUNCATE TABLE {}.{}", quote_identifier(schema), quote_identifier(table))
-                    .into_bytes(),
-                class: DdlClass::Repeatable,
-                objects: Vec::new(),
-                session: vec![FOREIGN_KEY_CHECKS_OFF.to_owned()],
-                concurrent: false,
             })
             .await
     }

@@ -9,9 +9,11 @@ use dm_target::{
 use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable as _;
 
-use crate::history::History;
-use crate::lanes::empty_start_point;
-use crate::support::{gtid_mode, prepare, read_tables, spec, start_target};
+use crate::{
+    history::History,
+    lanes::empty_start_point,
+    support::{gtid_mode, prepare, read_tables, spec, start_target},
+};
 
 fn chunk_batch(chunk: u64, batch_index: u32, last: bool) -> Batch {
     let mut batch = Batch::new();
@@ -65,20 +67,22 @@ async fn check_interrupted_load(flavor: Flavor) {
         found.chunks.iter().map(|c| (c.batches, c.rows, c.done)).collect::<Vec<_>>()[2..4],
         [(2, 4, true), (0, 0, false)]
     );
-    attachment.truncate_table("loading", "log").await.unwrap();
-    attachment
-        .execute_ddl(DdlStep {
-            txn: None,
-            ordinal: 0,
-            last: false,
-            sql: b"CREATE TABLE IF NOT EXISTS loading.made1 (id INT PRIMARY KEY)".to_vec(),
-            class: DdlClass::Repeatable,
-            objects: Vec::new(),
-            session: vec!["USE loading".to_owned()],
-            concurrent: false,
-        })
-        .await
-        .unwrap();
+    for sql in ["TRUNCATE TABLE loading.log", "CREATE TABLE IF NOT EXISTS loading.made1 (id INT PRIMARY KEY)"]
+    {
+        attachment
+            .execute_ddl(DdlStep {
+                txn: None,
+                ordinal: 0,
+                last: false,
+                sql: sql.as_bytes().to_vec(),
+                class: DdlClass::Repeatable,
+                objects: Vec::new(),
+                session: vec!["USE loading".to_owned()],
+                concurrent: false,
+            })
+            .await
+            .unwrap();
+    }
     attachment.plan_load(&chunks(), b"second").await.unwrap();
     for chunk in 1..=5 {
         attachment.submit(chunk_batch(chunk, 0, true)).await.unwrap();

@@ -1,8 +1,9 @@
-//! Checks that the top-level directories of each crate do not import each other in a cycle.
+//! Checks that the top-level directories of each crate, and the files of the load, do not import each other in a cycle.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
+    path::Path,
     sync::LazyLock,
 };
 
@@ -25,6 +26,33 @@ fn directories_do_not_import_each_other_in_a_cycle() {
     }
     cycles.retain(|_, imports| !imports.is_empty());
     assert!(cycles.is_empty(), "move what these directories share into a lower module: {cycles:#?}");
+}
+
+#[test]
+fn files_of_the_load_do_not_import_each_other_in_a_cycle() {
+    let files = repository_files();
+    let modules: BTreeMap<&str, &String> = (files.iter())
+        .filter(|file| file.starts_with("worker/load/src/"))
+        .filter_map(|file| Some((file.strip_suffix(".rs")?.trim_end_matches("/mod"), file)))
+        .collect();
+    let mut imports = Imports::new();
+    for (module, file) in &modules {
+        let code = fs::read_to_string(workspace().join(file)).expect("a source file");
+        let paths = imported_paths(file, &code);
+        // An item belongs to the module before its name, and a module that is named alone is imported itself.
+        let is_last = |path: &&String| !paths.iter().any(|longer| longer.starts_with(&format!("{path}/")));
+        let owners = paths.iter().filter(is_last).filter_map(|path| {
+            let mut ancestors = Path::new(path).ancestors().filter_map(Path::to_str);
+            ancestors.find(|ancestor| modules.contains_key(ancestor))
+        });
+        imports.insert((*module).to_owned(), owners.filter(|to| to != module).map(str::to_owned).collect());
+    }
+    assert!(
+        imports["worker/load/src/rounds/settle"].contains("worker/load/src/rounds/state"),
+        "{imports:#?}"
+    );
+    let cycles = only_cycles(imports);
+    assert!(cycles.is_empty(), "move what these files share into a lower module: {cycles:#?}");
 }
 
 fn imports_between_children(parent: &str, files: &[String]) -> Imports {
@@ -58,6 +86,7 @@ fn imported_paths(file: &str, code: &str) -> Vec<String> {
         match token.trim_end_matches([':', '{']) {
             "}" => drop(open_groups.pop()),
             "crate" => path = root.to_vec(),
+            "self" if token != "self" => path = module.clone(),
             "super" if path.is_empty() => path = module[..module.len() - 1].to_vec(),
             "super" => drop(path.pop()),
             _ if path.is_empty() => continue,

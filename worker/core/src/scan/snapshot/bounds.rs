@@ -1,8 +1,8 @@
 //! Determines which transactions a snapshot contains, without a lock.
 //!
 //! MySQL writes a transaction to the binlog, commits it in the storage engine, and then adds it to `gtid_executed`. A
-//! snapshot therefore lies between `gtid_executed` before it and the end of the binlog after it. MariaDB reports the
-//! exact position.
+//! snapshot therefore lies between `gtid_executed` before it and the end of the binlog after it. On MariaDB, it lies
+//! between a position that was visible before it and the end of the binlog after it.
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
@@ -10,10 +10,10 @@ use dm_replication::StartAt;
 use dm_worker_db::{
     connection::BatchQuery,
     failure::Failure,
-    server::ServerInfo,
+    server::{Capability, ServerInfo},
     source::{binlog_status_sql, read_binlog_status},
 };
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 use tokio::time::Instant;
 
 use super::{mariadb, no_binlog_position_error};
@@ -35,12 +35,12 @@ impl SourceSnapshot {
     /// Returns the queries to send before and after START TRANSACTION, in the same request.
     pub fn queries(identity: &ServerInfo) -> (Vec<String>, Vec<String>) {
         if identity.flavor == Flavor::MariaDb {
-            let after = [
-                "SHOW STATUS LIKE 'binlog_snapshot_file'",
-                "SHOW STATUS LIKE 'binlog_snapshot_position'",
-                "SELECT @@GLOBAL.gtid_binlog_pos",
-            ];
-            return (Vec::new(), after.map(str::to_owned).to_vec());
+            // The account of a one-time copy may lack the privilege, and could not read a window either.
+            let can_read_end = identity.can(Capability::ReadBinlogPosition);
+            let upper = if can_read_end { binlog_status_sql(identity) } else { mariadb::POSITION_SQL };
+            let before = ["COMMIT", mariadb::POSITION_SQL];
+            let after = [upper, "SELECT @@GLOBAL.gtid_binlog_pos"];
+            return (before.map(str::to_owned).to_vec(), after.map(str::to_owned).to_vec());
         }
         (
             CommitState::queries(identity, "SELECT @@GLOBAL.gtid_executed"),
@@ -51,9 +51,11 @@ impl SourceSnapshot {
     /// Interprets the results of [`Self::queries`]. Returns `None` if the source has no binlog.
     pub fn parse(flavor: Flavor, results: &[Vec<Row>], by_gtid: bool) -> Option<Self> {
         if flavor == Flavor::MariaDb {
-            let position = position(text(&results[0], 1), text(&results[1], 1))?;
-            let bounds = SnapshotBounds { lower: Some(position.clone()), gtids: None, upper: position };
-            return Some(Self { bounds, logged_gtids: gtids(flavor, &results[2]) });
+            let upper = mariadb::parse_position(&results[2])
+                .or_else(|| position(text(&results[2], 0), text(&results[2], 1)))?;
+            let lower = mariadb::parse_position(&results[1])?.min(upper.clone());
+            let bounds = SnapshotBounds { lower: Some(lower), gtids: None, upper };
+            return Some(Self { bounds, logged_gtids: gtids(flavor, &results[3]) });
         }
         let state = CommitState::parse(results)?;
         let executed = if by_gtid { gtids(flavor, &results[3]) } else { None };
@@ -78,6 +80,25 @@ impl SourceSnapshot {
             }
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
         }
+    }
+
+    /// Narrows the `bounds` of the snapshot on `conn` to one position, if a busy MariaDB source proves that position.
+    /// `witness` is another connection to the same server.
+    pub async fn narrow(
+        bounds: &mut SnapshotBounds,
+        conn: &mut Conn,
+        witness: &mut Conn,
+    ) -> Result<(), Failure> {
+        let Some(before) = bounds.lower.as_ref().filter(|lower| **lower < bounds.upper) else {
+            return Ok(());
+        };
+        let after = mariadb::visible_position(witness).await?;
+        if let Some(position) = mariadb::position_between(conn, before, &after).await?
+            && position <= bounds.upper
+        {
+            *bounds = SnapshotBounds { lower: Some(position.clone()), gtids: None, upper: position };
+        }
+        Ok(())
     }
 
     async fn begin(conn: &mut Conn, identity: &ServerInfo) -> Result<SnapshotBounds, Failure> {
@@ -137,12 +158,12 @@ async fn wait_for_mariadb_commits<F: Future<Output = Result<BinlogRange, Failure
     open_range: impl Fn(StartAt, BinlogPosition) -> F,
 ) -> Result<BinlogPosition, Failure> {
     let end = read_binlog_end(conn).await?;
+    QUERY_TIMEOUT.query(POSITION_ERROR, conn.query_batch(&["COMMIT".to_owned()])).await?;
     let mut previous = None;
     loop {
-        let visible = mariadb::begin_with_position(conn).await?;
-        QUERY_TIMEOUT.query(POSITION_ERROR, conn.query_drop("COMMIT")).await?;
+        let visible = mariadb::visible_position(conn).await?;
         if visible >= end {
-            return Ok(visible);
+            return Ok(end);
         }
         // The position does not always advance over the events that follow a rotation.
         if previous.as_ref() == Some(&visible) {

@@ -52,6 +52,11 @@ impl GuardConnections {
         Ok(Self { probe, control })
     }
 
+    /// Returns a connection for other queries, until the guard starts.
+    pub fn idle_connection(&mut self) -> &mut Conn {
+        &mut self.control
+    }
+
     /// Starts to guard the connections with the IDs `readers`, which are about to open `tables`.
     pub fn guard<'t>(
         mut self,

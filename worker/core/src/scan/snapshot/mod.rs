@@ -3,7 +3,7 @@ pub mod bounds;
 pub mod connections;
 pub mod guard;
 mod locked;
-mod mariadb;
+pub mod mariadb;
 pub mod read_lock;
 pub mod table_fingerprints;
 mod unlocked;
@@ -15,6 +15,7 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_worker_db::{
     failure::{Failure, RetryPolicy, from_mysql},
+    server::Capability,
     source::{connect, connect_for_scan, read_binlog_status},
 };
 use futures::future::try_join_all;
@@ -56,7 +57,7 @@ impl Snapshot {
     ) -> Result<(Self, SnapshotGuard), Failure> {
         let fingerprints = TableFingerprints::read(context, readers, wanted).await?;
         let source = &context.source;
-        let (mut conns, guard) = tokio::try_join!(
+        let (mut conns, mut guard) = tokio::try_join!(
             try_join_all((0..readers.max(1)).map(|_| connect_for_scan(source))),
             GuardConnections::open(context)
         )?;
@@ -70,7 +71,7 @@ impl Snapshot {
                 lock.acquire(source).await?;
                 match needs_no_position(context) {
                     true => mariadb::open_without_binlog(&mut snapshot).await?,
-                    false => mariadb::open(&mut snapshot).await?,
+                    false => mariadb::open(context, &mut snapshot, guard.idle_connection()).await?,
                 }
             }
             Flavor::MySql => locked::open(context, &mut snapshot, lock).await?,
@@ -109,21 +110,21 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
         return Ok(BinlogLocation::default());
     }
     let mut conn = connect(&context.source).await?;
-    let query = async {
-        match context.identity.flavor {
+    let message = "cannot read the current binlog position from the source";
+    let end = match context.identity.flavor {
+        Flavor::MariaDb => {
             // The account of a one-time copy may lack the privilege for SHOW MASTER STATUS.
-            Flavor::MariaDb if !context.subtask.task_mode.syncs() => {
-                let position = mariadb::begin_with_position(&mut conn).await?;
-                mariadb::with_gtids(&mut conn, position).await
-            }
-            Flavor::MariaDb => {
-                let end = read_binlog_status(&mut conn).await?.ok_or_else(no_binlog_position_error)?;
-                mariadb::with_gtids(&mut conn, end.location.position).await
-            }
-            Flavor::MySql => locked::read_position(context, &mut conn).await,
+            let position = if context.subtask.task_mode.syncs()
+                || context.identity.can(Capability::ReadBinlogPosition)
+            {
+                bounds::read_binlog_end(&mut conn).await?
+            } else {
+                mariadb::visible_position(&mut conn).await?.max(mariadb::visible_position(&mut conn).await?)
+            };
+            mariadb::with_gtids(context, &mut conn, position).await?
         }
+        Flavor::MySql => QUERY_TIMEOUT.run(message, locked::read_position(context, &mut conn)).await?,
     };
-    let end = QUERY_TIMEOUT.run("cannot read the current binlog position from the source", query).await?;
     // The connection only read, so an error on disconnect does not matter.
     drop(conn.disconnect().await);
     Ok(end)
@@ -131,17 +132,16 @@ pub async fn end_of_binlog(context: &SubtaskContext) -> Result<BinlogLocation, F
 
 /// Adds GTIDs to a position whose transactions are all visible. On MySQL, they may include later transactions.
 pub async fn with_executed_gtids(
+    context: &SubtaskContext,
     conn: &mut Conn,
-    flavor: Flavor,
     position: BinlogPosition,
 ) -> Result<BinlogLocation, Failure> {
-    let reading = async {
-        match flavor {
-            Flavor::MariaDb => mariadb::with_gtids(conn, position).await,
-            Flavor::MySql => Ok(BinlogLocation { position, ..mysql_position(conn).await? }),
-        }
-    };
-    QUERY_TIMEOUT.run("cannot read the executed GTIDs from the source", reading).await
+    if context.identity.flavor == Flavor::MariaDb {
+        return mariadb::with_gtids(context, conn, position).await;
+    }
+    let end =
+        QUERY_TIMEOUT.run("cannot read the executed GTIDs from the source", mysql_position(conn)).await?;
+    Ok(BinlogLocation { position, ..end })
 }
 
 /// Starts a transaction with a consistent snapshot.

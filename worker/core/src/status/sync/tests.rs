@@ -34,13 +34,13 @@ fn lag_is_measured_by_the_oldest_unapplied_transaction() {
     stats.end_transaction();
     submit_row(&stats, 30, 5000);
     stats.set_drained(true);
-    assert!(lag_is_about(&stats, 9000) && !stats.progress().synced);
+    assert!(lag_is_about(&stats, 9000) && !stats.is_idle());
     executed.insert(&txn(10)).unwrap();
     stats.record_acknowledged(&executed, 2, 0);
-    assert!(lag_is_about(&stats, 5000) && !stats.progress().synced);
+    assert!(lag_is_about(&stats, 5000) && !stats.is_idle());
     executed.insert(&txn(30)).unwrap();
     stats.record_acknowledged(&executed, 3, 0);
-    assert!(stats.lag_seconds() == 0 && stats.progress().synced);
+    assert!(stats.lag_seconds() == 0 && stats.is_idle());
     assert_eq!(stats.progress().total_rows, 3);
 }
 
@@ -66,10 +66,10 @@ fn out_of_order_commits_do_not_hide_older_lag() {
     assert!(lag_is_about(&stats, 9000));
     executed.insert(&txn(10)).unwrap();
     stats.record_acknowledged(&executed, 11, 0);
-    assert!(lag_is_about(&stats, 8000) && !stats.progress().synced);
+    assert!(lag_is_about(&stats, 8000) && !stats.is_idle());
     executed.insert(&txn(20)).unwrap();
     stats.record_acknowledged(&executed, 12, 0);
-    assert!(stats.lag_seconds() == 0 && stats.progress().synced);
+    assert!(stats.lag_seconds() == 0 && stats.is_idle());
 }
 
 /// A read position counts as applied once the unit is idle, unless an earlier attempt read it.
@@ -109,11 +109,11 @@ fn synced_requires_reaching_the_polled_binlog_end() {
     stats.set_drained(true);
     stats.set_end(end("s", 100, "0-1-5"));
     let progress = stats.progress();
-    assert!(progress.synced && progress.reached_end && progress.source_binlog_gtid == "0-1-5");
+    assert!(stats.unsynced_reasons(None).is_empty() && progress.source_binlog_gtid == "0-1-5");
     assert_eq!(progress.applied_binlog, progress.source_binlog);
     stats.set_end(end("s", 300, "0-1-9"));
     let progress = stats.progress();
-    assert!(!progress.synced && !progress.reached_end);
+    assert_eq!(stats.unsynced_reasons(None), [Unsynced::Behind]);
     assert_eq!(
         (progress.source_binlog.as_str(), progress.source_binlog_gtid.as_str()),
         ("(b.000001, 300)", "0-1-9")
@@ -151,7 +151,7 @@ fn skipped_transaction_leaves_no_lag() {
     stats.begin_transaction(now() - 9000);
     stats.end_transaction();
     stats.set_drained(true);
-    assert!(stats.lag_seconds() == 0 && stats.progress().synced);
+    assert!(stats.lag_seconds() == 0 && stats.is_idle());
 }
 
 #[test]

@@ -1,30 +1,11 @@
-//! The verification state that a subtask keeps across attempts. `crate::verification` loads and stores it.
-mod ledger;
+//! Shares the [`Ledger`] between the attempts of a subtask, and reports it. `crate::verification` loads and stores it.
 mod summary;
-mod suspicion;
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use dm_schema::TableName;
+use dm_table_state::{Ledger, TargetHistory};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
 
-pub use self::ledger::{ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult};
 use self::summary::Summary;
-pub use self::suspicion::{Ownership, RowEffect, Suspicion};
-
-/// The writers of target tables that the meta schema reveals, apart from the task's current sources.
-#[derive(Default)]
-pub struct TargetHistory {
-    pub has_removed_sources: bool,
-    /// The quoted target tables that had rows or other writers when they were loaded.
-    pub shared_targets: BTreeSet<String>,
-    /// The names of other tasks, by their target tables in lower case.
-    pub other_tasks: BTreeMap<TableName, String>,
-}
 
 /// Shared by a subtask's units, its diff, its reports and the task that stores the ledger.
 #[derive(Default)]
@@ -35,7 +16,7 @@ pub struct VerificationState {
     pub storage_lock: tokio::sync::Mutex<()>,
     pub save_requests: Notify,
     pub listing_requests: Notify,
-    /// Read only by a task that heals its tables.
+    /// Current as of the last `read_provenance`.
     pub history: Mutex<TargetHistory>,
     changed: Notify,
     background_task: Mutex<Option<AbortHandle>>,

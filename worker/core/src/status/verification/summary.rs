@@ -4,8 +4,7 @@ use dm_proto::{
     pb::{UnverifiedTable, Verification},
 };
 use dm_schema::TableName;
-
-use super::ledger::{Ledger, TableState};
+use dm_table_state::{Ledger, TableState};
 
 const MAX_REPORTED_TABLES: usize = 50;
 const MAX_TABLES_IN_MESSAGE: usize = 3;
@@ -126,4 +125,21 @@ fn diff_command(task: &str, tables: &Tables<'_>) -> String {
     }
     let names: Vec<String> = tables.iter().map(|(table, _)| unquoted(table)).collect();
     format!("{command} --tables {}", shell_word(&names.join(",")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_command_names_only_tables_that_the_flag_can_express() {
+        for (name, command) in [("a b", "`dmctl diff t --tables 'd.a b'`"), ("a,b", "`dmctl diff t`")] {
+            let mut ledger = Ledger::default();
+            ledger.restore(1, None, [].into());
+            ledger.tables = Some([name, "other"].map(|name| TableName::new("d", name)).into());
+            ledger.add_risk(&TableName::new("d", name), "missed");
+            let findings = Summary::new(&ledger, "t").findings;
+            assert!(findings.len() == 1 && findings[0].workaround.contains(command), "{findings:?}");
+        }
+    }
 }

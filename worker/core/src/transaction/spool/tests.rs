@@ -36,7 +36,7 @@ fn all(spool: &Spool) -> Vec<String> {
 fn text(held: &SpooledEvent) -> String {
     match held {
         SpooledEvent::Rows(r) => format!("{} of {:?} in {:?}", r.event.len(), r.event.first(), r.table.table),
-        SpooledEvent::Excluded(p) => format!("{:?} {} {:?}", p.kind, p.rows, p.table.table),
+        SpooledEvent::Excluded(p) => format!("{:?} {} {} {:?}", p.kind, p.rows, p.may_cascade, p.table.table),
     }
 }
 
@@ -68,6 +68,7 @@ fn spool_behaves_like_a_list_with_rollback() {
                         SpooledEvent::Excluded(ExcludedRows {
                             kind: [RowsKind::Write, RowsKind::Update, RowsKind::Delete][n as usize % 3],
                             rows: random.random(),
+                            may_cascade: n % 2 == 0,
                             table: Arc::clone(&tables[n as usize % 2]),
                         })
                     } else {

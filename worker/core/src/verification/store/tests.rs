@@ -1,9 +1,10 @@
 use anyhow::Result;
+use dm_table_state::{Outcome, TableResult};
 use dm_target::{TargetAddress, TargetSpec, TxnIdMode};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 
 use super::*;
-use crate::status::{ChangeSignal, Outcome, TableResult};
+use crate::status::ChangeSignal;
 
 const TABLES: u64 = 10_000;
 

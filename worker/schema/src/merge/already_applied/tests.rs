@@ -17,7 +17,7 @@ fn remaining(sql: &str) -> String {
     } else {
         sql.to_owned()
     };
-    match remaining_ddl(&sql, &table(TARGET_TABLE), TARGET_TABLE, Some(&table(TARGET_TABLE))) {
+    match remaining_ddl(&sql, &table(TARGET_TABLE), TARGET_TABLE, None, Some(&table(TARGET_TABLE))) {
         Ok(RemainingDdl::All) => "all".to_owned(),
         Ok(RemainingDdl::Nothing) => String::new(),
         Ok(RemainingDdl::Partial(rest)) => rest.replacen("ALTER TABLE `d`.`t` ", "", 1),
@@ -71,7 +71,7 @@ fn applied_clauses_are_skipped() {
 fn a_duplicate_index_is_added_if_the_source_has_both() {
     let source = table(&TARGET_TABLE.replace("  KEY `a` (`a`),", "  KEY `a` (`a`),\n  KEY `a_2` (`a`),"));
     let left = |source: Option<&TableModel>| {
-        remaining_ddl("ALTER TABLE `d`.`t` ADD INDEX (a)", &table(TARGET_TABLE), TARGET_TABLE, source)
+        remaining_ddl("ALTER TABLE `d`.`t` ADD INDEX (a)", &table(TARGET_TABLE), TARGET_TABLE, None, source)
             .unwrap()
     };
     assert_eq!(left(Some(&source)), RemainingDdl::All);
@@ -84,7 +84,7 @@ fn a_duplicate_index_is_added_if_the_source_has_both() {
 fn a_foreign_key_with_another_name_on_the_target_does_not_count_as_dropped() {
     let drop = |source: &str| {
         let sql = "ALTER TABLE `d`.`t` DROP FOREIGN KEY t_ibfk_1";
-        remaining_ddl(sql, &table(TARGET_TABLE), TARGET_TABLE, Some(&table(source))).unwrap()
+        remaining_ddl(sql, &table(TARGET_TABLE), TARGET_TABLE, None, Some(&table(source))).unwrap()
     };
     assert_eq!(drop("CREATE TABLE t (id INT PRIMARY KEY, a INT)"), RemainingDdl::All);
     assert_eq!(drop(TARGET_TABLE), RemainingDdl::Nothing);

@@ -4,7 +4,7 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::{
     RemainingDdl, SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, DdlStatement, SequenceUse, parse},
-    describe_table_mismatch, remaining_ddl,
+    describe_table_mismatch, remaining_ddl, resolve_numbered_foreign_keys,
 };
 use dm_target::{DdlObject, DdlStep, strip_auto_increment};
 use dm_worker_core::checkpoint::stored::PendingDdl;
@@ -12,8 +12,9 @@ use dm_worker_db::failure::Failure;
 
 use crate::ddl::{
     facts::{Facts, RuleError},
-    plan::{Plan, PlanNote},
+    plan::{Plan, PlanNote, step_table},
     session::source::SessionVariable,
+    table_events::has_words,
 };
 
 /// A table that exists on the target.
@@ -107,8 +108,8 @@ fn remaining_work(
             }
         }
         DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
-            let after = source_table_after(facts, subject, pending);
-            remaining_ddl(part.canonical(), &model, &create, after.as_ref()).map_err(|d| {
+            let (before, after) = source_definitions(facts, subject, pending);
+            remaining_ddl(part.canonical(), &model, &create, before.as_ref(), after.as_ref()).map_err(|d| {
                 definition_conflict(
                     subject,
                     "a different column, index or constraint has the same name",
@@ -169,12 +170,37 @@ fn created_table(
     Ok(parse_table(part.canonical(), schema))
 }
 
-/// Returns the tracked definition, right after the statement, of the source table that is routed to `target`.
-/// The source's current definition could be newer.
-fn source_table_after(facts: &Facts<'_>, target: &TableName, pending: &PendingDdl) -> Option<TableModel> {
+/// Returns the tracked definitions, right before and after the statement, of the source table that is routed to
+/// `target`. The source's current definition could be newer.
+fn source_definitions(
+    facts: &Facts<'_>,
+    target: &TableName,
+    pending: &PendingDdl,
+) -> (Option<TableModel>, Option<TableModel>) {
     let rules = &facts.catalog.rules;
     let is_routed_here = |name: &TableName| matches!(rules.target_of(name), Ok(Some(to)) if to == *target);
-    pending.after.iter().find(|after| is_routed_here(&after.name()))?.model().ok()
+    let Some(after) = pending.after.iter().find(|after| is_routed_here(&after.name())) else {
+        return (None, None);
+    };
+    let before = facts.catalog.get(&after.name()).and_then(|before| before.model().ok());
+    (before, after.model().ok())
+}
+
+/// Replaces the numbers by which MariaDB 12.1 drops foreign keys with the target's names of those keys.
+pub fn resolve_foreign_key_names(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), RuleError> {
+    for step in &mut plan.steps {
+        let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        let drops_key = has_words(&sql, &["DROP", "FOREIGN"]) || has_words(&sql, &["DROP", "CONSTRAINT"]);
+        let Some(table) = step_table(step).filter(|_| drops_key) else { continue };
+        let (Some(source), _) = source_definitions(facts, &table, &plan.pending) else { continue };
+        if let Some(target) = existing_table(facts, &table, None)?.and_then(|existing| existing.model) {
+            let resolved = resolve_numbered_foreign_keys(&sql, &source, &target);
+            if resolved != sql {
+                step.sql = resolved.into_bytes();
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns `true` if the target table under a rename's new name has the renamed table's columns, or if they

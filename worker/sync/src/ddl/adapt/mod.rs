@@ -14,6 +14,7 @@ use super::{
 
 /// Returns the plan without the steps and clauses that would have no effect on the target's current tables.
 pub fn remaining_steps(facts: &Facts<'_>, mut plan: Plan) -> Result<Plan, RuleError> {
+    already_applied::resolve_foreign_key_names(facts, &mut plan)?;
     conditional::resolve_conditional_clauses(facts, &mut plan)?;
     already_applied::remove_applied_steps(facts, &mut plan)?;
     decidable::mark_decidable_steps(facts, &mut plan.steps)?;

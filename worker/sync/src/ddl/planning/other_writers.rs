@@ -117,8 +117,9 @@ pub fn find_other_sources(facts: &Facts<'_>, target: &TableName) -> Result<Optio
 /// Returns whether `table` is the table `target` or belongs to the database `target`. Letter case is ignored,
 /// as the target may ignore it too.
 pub fn is_within(table: &TableName, target: &TableName) -> bool {
-    table.schema.eq_ignore_ascii_case(&target.schema)
-        && (target.is_schema() || table.table.eq_ignore_ascii_case(&target.table))
+    let table = table.folded();
+    let target = target.folded();
+    table == target || (target.is_schema() && table.schema == target.schema)
 }
 
 /// Returns the first of `names`, outside `subject`, that is routed to the table or database `target`.

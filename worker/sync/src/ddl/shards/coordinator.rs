@@ -11,7 +11,7 @@ use dm_schema::{TableName, added_columns, ddl::DdlStatement, recreated_column};
 use dm_target::{DdlStep, TxnId, strip_auto_increment};
 use dm_worker_core::{
     context::SubtaskContext,
-    tables::names::{lowercase_name, table_number},
+    tables::names::table_number,
     transaction::{assembler::Transaction, operators::find_operator},
     verification::{self, TableEvent},
 };
@@ -148,9 +148,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         let outcome = self.wait_for_turn(&mut request, plan, transaction).await;
         // Discard the cached row writers, because other shards may have altered the target table during the
         // wait.
-        self.state
-            .tables_mut()
-            .apply_ddl_to_tables(&[lowercase_name(&request.target)], no_catalog_changes(txn));
+        self.state.tables_mut().apply_ddl_to_tables(&[request.target.folded()], no_catalog_changes(txn));
         if !matches!(outcome, Ok(Coordination::Ready)) {
             // Release the turn, so that other shards can continue.
             request.report.waits = true;

@@ -77,6 +77,10 @@ pub fn delete_duplicates(
         }
     }
     let Some((key, values)) = violated.first() else { return Ok(None) };
+    let permit = swap
+        .deletion
+        .as_ref()
+        .map_err(|obstacle| duplicates_failure(&swap.target, key, values, &obstacle.to_string()))?;
     let obstacle = if violated.len() + unchecked_keys > 1 {
         Some("several new unique keys decide which rows the source has kept")
     } else {
@@ -87,7 +91,7 @@ pub fn delete_duplicates(
     }
     let order = table.primary_key().into_iter().flat_map(|key| key_columns(table, key));
     let order: Vec<String> = order.map(|column| quote_identifier(&column.name)).collect();
-    Ok(Some(delete_statement(&swap.target, values, &order)))
+    Ok(Some(delete_statement(permit.table(), values, &order)))
 }
 
 /// Returns whether values that are equal in the column `old` are equal in the column `new`.
@@ -115,16 +119,13 @@ fn key_values(key: &Key, columns: &[&Column]) -> Option<Vec<String>> {
 }
 
 /// Returns why the task cannot delete the duplicates of `key` itself.
-fn deletion_obstacle<'s>(
+fn deletion_obstacle(
     facts: &Facts<'_>,
-    swap: &'s Swap,
+    swap: &Swap,
     table: &TableModel,
     key: &Key,
-) -> Result<Option<&'s str>, RuleError> {
+) -> Result<Option<&'static str>, RuleError> {
     const UNKNOWN_ORDER: &str = "the table has no primary key that sorts alike on both servers";
-    if let Some(obstacle) = &swap.deletion_obstacle {
-        return Ok(Some(obstacle));
-    }
     if swap.is_shared(facts)? {
         return Ok(Some("the table also holds the rows of other source tables"));
     }

@@ -4,6 +4,7 @@
 //! [`Preparation`] is planned from the target's current table and executed before the next, so the replayed statements
 //! are adapted to a table that resembles the shadow table.
 use dm_schema::{SqlMode, TableModel, TableName, ddl::parse};
+use dm_table_state::{Obstacle, Permit, action::Repair};
 use dm_target::{DdlClass, DdlStep};
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, ShadowState, StoredTable},
@@ -62,8 +63,8 @@ pub struct Swap {
     pub(super) shadow: ShadowState,
     /// The replayed statements.
     pub(super) replay: Vec<DdlStep>,
-    /// Why the task must not delete rows from the target table, apart from the reasons that the facts show.
-    pub deletion_obstacle: Option<String>,
+    /// The permit to delete the duplicates that the tool has discarded, or why they must stay.
+    pub deletion: Result<Permit<Repair>, Obstacle>,
 }
 
 impl Swap {
@@ -86,7 +87,7 @@ impl Swap {
             target,
             shadow: change.shadow.clone(),
             replay: plan.steps.clone(),
-            deletion_obstacle: None,
+            deletion: Err(Obstacle::NoConsent),
         })
     }
 

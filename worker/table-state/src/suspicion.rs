@@ -26,13 +26,13 @@ impl RowEffect {
     }
 }
 
-/// Whether the task may replace the definition of a target table.
+/// Whether a rebuild has been ruled out for one suspicion.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ownership {
-    /// No DDL has run on the table since it was last verified, so its tracked definition can decide.
+    /// The table's other facts decide. Release f0aa9b84 stored `Task` after a less thorough check.
     #[default]
+    #[serde(alias = "Task")]
     Unknown,
-    Task,
     /// The table must not be rebuilt, for this reason.
     User(String),
 }
@@ -75,7 +75,6 @@ impl Suspicion {
         if later.concerns_definition {
             self.attempts = later.attempts;
         }
-        // After the first event, the task's own mistakes would look like changes of the user.
         if self.ownership == Ownership::Unknown {
             self.ownership.clone_from(&later.ownership);
         }

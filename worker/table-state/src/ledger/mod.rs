@@ -2,14 +2,18 @@
 //!
 //! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
 //! clears a later event.
+mod definitions;
 mod healing;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
 use serde::{Deserialize, Serialize};
 
-use super::suspicion::Suspicion;
+use crate::{fingerprint::DefinitionFingerprint, suspicion::Suspicion};
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
@@ -43,6 +47,8 @@ pub enum TableEvent {
     Suspect(TableName, Suspicion),
     /// The table may have rows of another origin for this reason, whatever name it gets.
     HasForeignRows(TableName, String),
+    /// The table's definition deliberately differs from the source's for this reason, whatever name it gets.
+    HasForeignDefinition(TableName, String),
     /// Rows are removed in the same way as on the source. Only the serial advances.
     RowsRemoved,
     Truncated(TableName),
@@ -65,6 +71,9 @@ pub enum TableEvent {
 struct Risk {
     serial: u64,
     reason: String,
+    /// Whether the cause is a failover rather than an action of the user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_failover: bool,
 }
 
 /// The state of one table. The target stores it as JSON, so the field names must not change.
@@ -93,6 +102,15 @@ pub struct TableRecord {
     foreign_rows: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     suspicion: Option<Suspicion>,
+    /// The table's definition as the worker has last left or seen it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    definition: Option<DefinitionFingerprint>,
+    /// Whether a statement of the worker may have changed the table since `definition` was recorded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_altering: bool,
+    /// How somebody else has changed the definition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    foreign_definition: Option<String>,
     /// The serial at which the latest suspicion ended.
     #[serde(skip)]
     healed_serial: u64,
@@ -144,6 +162,8 @@ pub struct Ledger {
     stored_serial: Option<u64>,
     /// Identifies the current source and target.
     servers: String,
+    /// The tables on which this attempt is running a statement.
+    altering: BTreeSet<TableName>,
     /// Whether the task has `auto-repair`.
     pub heals: bool,
     /// The epoch in which the records were read from the target.
@@ -178,7 +198,7 @@ impl Ledger {
     pub fn set_servers(&mut self, servers: String) {
         let previous = std::mem::replace(&mut self.servers, servers);
         if !previous.is_empty() && previous != self.servers && self.is_in_use() {
-            self.add_risk(&ALL_TABLES, FAILOVER_REASON);
+            self.add_failover_risk();
             self.loaded_epoch = None;
         }
     }
@@ -196,19 +216,23 @@ impl Ledger {
         };
         (self.loaded_epoch, self.stored_serial, self.serial) =
             (Some(epoch), serial, serial.unwrap_or(0).max(lowest));
+        if let Some(risk) = self.records.get_mut(&ALL_TABLES).and_then(|all| all.risk.as_mut()) {
+            // Release f0aa9b84 stored only the text.
+            risk.is_failover |= risk.reason == "a server has failed over since the last diff";
+        }
         let has_failed_over = self.records.get(&ALL_TABLES).is_some_and(|all| {
             !all.servers.is_empty() && !self.servers.is_empty() && all.servers != self.servers
         });
         for table in std::mem::take(&mut self.unsaved) {
             if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
-                self.add_risk(&table, &risk.reason);
+                self.edit(&table).risk = Some(Risk { serial: self.next_serial(), ..risk.clone() });
             }
             if let Some(suspicion) = previous.get(&table).and_then(|record| record.suspicion.as_ref()) {
                 self.suspect(&table, suspicion);
             }
         }
         if has_failed_over {
-            self.add_risk(&ALL_TABLES, FAILOVER_REASON);
+            self.add_failover_risk();
         }
     }
 
@@ -249,7 +273,14 @@ impl Ledger {
 
     pub fn add_risk(&mut self, table: &TableName, reason: &str) {
         let serial = self.next_serial();
-        self.edit(table).risk = Some(Risk { serial, reason: reason.to_owned() });
+        self.edit(table).risk = Some(Risk { serial, reason: reason.to_owned(), is_failover: false });
+    }
+
+    fn add_failover_risk(&mut self) {
+        // A failover must not hide an earlier risk that keeps the task from healing.
+        let is_failover = self.general_risk().is_none_or(|risk| risk.is_failover);
+        let serial = self.next_serial();
+        self.edit(&ALL_TABLES).risk = Some(Risk { serial, reason: FAILOVER_REASON.to_owned(), is_failover });
     }
 
     /// Records the events of a statement that is about to run. This only makes states worse, so the result is
@@ -260,6 +291,9 @@ impl Ledger {
                 TableEvent::RowsKept(table, reason) => self.edit(table).kept_rows = Some(reason.clone()),
                 TableEvent::HasForeignRows(table, reason) => {
                     self.edit(table).foreign_rows = Some(reason.clone())
+                }
+                TableEvent::HasForeignDefinition(table, reason) => {
+                    self.edit(table).foreign_definition = Some(reason.clone())
                 }
                 _ => {}
             }
@@ -288,9 +322,11 @@ impl Ledger {
             let Some(next) = next else { continue };
             record.replaced_serial = serial;
             record.foreign_rows = record.foreign_rows.take().or_else(|| next.foreign_rows.clone());
+            record.foreign_definition =
+                record.foreign_definition.take().or_else(|| next.foreign_definition.clone());
             record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
             if let Some(reason) = next.inherited_reason() {
-                record.risk = Some(Risk { serial, reason });
+                record.risk = Some(Risk { serial, reason, is_failover: false });
             }
         }
         pending
@@ -303,15 +339,17 @@ impl Ledger {
             return;
         }
         let replaced_serial = self.next_serial();
-        for table in &pending.truncated {
-            self.edit(table).kept_rows = None;
-        }
         for (table, record) in pending.records {
             self.unsaved.insert(table.clone());
             match record {
                 Some(record) => self.records.insert(table, TableRecord { replaced_serial, ..record }),
                 None => self.records.remove(&table),
             };
+        }
+        for table in &pending.truncated {
+            let record = self.edit(table);
+            record.kept_rows = None;
+            record.foreign_rows = None;
         }
         for (table, suspicion) in &pending.suspicions {
             self.suspect(table, suspicion);
@@ -334,7 +372,10 @@ impl Ledger {
                 TableEvent::Suspect(table, suspicion) => {
                     pending.suspicions.push((table.clone(), suspicion.clone()))
                 }
-                TableEvent::RowsRemoved | TableEvent::RowsKept(..) | TableEvent::HasForeignRows(..) => {}
+                TableEvent::RowsRemoved
+                | TableEvent::RowsKept(..)
+                | TableEvent::HasForeignRows(..)
+                | TableEvent::HasForeignDefinition(..) => {}
                 TableEvent::Truncated(table) => pending.truncated.push(table.clone()),
                 TableEvent::Dropped(database) if database.is_schema() => {
                     let tables = self.records.keys().filter(|table| table.schema == database.schema);
@@ -351,6 +392,7 @@ impl Ledger {
                     record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
                     record.risk = current(to).open_risk().cloned();
                     record.kept_rows = record.kept_rows.or_else(|| origin.kept_rows.clone());
+                    record.foreign_rows = record.foreign_rows.or_else(|| origin.foreign_rows.clone());
                     pending
                         .suspicions
                         .extend(origin.suspicion.clone().map(|suspicion| (to.clone(), suspicion)));

@@ -1,8 +1,18 @@
 //! The part of the ledger that a task with `auto-repair` works through.
 use dm_schema::TableName;
 
-use super::{FAILOVER_REASON, Ledger, TableRecord};
-use crate::status::verification::suspicion::{Ownership, Suspicion};
+use super::{Ledger, TableRecord};
+use crate::{
+    permit::{Obstacle, TableFacts},
+    suspicion::{Ownership, Suspicion},
+};
+
+impl TableRecord {
+    /// Returns why the table has rows that its source lacks, if it does.
+    pub fn row_obstacle(&self) -> Option<Obstacle> {
+        self.kept_rows.clone().or_else(|| self.foreign_rows.clone()).map(Obstacle::KeptRows)
+    }
+}
 
 impl Ledger {
     pub fn suspicion(&self, table: &TableName) -> Option<&Suspicion> {
@@ -27,17 +37,29 @@ impl Ledger {
         self.heals && (self.loaded_epoch.is_none() || self.suspicions().next().is_some())
     }
 
-    /// Returns why the task must leave a table as it is: the user has caused or seen its differences.
-    pub fn healing_obstacle(&self, table: &TableName) -> Option<&str> {
-        let general = self.general_risk().filter(|risk| risk.reason != FAILOVER_REASON);
-        let Some(record) = self.records.get(table) else { return general.map(|risk| risk.reason.as_str()) };
-        let risk = record.open_risk().or(general.filter(|risk| risk.serial > record.cleared_serial));
+    /// Returns what the ledger knows about a table. A permit also needs the facts from the task's rules and history.
+    pub fn facts(&self, table: &TableName) -> TableFacts {
+        let unrecorded = TableRecord::default();
+        let record = self.records.get(table).unwrap_or(&unrecorded);
+        let general =
+            self.general_risk().filter(|risk| !risk.is_failover && risk.serial > record.cleared_serial);
+        let risk = record.open_risk().or(general);
         let abandoned = record.suspicion.as_ref().filter(|suspicion| suspicion.is_abandoned);
         let has_other_rows = record.different && !record.has_equal_rows && record.suspicion.is_none();
-        (record.kept_rows.as_deref().or(record.foreign_rows.as_deref()))
-            .or(abandoned.map(|suspicion| suspicion.reason.as_str()))
+        let intervention = abandoned
+            .map(|suspicion| suspicion.reason.as_str())
             .or(risk.map(|risk| risk.reason.as_str()))
-            .or(has_other_rows.then_some("the last diff found differences that were not repaired"))
+            .or(has_other_rows.then_some("the last diff found differences that were not repaired"));
+
+        let mut facts = TableFacts::new(table);
+        facts.add_if(!self.heals, Obstacle::NoAutoRepair);
+        facts.extend(record.row_obstacle());
+        facts.extend(intervention.map(|reason| Obstacle::UserIntervention(reason.to_owned())));
+        facts.extend(record.foreign_definition.clone().map(Obstacle::ForeignDefinition));
+        if let Some(Suspicion { ownership: Ownership::User(reason), .. }) = &record.suspicion {
+            facts.extend([Obstacle::ForeignDefinition(reason.clone())]);
+        }
+        facts
     }
 
     pub fn suspect(&mut self, table: &TableName, event: &Suspicion) {

@@ -1,9 +1,10 @@
 use dm_schema::TableName;
 
 use super::{
-    ALL_TABLES, Ledger, Outcome, Summary, TableEvent, TableRecord, TableResult,
-    ledger::TableState::{Different, NeverVerified, Outdated, VerifiedAt},
+    ALL_TABLES, Ledger, Outcome, TableEvent, TableRecord, TableResult,
+    TableState::{Different, NeverVerified, Outdated, VerifiedAt},
 };
+use crate::PrintedDefinition;
 
 fn table(name: &str) -> TableName {
     TableName::new("d", name)
@@ -82,11 +83,47 @@ fn a_risk_from_before_the_load_follows_the_stored_events() {
 }
 
 #[test]
-fn the_advised_command_names_only_tables_that_the_flag_can_express() {
-    for (name, command) in [("a b", "`dmctl diff t --tables 'd.a b'`"), ("a,b", "`dmctl diff t`")] {
-        let mut ledger = ledger_of(&[name, "other"]);
-        ledger.add_risk(&table(name), "missed");
-        let findings = Summary::new(&ledger, "t").findings;
-        assert!(findings.len() == 1 && findings[0].workaround.contains(command), "{findings:?}");
+fn a_foreign_change_stays_marked_through_own_statements_and_renames() {
+    let printed = |comment: &str| {
+        PrintedDefinition::new(&format!("CREATE TABLE t (a INT) COMMENT '{comment}'"), None, "8")
+    };
+    let no_fallback = None::<fn() -> Option<String>>;
+    let mut ledger = ledger_of(&["a"]);
+    assert!(!ledger.compare_definition(&table("a"), &printed("created"), no_fallback));
+    ledger.record_own_definition(&table("a"), &printed("created"));
+    ledger.begin_alteration(&table("a"));
+    ledger.record_definition(&table("a"), &printed("own"));
+    assert!(ledger.compare_definition(&table("a"), &printed("own"), no_fallback));
+    assert_eq!(ledger.foreign_definition(&table("a")), None);
+
+    assert!(ledger.compare_definition(&table("a"), &printed("foreign"), no_fallback));
+    ledger.begin_alteration(&table("a"));
+    let pending = ledger.begin(&[TableEvent::Renamed { from: table("a"), to: table("b") }]);
+    ledger.finish(pending);
+    ledger.record_definition(&table("b"), &printed("own again"));
+    assert!(ledger.foreign_definition(&table("b")).is_some());
+}
+
+#[test]
+fn after_an_interrupted_statement_the_source_must_explain_the_definition() {
+    let printed = |column: &str| PrintedDefinition::new(&format!("CREATE TABLE t ({column} INT)"), None, "8");
+    for unexplained in [None, Some("an index".to_owned())] {
+        let mut ledger = ledger_of(&["a"]);
+        ledger.record_own_definition(&table("a"), &printed("a"));
+        ledger.begin_alteration(&table("a"));
+        ledger.interrupt_alterations();
+        assert!(ledger.has_interrupted_alteration(&table("a")));
+        ledger.compare_definition(&table("a"), &printed("b"), Some(|| unexplained.clone()));
+        assert_eq!(ledger.foreign_definition(&table("a")), unexplained.as_deref());
     }
+}
+
+#[test]
+fn a_load_that_empties_a_table_ends_its_kept_rows() {
+    let mut ledger = ledger_of(&["a"]);
+    ledger.begin(&[TableEvent::RowsKept(table("a"), "filtered".to_owned())]);
+    let pending = ledger
+        .begin(&[TableEvent::Truncated(table("a")), TableEvent::RowsReceived { from: None, to: table("a") }]);
+    ledger.finish(pending);
+    assert!(!ledger.facts(&table("a")).obstacles().iter().any(crate::Obstacle::concerns_rows));
 }

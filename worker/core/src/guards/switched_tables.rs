@@ -1,0 +1,87 @@
+//! The target's own record that a cutover has moved the application to its tables.
+//!
+//! Until `--finish`, that record is the seal in a task's checkpoint. Afterwards it is a copy of the seal in
+//! `<task>_switched`. A table leaves the record when a later load finds it dropped or emptied.
+use std::collections::BTreeSet;
+
+use dm_schema::{TableName, quote_string};
+use dm_target::{MetaTable, SEAL_ROW};
+use dm_worker_db::connection::BatchQuery;
+
+/// The tables that one source of a task has handed over to the application.
+pub struct SwitchedTables {
+    pub task: String,
+    /// The quoted and folded names.
+    tables: BTreeSet<String>,
+    /// The quoted meta table and the condition that select the record.
+    table: String,
+    row: String,
+    /// Whether the record is a seal, which ends only with its checkpoint.
+    pub is_seal: bool,
+}
+
+impl SwitchedTables {
+    /// Reads the records of all tasks in a meta schema.
+    pub async fn read_all(target: &mut impl BatchQuery, meta_schema: &str) -> mysql_async::Result<Vec<Self>> {
+        // Only raft-dm's own checkpoint tables, and their copies, have this column.
+        let listing = format!(
+            "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND COLUMN_NAME = 'windows'",
+            quote_string(meta_schema)
+        );
+        let mut records = Vec::new();
+        for name in target.query_rows::<String>(listing).await? {
+            let sealed = MetaTable::Checkpoint.task_of(&name);
+            let Some(task) = sealed.or(MetaTable::Switched.task_of(&name)) else { continue };
+            let table = TableName::new(meta_schema, &name).quoted();
+            let select = format!("SELECT `source_id`, `windows` FROM {table} WHERE {}", seal_condition());
+            for (source_id, names) in target.query_rows::<(String, String)>(select).await? {
+                records.push(Self {
+                    task: task.to_owned(),
+                    tables: names.lines().map(str::to_lowercase).collect(),
+                    table: table.clone(),
+                    row: format!("`source_id` = {} AND {}", quote_string(&source_id), seal_condition()),
+                    is_seal: sealed.is_some(),
+                });
+            }
+        }
+        Ok(records)
+    }
+
+    pub fn contains(&self, table: &TableName) -> bool {
+        self.tables.contains(&table.folded().quoted())
+    }
+
+    /// Returns the statement that removes `tables` from the record, if it has any of them.
+    pub fn release_sql(mut self, tables: &[&TableName]) -> Option<String> {
+        let count = self.tables.len();
+        for table in tables {
+            self.tables.remove(&table.folded().quoted());
+        }
+        let is_changed = self.tables.len() < count;
+        let names = quote_string(&Vec::from_iter(self.tables).join("\n"));
+        is_changed
+            .then(|| format!("UPDATE {} SET `windows` = _utf8mb4{names} WHERE {}", self.table, self.row))
+    }
+}
+
+fn seal_condition() -> String {
+    format!("`stream` = {SEAL_ROW} AND `generation` = 1")
+}
+
+/// Returns the statements that keep a task's seals when its checkpoint is dropped. They can be repeated.
+pub fn keep_seals(meta_schema: &str, task: &str) -> [String; 2] {
+    let switched = MetaTable::Switched.quoted(meta_schema, task);
+    let columns = "`source_id`, `stream`, `generation`, `windows`";
+    [
+        format!(
+            "CREATE TABLE IF NOT EXISTS {switched} (`source_id` VARCHAR(191) NOT NULL, `stream` BIGINT NOT NULL, \
+             `generation` BIGINT NOT NULL, `windows` LONGBLOB NOT NULL, PRIMARY KEY (`source_id`)) \
+             ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
+        ),
+        format!(
+            "REPLACE INTO {switched} ({columns}) SELECT {columns} FROM {} WHERE {}",
+            MetaTable::Checkpoint.quoted(meta_schema, task),
+            seal_condition()
+        ),
+    ]
+}

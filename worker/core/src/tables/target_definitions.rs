@@ -1,0 +1,136 @@
+//! Records the definitions of target tables as a task with `auto-repair` leaves them, and finds the changes of others.
+use dm_schema::{TableModel, TableName, normalise_charset};
+use dm_table_state::{Ledger, PrintedDefinition};
+use dm_worker_db::failure::Failure;
+
+use super::{parse_definition, unexplained::unexplained_difference};
+use crate::{
+    checkpoint::stored::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification,
+};
+
+/// A target table, and its source's definition at the same position if that is known.
+pub type TrackedTable<'a> = (TableName, Option<&'a StoredTable>);
+
+/// Parses a definition from the target. Whether that prints a default collation depends on the table's history.
+pub fn parse_printed(
+    context: &SubtaskContext,
+    create: &str,
+    name: &TableName,
+) -> Result<TableModel, Failure> {
+    let default_of = |charset: &Option<String>| {
+        let mut defaults = context.profile.default_collations.iter();
+        let (_, collation) = defaults.find(|(known, _)| Some(normalise_charset(known)) == *charset)?;
+        Some(collation.replace("utf8_", "utf8mb3_"))
+    };
+    let mut model = TargetCatalog::new(context).with_server_defaults(parse_definition(create, name)?);
+    model.collation = model.collation.take().or_else(|| default_of(&model.charset));
+    for column in &mut model.columns {
+        column.collation = column.collation.take().or_else(|| default_of(&column.charset));
+    }
+    Ok(model)
+}
+
+/// Prepares a definition from the target for comparisons.
+pub fn printed_definition(context: &SubtaskContext, create: &str, name: &TableName) -> PrintedDefinition {
+    PrintedDefinition::new(
+        create,
+        parse_printed(context, create, name).ok().as_ref(),
+        &context.profile.version,
+    )
+}
+
+/// Compares the definition `create` of a table with the ledger's record. Returns false if it is unknown whose it is.
+pub fn compare_definition(
+    context: &SubtaskContext,
+    ledger: &mut Ledger,
+    (table, tracked): &TrackedTable<'_>,
+    create: Option<&str>,
+) -> bool {
+    let Some(create) = create else {
+        ledger.forget_table_definition(table);
+        return true;
+    };
+    let unexplained = tracked.map(|tracked| || unexplained_difference(tracked, create, &context.profile));
+    ledger.compare_definition(table, &printed_definition(context, create, table), unexplained)
+}
+
+/// Marks the changes that others have made to `tables`. Returns false if that cannot be decided for one of them.
+pub async fn check_definitions(
+    context: &SubtaskContext,
+    tables: &[TrackedTable<'_>],
+) -> Result<bool, Failure> {
+    let names = Vec::from_iter(tables.iter().map(|(table, _)| table.clone()));
+    let found = TargetCatalog::new(context).read_definitions(&names).await?;
+    verification::update_and_save(context, |ledger| compare_all(context, ledger, tables, &found)).await
+}
+
+/// Works like [`check_definitions`] before a statement of the worker changes `tables`. Returns the tables to pass to
+/// [`finish_alteration`] afterwards.
+pub async fn begin_alteration(
+    context: &SubtaskContext,
+    tables: &[TrackedTable<'_>],
+) -> Result<Vec<TableName>, Failure> {
+    let names = Vec::from_iter(tables.iter().map(|(table, _)| table.clone()));
+    if names.is_empty() {
+        return Ok(names);
+    }
+    let heals = context.subtask.diff.auto_repair;
+    let found = if heals { TargetCatalog::new(context).read_definitions(&names).await? } else { Vec::new() };
+    let begin = |ledger: &mut Ledger| {
+        // Recording the result would adopt the parts of an unknown definition that may be the user's.
+        if heals && compare_all(context, ledger, tables, &found) {
+            names.iter().for_each(|table| ledger.begin_alteration(table));
+            names.clone()
+        } else {
+            names.iter().for_each(|table| ledger.invalidate_definition(table));
+            Vec::new()
+        }
+    };
+    verification::update_and_save(context, begin).await
+}
+
+/// Records the definitions that the statement after [`begin_alteration`] has left.
+pub async fn finish_alteration(context: &SubtaskContext, tables: &[TableName]) -> Result<(), Failure> {
+    record(context, tables, Ledger::record_definition).await
+}
+
+/// Records the definitions of tables that the worker has just created or dropped.
+pub async fn record_replaced_tables(context: &SubtaskContext, tables: &[TableName]) -> Result<(), Failure> {
+    if !context.subtask.diff.auto_repair {
+        return Ok(());
+    }
+    record(context, tables, Ledger::record_own_definition).await
+}
+
+async fn record(
+    context: &SubtaskContext,
+    tables: &[TableName],
+    record: fn(&mut Ledger, &TableName, &PrintedDefinition),
+) -> Result<(), Failure> {
+    if tables.is_empty() {
+        return Ok(());
+    }
+    let found = TargetCatalog::new(context).read_definitions(tables).await?;
+    let record_all = |ledger: &mut Ledger| {
+        for (table, create) in tables.iter().zip(found) {
+            match create {
+                Some(create) => record(ledger, table, &printed_definition(context, &create, table)),
+                None => ledger.forget_table_definition(table),
+            }
+        }
+    };
+    verification::update_and_save(context, record_all).await
+}
+
+fn compare_all(
+    context: &SubtaskContext,
+    ledger: &mut Ledger,
+    tables: &[TrackedTable<'_>],
+    found: &[Option<String>],
+) -> bool {
+    let mut are_known = true;
+    for (table, create) in tables.iter().zip(found) {
+        are_known &= compare_definition(context, ledger, table, create.as_deref());
+    }
+    are_known
+}

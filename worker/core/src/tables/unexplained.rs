@@ -1,0 +1,249 @@
+//! Compares a target table with its source's definition, if no record shows how the worker has left the table.
+//!
+//! Only what the source's DDL or the target's limits account for is the worker's own. Every other difference may be the
+//! user's work, which a rebuild would destroy.
+use dm_schema::{
+    Column, ColumnAttribute, Difference, Key, SqlMode, TableModel, TableOption, TypeKind,
+    charset::default_collation, lex::tokenize, normalise_charset, quote_identifier,
+};
+use dm_table_state::storage_options;
+use dm_target::{Feature, Profile};
+
+use crate::checkpoint::stored::StoredTable;
+
+/// Further keywords that a server prints only if a statement has asked for them.
+const EXPLICIT_OPTIONS: [&str; 7] = [
+    "ROW_FORMAT",
+    "KEY_BLOCK_SIZE",
+    "COMPRESSION",
+    "STATS_PERSISTENT",
+    "STATS_AUTO_RECALC",
+    "STATS_SAMPLE_PAGES",
+    "INVISIBLE",
+];
+
+/// Describes the first difference of a target table that the `tracked` definition at the same position does not explain.
+pub fn unexplained_difference(
+    tracked: &StoredTable,
+    target_create: &str,
+    profile: &Profile,
+) -> Option<String> {
+    let printed = StoredTable::from_create(&tracked.name(), target_create.to_owned());
+    let (Ok(source), Ok(target)) = (tracked.model(), printed.model()) else {
+        return Some("its definition cannot be parsed".to_owned());
+    };
+    let comparison = Comparison {
+        source: &source,
+        target: &target,
+        differences: source.diff(&target),
+        profile,
+        // A statement from the binlog can inherit a collation from its database, which is not tracked.
+        has_all_collations: tracked.charset.is_empty(),
+    };
+    let described = comparison.differences.iter().find_map(|difference| comparison.describe(*difference));
+    described.or_else(|| {
+        let statements = tracked.altered.iter().map(|ddl| &ddl.sql).chain([&tracked.create]);
+        let explained = Vec::from_iter(statements.flat_map(|sql| unmodelled_parts(sql)));
+        let mut own = unmodelled_parts(target_create);
+        for part in explained {
+            own.iter().position(|found| *found == part).map(|index| own.remove(index));
+        }
+        own.retain(|part| part != "INVISIBLE" || !target.columns.iter().any(is_generated_key));
+        own.first().map(|part| format!("only the target has {part}"))
+    })
+}
+
+/// Returns whether MySQL has added the column under `sql_generate_invisible_primary_key`.
+pub fn is_generated_key(column: &Column) -> bool {
+    column.invisible && column.is_named("my_row_id")
+}
+
+/// Returns the options, comments and CHECK constraints of a statement, which a [`TableModel`] lacks.
+fn unmodelled_parts(sql: &str) -> Vec<String> {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let mut parts = Vec::from_iter(storage_options(sql).into_iter().map(str::to_owned));
+    let options =
+        EXPLICIT_OPTIONS.into_iter().filter(|option| tokens.iter().any(|token| token.is_word(option)));
+    parts.extend(options.map(str::to_owned));
+    for (at, token) in tokens.iter().enumerate() {
+        let mut following = tokens[at + 1..].iter().take(2);
+        // MariaDB adds such a constraint to each JSON column.
+        if token.is_word("CHECK") && !following.clone().any(|next| next.is_word("json_valid")) {
+            parts.push("a CHECK constraint".to_owned());
+        } else if token.is_word("COMMENT") {
+            parts.extend(
+                following.find_map(|next| next.string_value()).map(|text| format!("the comment {text:?}")),
+            );
+        }
+    }
+    parts
+}
+
+struct Comparison<'a> {
+    source: &'a TableModel,
+    target: &'a TableModel,
+    differences: Vec<Difference<'a>>,
+    profile: &'a Profile,
+    has_all_collations: bool,
+}
+
+impl Comparison<'_> {
+    fn describe(&self, difference: Difference<'_>) -> Option<String> {
+        let (source, target) = (self.source, self.target);
+        let (text, name) = match difference {
+            Difference::ColumnAdded(column) if !is_generated_key(column) => {
+                ("only the target has column", &column.name)
+            }
+            Difference::ColumnRemoved(column) if !is_generated_key(column) => {
+                ("the target lacks column", &column.name)
+            }
+            Difference::ColumnChanged { old, new, attribute }
+                if difference.changes_column_layout() || self.is_redefined(old, new, attribute) =>
+            {
+                ("the target has its own definition of column", &old.name)
+            }
+            Difference::KeyAdded(key) if !self.is_implied(key) && !self.has_variant(key, true) => {
+                ("only the target has index", &key.name)
+            }
+            Difference::KeyRemoved(key) if is_portable(key) && !self.has_variant(key, false) => {
+                ("the target lacks index", &key.name)
+            }
+            Difference::KeyRenamed { new, .. } if !self.is_implied(new) => {
+                ("only the target has index", &new.name)
+            }
+            // A route changes the parent of a key, so the keys are only counted.
+            Difference::ForeignKeyAdded(_) | Difference::ForeignKeyRemoved(_) => {
+                let counts = |table: &TableModel| {
+                    (table.foreign_keys.len(), table.foreign_keys.iter().filter(|key| key.cascades).count())
+                };
+                let is_changed =
+                    counts(source) != counts(target) && !self.profile.lacks.contains(&Feature::ForeignKeys);
+                return is_changed.then(|| "the target has its own foreign keys".to_owned());
+            }
+            Difference::OptionChanged(TableOption::Charset | TableOption::Collation) => {
+                let is_changed = self.has_other_collation(
+                    (&source.charset, &source.collation),
+                    (&target.charset, &target.collation),
+                );
+                return is_changed.then(|| "the target has its own default collation".to_owned());
+            }
+            _ => return None,
+        };
+        Some(format!("{text} {}", quote_identifier(name)))
+    }
+
+    fn is_redefined(&self, old: &Column, new: &Column, attribute: ColumnAttribute) -> bool {
+        // Servers differ in the implicit attributes of these columns.
+        let is_implicit = old.ty.kind == TypeKind::Timestamp || old.is_generated();
+        match attribute {
+            ColumnAttribute::Generated | ColumnAttribute::AutoIncrement => true,
+            ColumnAttribute::Nullable | ColumnAttribute::OnUpdateNow => !is_implicit,
+            ColumnAttribute::Default => !is_implicit && has_other_default(old, new),
+            ColumnAttribute::Charset | ColumnAttribute::Collation => {
+                self.has_other_collation((&old.charset, &old.collation), (&new.charset, &new.collation))
+            }
+            _ => false,
+        }
+    }
+
+    /// Compares two pairs of a character set and a collation. The target replaces those that it lacks.
+    fn has_other_collation(
+        &self,
+        (charset, collation): (&Option<String>, &Option<String>),
+        (own_charset, own_collation): (&Option<String>, &Option<String>),
+    ) -> bool {
+        let (Some(charset), Some(own_charset)) = (charset, own_charset) else { return false };
+        if charset != own_charset {
+            return self.profile.default_collations.keys().any(|known| normalise_charset(known) == *charset);
+        }
+        let wanted = collation.as_deref().or(default_collation(charset));
+        let is_supported = self
+            .profile
+            .collations
+            .iter()
+            .any(|known| Some(known.replace("utf8_", "utf8mb3_").as_str()) == wanted);
+        (self.has_all_collations || collation.is_some())
+            && is_supported
+            && wanted != own_collation.as_deref().or(default_collation(charset))
+    }
+
+    /// Returns whether the other table has an unmatched index that differs only in its prefixes or in DESC.
+    fn has_variant(&self, key: &Key, is_on_target: bool) -> bool {
+        self.differences.iter().any(|difference| match (difference, is_on_target) {
+            (Difference::KeyRemoved(other), true) | (Difference::KeyAdded(other), false) => {
+                (other.unique, other.special, column_names(other))
+                    == (key.unique, key.special, column_names(key))
+            }
+            _ => false,
+        })
+    }
+
+    /// Returns whether the target has added the index by itself, for a foreign key or for a generated primary key.
+    fn is_implied(&self, key: &Key) -> bool {
+        let names = column_names(key);
+        let serves =
+            |columns: &[String]| columns.iter().map(|name| name.to_lowercase()).eq(names.iter().cloned());
+        (!key.unique
+            && !key.special
+            && self.source.foreign_keys.iter().any(|foreign| serves(&foreign.columns)))
+            || names.first().and_then(|name| self.target.column(name)).is_some_and(is_generated_key)
+    }
+}
+
+fn column_names(key: &Key) -> Vec<String> {
+    key.parts.iter().filter_map(|part| Some(part.column.as_ref()?.to_lowercase())).collect()
+}
+
+/// Returns whether every target keeps such an index.
+fn is_portable(key: &Key) -> bool {
+    !key.special && !key.implicit && key.parts.iter().all(|part| part.column.is_some())
+}
+
+/// Compares the defaults that all servers print alike: none, a number, or a string of letters and digits.
+fn has_other_default(old: &Column, new: &Column) -> bool {
+    let plain = |column: &Column| {
+        let text = column.default.as_deref().filter(|text| !text.eq_ignore_ascii_case("NULL"));
+        let Some(text) = text else { return Some(None) };
+        let value = text.trim_matches('\'');
+        match value.parse::<f64>() {
+            Ok(number) => Some(Some(number.to_string())),
+            Err(_) if value != text && value.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+                Some(Some(value.to_owned()))
+            }
+            Err(_) => None,
+        }
+    };
+    // A target may not support the default of a TEXT column.
+    let is_comparable = old.ty.kind.is_integer()
+        || matches!(old.ty.kind, TypeKind::Decimal | TypeKind::Char | TypeKind::VarChar);
+    is_comparable && plain(old).zip(plain(new)).is_some_and(|(old, new)| old != new)
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_schema::TableName;
+
+    use super::*;
+
+    #[test]
+    fn only_differences_in_spelling_are_explained() {
+        let create = "CREATE TABLE `t` (`id` int NOT NULL, `s` varchar(9) DEFAULT 'a', `n` int DEFAULT 1 COMMENT 'count', \
+                      PRIMARY KEY (`id`), KEY `s` (`s` DESC)) DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin";
+        let tracked = StoredTable::from_create(&TableName::new("d", "t"), create.to_owned());
+        let profile = Profile { collations: vec!["utf8mb4_bin".to_owned()], ..Profile::default() };
+        for (from, to, expected) in [
+            ("int", "int(11)", ""),
+            (" DESC", "", ""),
+            ("DEFAULT 1", "DEFAULT '1'", ""),
+            (", KEY `s`", ", FULLTEXT KEY `f` (`s`), KEY `s`", "only the target has index `f`"),
+            (", KEY `s` (`s` DESC)", "", "the target lacks index `s`"),
+            ("'a'", "'b'", "the target has its own definition of column `s`"),
+            ("'count'", "'mine'", "only the target has the comment \"mine\""),
+            ("DESC)", "DESC), CHECK (`n` > 0)", "only the target has a CHECK constraint"),
+            ("=utf8mb4_bin", "=utf8mb4_unicode_ci", "the target has its own definition of column `s`"),
+        ] {
+            let found = unexplained_difference(&tracked, &create.replace(from, to), &profile);
+            assert_eq!(found.unwrap_or_default(), expected, "{to}");
+        }
+    }
+}

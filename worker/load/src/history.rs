@@ -1,0 +1,151 @@
+//! Reads from the meta schema who else has written to the task's target tables.
+use std::collections::BTreeSet;
+
+use dm_schema::{TableName, quote_string};
+use dm_table_state::TargetHistory;
+use dm_target::{MetaTable, RULES_ROW};
+use dm_worker_core::{
+    checkpoint::{rule_history::StoredRules, stored_format::checkpoint_tables_sql},
+    context::SubtaskContext,
+    guards::switched_tables::SwitchedTables,
+    rules::stored::parse_rules_text,
+    tables::other_sources::OtherSources,
+};
+use dm_worker_db::{connection::BatchQuery, failure::Failure};
+use futures::future::BoxFuture;
+use tracing::warn;
+
+use crate::{
+    manifest::{EndedRuns, LoadManifest},
+    target_queries::TARGET_SCAN_TIMEOUT,
+};
+
+const READ_ERROR: &str = "cannot read the meta tables on the target";
+
+/// The writes so far of one source of another task.
+struct OtherRun {
+    task: String,
+    /// A text that changes with each takeover and each write.
+    id: String,
+    /// The folded target tables.
+    tables: BTreeSet<TableName>,
+}
+
+pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<TargetHistory, Failure>> {
+    Box::pin(async move {
+        let sql = format!(
+            "SELECT bounds FROM {} WHERE source_id = {} AND chunk < 0",
+            MetaTable::Load.quoted(&context.subtask.meta_schema, &context.task),
+            quote_string(&context.source_id)
+        );
+        let stored: Vec<Vec<u8>> =
+            TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
+        let manifest = stored.first().and_then(|text| LoadManifest::parse(text).ok()).unwrap_or_default();
+        let mut history = TargetHistory {
+            has_removed_sources: !list_removed_sources(context).await?.is_empty(),
+            shared_targets: manifest.all_shared_targets().iter().map(|name| name.to_lowercase()).collect(),
+            ..TargetHistory::default()
+        };
+        for run in read_other_runs(context).await? {
+            let emptied = manifest.ended_runs.get(&run.id);
+            let remaining = run
+                .tables
+                .into_iter()
+                .filter(|table| emptied.is_none_or(|names| !names.contains(&table.quoted())));
+            history.other_tasks.extend(remaining.map(|table| (table, run.task.clone())));
+        }
+        Ok(history)
+    })
+}
+
+/// Notes which other tasks have written so far. Call it before checking which tables are empty.
+pub struct EarlierWrites(Vec<OtherRun>);
+
+impl EarlierWrites {
+    pub async fn read(context: &SubtaskContext) -> Self {
+        let runs = Box::pin(read_other_runs(context)).await;
+        // The load can proceed without this knowledge, and then treats those tasks as writers.
+        Self(
+            runs.inspect_err(|failure| warn!(%failure, "cannot read the checkpoints of other tasks"))
+                .unwrap_or_default(),
+        )
+    }
+
+    /// Records in `ended` that nothing of these writes remains in the `empty` tables, as after a rehearsal.
+    pub fn end_for(&self, empty: &[&TableName], ended: &mut EndedRuns) {
+        for run in &self.0 {
+            let emptied = empty.iter().map(|table| table.folded()).filter(|table| run.tables.contains(table));
+            for table in emptied {
+                ended.entry(run.id.clone()).or_default().insert(table.quoted());
+            }
+        }
+    }
+}
+
+/// Removes tables that the user has dropped or emptied from the records of earlier cutovers.
+pub async fn release_switched_tables(context: &SubtaskContext, empty: &[&TableName]) -> Result<(), Failure> {
+    let mut conn = context.target_connection.clone();
+    let releasing = async {
+        let records = SwitchedTables::read_all(&mut conn, &context.subtask.meta_schema).await?;
+        let statements = Vec::from_iter(records.into_iter().filter_map(|record| record.release_sql(empty)));
+        if !statements.is_empty() {
+            conn.query_batch(&statements).await?;
+        }
+        Ok(())
+    };
+    TARGET_SCAN_TIMEOUT.query("cannot update the record of an earlier cutover on the target", releasing).await
+}
+
+async fn read_other_runs(context: &SubtaskContext) -> Result<Vec<OtherRun>, Failure> {
+    let schema = context.subtask.meta_schema.as_str();
+    let mut conn = context.target_connection.clone();
+    let mut runs = Vec::new();
+    for name in TARGET_SCAN_TIMEOUT
+        .query(READ_ERROR, conn.query_rows::<String>(checkpoint_tables_sql(schema)))
+        .await?
+    {
+        let Some(task) =
+            MetaTable::Checkpoint.task_of(&name).filter(|task| !task.eq_ignore_ascii_case(&context.task))
+        else {
+            continue;
+        };
+        let sql = format!(
+            "SELECT source_id, table_schemas, (SELECT CONCAT_WS(' ', MAX(epoch), MAX(attempt), SUM(seq)) FROM {} AS lanes \
+             WHERE lanes.source_id = checkpoints.source_id) FROM {} AS checkpoints WHERE stream = {RULES_ROW}",
+            MetaTable::Lane.quoted(schema, task),
+            MetaTable::Checkpoint.quoted(schema, task)
+        );
+        let sources: Vec<(String, Vec<u8>, String)> =
+            TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(sql)).await?;
+        for (source_id, rules, progress) in sources {
+            let Some(rules) = StoredRules::parse(&rules)? else { continue };
+            let rules = parse_rules_text(&rules.rules)?;
+            let mut tables = BTreeSet::new();
+            for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
+                tables.extend(rules.target_of(&table)?.map(|target| target.folded()));
+            }
+            runs.push(OtherRun {
+                task: task.to_owned(),
+                id: format!("{task} {source_id} {progress}"),
+                tables,
+            });
+        }
+    }
+    Ok(runs)
+}
+
+/// Lists the sources that have written to the target but are no longer part of the task, each with its last
+/// epoch and attempt. It is unknown which tables they wrote to.
+pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+    let message = "cannot read the task's previous sources from the target's meta schema";
+    let lanes = TableName::new(context.subtask.meta_schema.as_str(), MetaTable::Lane.name(&context.task));
+    let sql = format!(
+        "SELECT source_id, CONCAT_WS(' ', source_id, epoch, attempt) FROM {} WHERE lane = -1 ORDER BY source_id",
+        lanes.quoted()
+    );
+    let found: Vec<(String, String)> =
+        TARGET_SCAN_TIMEOUT.query(message, context.target_connection.clone().query_rows(sql)).await?;
+    let known =
+        |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
+    Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, last_run)| last_run).collect())
+}

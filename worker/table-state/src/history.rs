@@ -1,0 +1,32 @@
+//! What the meta schema and the task's configuration reveal about the other users of its target tables.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_schema::TableName;
+
+use crate::permit::{Obstacle, TableFacts};
+
+/// The writers of target tables apart from the task's current sources. All names are [folded](TableName::folded).
+#[derive(Debug, Default)]
+pub struct TargetHistory {
+    pub has_removed_sources: bool,
+    /// The quoted tables that had rows or other writers when they were loaded.
+    pub shared_targets: BTreeSet<String>,
+    /// The names of other tasks, by the tables in which their rows may remain.
+    pub other_tasks: BTreeMap<TableName, String>,
+    /// Whether a cutover has started the task, so that its target is the side to which the application may return.
+    pub is_idle_side: bool,
+    /// Whether the task allows triggers on the target.
+    pub allows_triggers: bool,
+}
+
+impl TargetHistory {
+    /// Adds the obstacles that apply to the table of `facts`.
+    pub fn add_to(&self, facts: &mut TableFacts) {
+        let name = facts.table().folded();
+        facts.extend(self.other_tasks.get(&name).cloned().map(Obstacle::OtherTask));
+        facts.add_if(self.has_removed_sources, Obstacle::RemovedSource);
+        facts.add_if(self.shared_targets.contains(&name.quoted()), Obstacle::RowsBeforeLoad);
+        facts.add_if(self.is_idle_side, Obstacle::IdleSide);
+        facts.add_if(self.allows_triggers, Obstacle::Triggers);
+    }
+}

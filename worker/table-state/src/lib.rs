@@ -1,0 +1,14 @@
+//! What is known about each target table, and the one rule that permits destroying its rows. See the README.
+mod fingerprint;
+mod history;
+mod ledger;
+mod permit;
+mod suspicion;
+
+pub use self::{
+    fingerprint::{DefinitionFingerprint, PrintedDefinition, storage_options},
+    history::TargetHistory,
+    ledger::{ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult, TableState},
+    permit::{Action, Consent, Obstacle, Permit, TableFacts, action},
+    suspicion::{Ownership, RowEffect, Suspicion},
+};
