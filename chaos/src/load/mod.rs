@@ -1,4 +1,5 @@
 //! Repeats a load in tiny rounds under a hostile workload and faults, and compares the tables after each load.
+mod shared_tables;
 mod workload;
 
 use std::time::{Duration, Instant};
@@ -86,7 +87,10 @@ async fn load_once(deployment: &mut Deployment, seed: u64, counts: &mut Counts) 
     let Deployment { cluster, source, target } = &mut *deployment;
     let name = format!("load{seed}");
     create_tables(source, &name).await?;
-    let mut task = TaskFile::new(&name, SOURCE, target, &[&name]);
+    let shared = format!("shared{seed}");
+    shared_tables::create(source, &shared).await?;
+    let mut task = TaskFile::new(&name, SOURCE, target, &[&name, &shared]);
+    shared_tables::add_filter(&mut task, &shared);
     task.instance.push("loader-thread: 4".to_owned());
     cluster.start_task(&task).await?;
     let stop = CancellationToken::new();
@@ -111,9 +115,12 @@ async fn load_once(deployment: &mut Deployment, seed: u64, counts: &mut Counts) 
         !deployment.cluster.member("w1")?.log_text()?.contains("did not match the expected rows"),
         "a change has missed its row"
     );
+    within(LOAD_TIMEOUT, "the reload", shared_tables::reload_and_check(deployment, &name, &shared, seed))
+        .await?;
     deployment.cluster.dmctl(&["stop-task", &name]).await?.success()?;
-    deployment.source.run(&[&format!("DROP DATABASE {name}")]).await?;
-    deployment.target.run(&[&format!("DROP DATABASE {name}"), "DROP DATABASE dm_meta"]).await
+    let drops = format!("DROP DATABASE {name}; DROP DATABASE {shared}");
+    deployment.source.run(&[&drops]).await?;
+    deployment.target.run(&[&drops, "DROP DATABASE dm_meta"]).await
 }
 
 /// Injects faults until the load has finished. Fails if the task needs an operator.

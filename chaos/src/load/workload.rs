@@ -13,7 +13,7 @@ const KEYS: u32 = 40;
 const EXPECTED_ERRORS: [u16; 12] = [1060, 1062, 1091, 1146, 1205, 1213, 1412, 1451, 1452, 1613, 1614, 1761];
 
 /// Each table with its columns, and the expression that turns the number `#` into its key `k`.
-const TABLES: [(&str, &str, &str); 11] = [
+const TABLES: [(&str, &str, &str); 12] = [
     ("plain", "k INT PRIMARY KEY, v INT UNIQUE)", "#"),
     ("twin", "k INT PRIMARY KEY, v INT UNIQUE)", "#"),
     (
@@ -36,16 +36,20 @@ const TABLES: [(&str, &str, &str); 11] = [
     ("tree", "k INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES tree (k) ON DELETE SET NULL)", "#"),
     ("keyless", "k INT, v INT)", "#"),
     ("cache", "k INT PRIMARY KEY, v INT)", "#"),
+    ("rekeyed", "k INT PRIMARY KEY, v INT NOT NULL, UNIQUE (k), UNIQUE (v))", "39 - #"),
     ("legacy", "k INT PRIMARY KEY, v INT UNIQUE) ENGINE=MyISAM", "#"),
 ];
 
-const DDL: [&str; 9] = [
+const DDL: [&str; 12] = [
     "ALTER TABLE plain ADD note INT DEFAULT 7 FIRST",
     "ALTER TABLE plain DROP note",
     "ALTER TABLE child ADD note INT DEFAULT 7",
     "ALTER TABLE keyless ADD note INT DEFAULT 7",
     "RENAME TABLE plain TO swapped, twin TO plain, swapped TO twin",
     "TRUNCATE cache",
+    "ALTER TABLE rekeyed DROP PRIMARY KEY, CHANGE k v INT NOT NULL, CHANGE v k INT NOT NULL, ADD PRIMARY KEY (k)",
+    "ALTER TABLE rekeyed DROP PRIMARY KEY, CHANGE k v BIGINT NOT NULL, CHANGE v k BIGINT NOT NULL, ADD PRIMARY KEY (k)",
+    "ALTER TABLE pairs MODIFY k VARCHAR(40)",
     "ALTER TABLE words MODIFY k VARCHAR(9) COLLATE utf8mb4_bin",
     "ALTER TABLE twin MODIFY k BIGINT",
     "DROP TABLE cache; CREATE TABLE cache (k INT PRIMARY KEY, v INT)",

@@ -41,6 +41,7 @@ use self::{
 };
 
 const FIXED_SEEDS: [u64; 6] = [0, 1, 3, 10, 12, 61];
+const SHARED_TARGET_SEEDS: [u64; 6] = [70, 71, 72, 73, 74, 75];
 /// Consecutive seeds share their servers, because starting a pair costs more than a case.
 const SEEDS_PER_PAIR: u64 = 10;
 /// A product that refuses everything never differs from the source, and must not pass.
@@ -57,6 +58,8 @@ type Setup = (Pair, bool);
 
 enum Input {
     Seed(u64),
+    /// A case in which a second client owns parts of the target.
+    SharedTarget(u64),
     Script(String),
 }
 
@@ -89,20 +92,23 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
             .map(parse)
             .collect();
     }
-    let seeds: Vec<u64> = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
+    Ok(inputs_for_seeds(selected_seeds(&FIXED_SEEDS)?, Input::Seed))
+}
+
+fn selected_seeds(fixed: &[u64]) -> Result<Vec<u64>> {
+    Ok(match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
         Ok(range) => {
             let (first, end) = range.split_once("..").context("expected seeds as FIRST..END")?;
             (first.parse::<u64>()?..end.parse()?).collect()
         }
-        Err(_) => FIXED_SEEDS.to_vec(),
-    };
-    Ok(inputs_for_seeds(seeds))
+        Err(_) => fixed.to_vec(),
+    })
 }
 
 /// Returns the cases in an order in which those with the same servers are adjacent.
-fn inputs_for_seeds(mut seeds: Vec<u64>) -> Vec<(Setup, Input)> {
+fn inputs_for_seeds(mut seeds: Vec<u64>, input: fn(u64) -> Input) -> Vec<(Setup, Input)> {
     seeds.sort_by_cached_key(|seed| format!("{:?}", setup_for_seed(*seed)));
-    seeds.into_iter().map(|seed| (setup_for_seed(seed), Input::Seed(seed))).collect()
+    seeds.into_iter().map(|seed| (setup_for_seed(seed), input(seed))).collect()
 }
 
 /// Runs one expansion of a rule, and another one if the source rejects it.
@@ -132,8 +138,14 @@ async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, hea
         apply_rule(case, &mut generator, "change").await?;
     }
     if changes_during_load() {
+        apply_rule(case, &mut generator, "ranged_table").await?;
         case.run_step("start-slowly").await?;
-        for _ in 0..STREAM_ROUNDS {
+        // A second change of the key would often restart the table, and so hide the result of the first.
+        let key_round = generator.random.random_range(0..3);
+        for round in 0..STREAM_ROUNDS {
+            if round == key_round {
+                apply_rule(case, &mut generator, "key_change").await?;
+            }
             apply_rule(case, &mut generator, "change").await?;
             apply_rule(case, &mut generator, "change").await?;
             case.run_step("round").await?;
@@ -153,6 +165,14 @@ async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, hea
     Ok(())
 }
 
+async fn run_steps_on_shared_target(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
+    let mut generator = Generator::new(grammar, seed);
+    for line in generator.lines("shared_target", case.source())? {
+        case.run_step(&line).await?;
+    }
+    Ok(())
+}
+
 /// Runs one case. Returns the executed steps and the outcome, even if the case could not be completed.
 async fn run_case(
     servers: &mut Servers,
@@ -164,6 +184,7 @@ async fn run_case(
     let outcome = async {
         match input {
             Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed, heals).await?,
+            Input::SharedTarget(seed) => run_steps_on_shared_target(&mut case, grammar, *seed).await?,
             Input::Script(script) => case.run_steps(script).await?,
         }
         case.finish().await
@@ -180,6 +201,18 @@ async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_migrations_with_healing() -> Result<()> {
     run_inputs(true).await
+}
+
+/// Healing may leave a protected table to the user, so the share of stops does not matter.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_second_client_owns_survives() -> Result<()> {
+    let results =
+        run_cases(&inputs_for_seeds(selected_seeds(&SHARED_TARGET_SEEDS)?, Input::SharedTarget), true)
+            .await?;
+    let failed = Vec::from_iter(results.iter().filter(|result| result.has_failed).map(|result| &result.name));
+    ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {failed:?}");
+    ensure!(results.iter().any(|result| result.label == Outcome::Equal.label()), "every case has stopped");
+    Ok(())
 }
 
 async fn run_inputs(heals: bool) -> Result<()> {
@@ -215,7 +248,7 @@ async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseRes
         let (script, outcome) =
             Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input, heals)).await;
         let name = match input {
-            Input::Seed(seed) => format!("seed {seed}"),
+            Input::Seed(seed) | Input::SharedTarget(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
         println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));
@@ -290,7 +323,7 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn few_migrations_with_healing_stop() -> Result<()> {
-        let inputs = inputs_for_seeds((40_000..).take(MIN_CASES_FOR_STOP_RATE).collect());
+        let inputs = inputs_for_seeds((40_000..).take(MIN_CASES_FOR_STOP_RATE).collect(), Input::Seed);
         let parts = inputs.chunks(inputs.len().div_ceil(6)).map(|part| Box::pin(run_cases(part, true)));
         let results: Vec<CaseResult> =
             futures::future::try_join_all(parts).await?.into_iter().flatten().collect();

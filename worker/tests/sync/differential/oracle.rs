@@ -29,7 +29,7 @@ impl Oracle {
                     if !differences.is_empty() {
                         found.extend(differences.iter().map(|difference| format!("{name}: {difference}")));
                         found.push(format!(
-                            "source: {}\ntarget: {}",
+                            "{name}: source: {}\ntarget: {}",
                             left.definition.create, right.definition.create
                         ));
                     }

@@ -14,6 +14,8 @@
 //! | `pause` | pauses the task, so that the following statements become a backlog |
 //! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
 //! | `on-target SQL` | changes the target behind the task's back |
+//! | `filter EVENT` | the task ignores these events of `d2.kept` |
+//! | `keeps QUERY` | the query has a row on the target at every later comparison, and `d2.kept` may differ |
 //! | `-- rejected` | in the script of a test, expects that the source rejects a statement |
 use std::{fmt, time::Duration};
 
@@ -170,6 +172,9 @@ pub struct Case<'a> {
     task_lines: String,
     syncer_lines: String,
     routed: bool,
+    ignored_event: Option<String>,
+    /// The queries for what another client owns on the target, or a filter has kept there.
+    kept: Vec<String>,
     heals: bool,
     advised_grants: Vec<(Side, String)>,
     /// The source's states since the last comparison. The last one is the present state.
@@ -193,6 +198,8 @@ impl<'a> Case<'a> {
             task_lines: String::new(),
             syncer_lines: String::new(),
             routed: false,
+            ignored_event: None,
+            kept: Vec::new(),
             heals: false,
             advised_grants: Vec::new(),
             states: vec![Snapshot::default()],
@@ -227,6 +234,8 @@ impl<'a> Case<'a> {
             "task-file" => add_line(&mut self.task_lines, "", argument),
             "syncer" => add_line(&mut self.syncer_lines, "    ", argument),
             "route" => self.routed = true,
+            "filter" => self.ignored_event = Some(argument.to_owned()),
+            "keeps" => self.kept.push(argument.to_owned()),
             "heal" => {
                 self.heals = true;
                 add_line(&mut self.task_lines, "", AUTO_REPAIR);
@@ -365,6 +374,11 @@ impl<'a> Case<'a> {
             let route = "routes:\n  case:\n    schema-pattern: d1\n    target-schema: r1\n";
             fixture.add_rules("    route-rules: [case]\n", route);
         }
+        if let Some(event) = &self.ignored_event {
+            let filter =
+                format!("schema-pattern: d2, table-pattern: kept, events: [{event}], action: Ignore");
+            fixture.add_rules("    filter-rules: [case]\n", &format!("filters: {{case: {{{filter}}}}}\n"));
+        }
     }
 
     async fn start(&mut self, slowly: bool) -> Result<()> {
@@ -482,14 +496,22 @@ impl<'a> Case<'a> {
             error = healing::needs_operator(report);
         }
         let target = self.target_snapshot().await?;
+        let is_shared = |found: &String| !self.kept.is_empty() && found.starts_with("d2.kept: ");
         if let Some(error) = error {
             // A table that the status names does not differ silently.
             let mut damage = self.servers.oracle.damage(&self.states, &target);
             damage.retain(|found| !unverified.iter().any(|table| found.starts_with(&format!("{table}: "))));
+            damage.retain(|found| !is_shared(found));
             self.outcome = Some(stop_outcome(error, damage));
         } else {
-            let differences = self.servers.oracle.differences(self.source(), &target);
+            let mut differences = self.servers.oracle.differences(self.source(), &target);
+            differences.retain(|found| !is_shared(found));
             self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));
+        }
+        for query in &self.kept {
+            if self.servers.target.column(query).await?.is_empty() {
+                self.outcome = Some(Outcome::Different(vec![format!("the target has lost: {query}")]));
+            }
         }
         self.states.drain(..self.states.len() - 1);
         Ok(())
