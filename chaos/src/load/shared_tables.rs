@@ -17,7 +17,7 @@ const TABLES: &str = "CREATE TABLE orders (k INT PRIMARY KEY, v INT); \
     CREATE TABLE visits (k INT PRIMARY KEY, v INT, FOREIGN KEY (v) REFERENCES users (v) ON UPDATE CASCADE)";
 const ROWS: &str = "INSERT INTO log VALUES (-1, 1); INSERT INTO notes VALUES (1, 11); \
     INSERT INTO users VALUES (12, 1); INSERT INTO visits VALUES (1, 1)";
-/// What the second client writes. Its rows, like the one that the filter keeps, have negative values.
+/// The second client's statements. Its rows, like the one that the filter keeps, have negative values.
 const OWNED: &str = "INSERT INTO notes VALUES (-1, 1); INSERT INTO users VALUES (1, -1); INSERT INTO visits VALUES (-1, -1); \
     ALTER TABLE visits ADD own INT, ADD KEY own (own); UPDATE visits SET own = 7";
 /// Each of these has a row for as long as nothing is lost.

@@ -66,7 +66,7 @@ pub struct LoadManifest {
     pub pending: Option<PendingMoves>,
 }
 
-/// By the progress of another task: its quoted and folded target tables that a load has found empty at that progress.
+/// Maps the progress of another task to its quoted and folded target tables that a load has found empty at that progress.
 pub type EndedRuns = BTreeMap<String, BTreeSet<String>>;
 
 /// The effect of a DDL statement on the names of the tables. It is valid only if the transaction is in the executed set.

@@ -133,7 +133,7 @@ impl<'a> ApplyState<'a> {
 
     /// Marks the changes that others have made to the tables of `steps`, before the steps hide them.
     pub async fn begin_alteration(&mut self, steps: &[DdlStep]) -> Result<(), Failure> {
-        // What an operator's statement leaves is the user's work, which the next comparison then finds.
+        // The result of an operator's statement is the user's work, which the next comparison then finds.
         if steps.iter().any(|step| is_operator_step(step.ordinal)) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! What the meta schema and the task's configuration reveal about the other users of its target tables.
+//! The other users of a task's target tables, according to the meta schema and the task's configuration.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;

@@ -1,4 +1,4 @@
-//! What is known about each target table, and the one rule that permits destroying its rows. See the README.
+//! The known facts about each target table, and the one rule that permits destroying its rows. See the README.
 mod fingerprint;
 mod history;
 mod ledger;

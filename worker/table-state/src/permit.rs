@@ -64,7 +64,7 @@ impl<A> Permit<A> {
     }
 }
 
-/// What the user has allowed.
+/// The way in which the user has allowed an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consent {
     /// The running load has found the table missing or empty, or has been permitted to empty it.
@@ -195,7 +195,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// What is known about one target table. Callers add facts, and never decide which of them matter.
+/// The known facts about one target table. Callers add facts, and never decide which of them matter.
 #[derive(Debug, Clone)]
 pub struct TableFacts {
     table: TableName,

@@ -1,4 +1,4 @@
-//! What the source has really done, where its version or a printed value suggests otherwise.
+//! Tests of changes whose real effect differs from what the source's version or a printed value suggests.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{Database, DatabaseOptions, Server, Switch};

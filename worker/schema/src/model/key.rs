@@ -90,7 +90,7 @@ pub struct ForeignKey {
     pub cascades: bool,
     /// The text after the parent table's name: the referenced columns and the referential actions.
     pub reference_tail: Verbatim,
-    /// For a key that a statement has not named: the number that is its name on MariaDB 12.1 and later, if known.
+    /// The number that MariaDB 12.1 and later use as the name of an unnamed key, if it is known.
     pub number: Verbatim,
 }
 
