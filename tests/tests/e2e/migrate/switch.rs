@@ -81,6 +81,34 @@ async fn the_target_remembers_the_switch_until_its_tables_are_dropped() -> Resul
     Ok(())
 }
 
+/// Each part of a database gets the same task name, and therefore the same meta tables.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_target_remembers_each_part_of_a_database_that_moves_in_stages() -> Result<()> {
+    let user = User::new().await?;
+    let parts = ["finished", "unfinished", "last"];
+    let migrate = |table: &str, directory: &str, flags: &[&str]| {
+        let directory = user.path(&format!("{table}-{directory}"));
+        let table = format!("shop.{table}");
+        let selection = ["--tables", &table, "--objects", "none", "--overwrite", "--data-dir", &directory];
+        user.migrate(&[&selection, flags].concat())
+    };
+    for table in parts {
+        let create = format!("CREATE TABLE shop.{table} (id INT PRIMARY KEY) SELECT 1 AS id, 'old' AS note");
+        user.source.run(&["SET GLOBAL read_only = OFF", &create]).await?;
+        let mut run = migrate(table, "switch", &["--cutover", "--yes", "--admin", "root"])?;
+        run.expect(0, &["has switched"]).await?;
+        user.target.run(&[&format!("UPDATE shop.{table} SET note = 'new'")]).await?;
+        if table != "unfinished" {
+            user.beside(&run, "cutover shop --finish")?.expect(0, &["finished"]).await?;
+        }
+    }
+    for table in parts {
+        migrate(table, "copy", &["--once"])?.expect(2, &["has moved the application"]).await?;
+        assert_eq!(value::<String>(&user.target, &format!("SELECT note FROM shop.{table}")).await?, "new");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way_back() -> Result<()> {
     let user = with_application().await?;

@@ -1,12 +1,20 @@
 //! The target's own record that a cutover has moved the application to its tables.
 //!
-//! Until `--finish`, that record is the seal in a task's checkpoint. Afterwards it is a copy of the seal in
-//! `<task>_switched`. A table leaves the record when a later load finds it dropped or emptied.
-use std::collections::BTreeSet;
+//! Until `--finish` or `--remove-meta`, that record is the seal in a task's checkpoint. Afterwards it is in
+//! `<task>_switched`, together with the earlier seals of that task name. A table leaves the record when a later load
+//! finds it dropped or emptied.
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_schema::{TableName, quote_string};
-use dm_target::{MetaTable, SEAL_ROW};
-use dm_worker_db::connection::BatchQuery;
+use dm_target::{MetaTable, SEAL_ROW, SealSql};
+use dm_worker_db::{
+    connection::{BatchQuery, QueryTimeout},
+    failure::Failure,
+};
+
+use crate::context::SubtaskContext;
+
+const KEEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The tables that one source of a task has handed over to the application.
 pub struct SwitchedTables {
@@ -79,9 +87,30 @@ pub fn keep_seals(meta_schema: &str, task: &str) -> [String; 2] {
              ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin"
         ),
         format!(
-            "REPLACE INTO {switched} ({columns}) SELECT {columns} FROM {} WHERE {}",
+            "INSERT INTO {switched} ({columns}) SELECT {columns} FROM {} AS `seal` WHERE {} \
+             ON DUPLICATE KEY UPDATE `windows` = CONCAT({switched}.`windows`, X'0A', `seal`.`windows`)",
             MetaTable::Checkpoint.quoted(meta_schema, task),
             seal_condition()
         ),
     ]
+}
+
+/// Keeps the seal that `--remove-meta` is about to delete. The new run may migrate other tables under the same task name.
+pub async fn keep_removed_seal(context: &SubtaskContext) -> Result<(), Failure> {
+    // A task that a cutover has started writes to the side that is not in charge.
+    if context.switch_position().is_some() {
+        return Ok(());
+    }
+    let schema = &context.subtask.meta_schema;
+    let mut target = context.target_connection.clone();
+    let keeping = async {
+        let seal = SealSql::new(schema, &context.task, &context.source_id);
+        if !target.query_rows::<u8>(seal.select).await?.is_empty() {
+            target.query_batch(&keep_seals(schema, &context.task)).await?;
+        }
+        Ok(())
+    };
+    QueryTimeout::target(KEEP_TIMEOUT)
+        .query("cannot keep the record of an earlier cutover on the target", keeping)
+        .await
 }

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use super::directory::{DataFile, DumpDirectory};
 use crate::{
     errors::{keyless_table_not_empty_error, rules_changed_error, target_error},
-    history::list_removed_sources,
+    history::{list_removed_sources, release_switched_tables},
     manifest::invalid_manifest_error,
     overwrite::{ExistingRows, TargetWriters},
     plan::{Chunk, LoadPlan, LoadTable},
@@ -163,7 +163,16 @@ pub async fn store_plan(
     directory: &DumpDirectory,
     plan: &LoadPlan,
 ) -> Result<RestoreManifest, Failure> {
-    check_keyless_tables_empty(context, plan).await?;
+    let mut empty = Vec::new();
+    for (table, found) in plan.tables.iter().zip(target_occupancies(context, &plan.targets()).await?) {
+        if found != Occupancy::HasRows {
+            empty.push(&table.target);
+        } else if table.model().identity_key().is_none() {
+            // Nothing would reject a second copy of its rows.
+            return Err(keyless_table_not_empty_error(&table.target));
+        }
+    }
+    Box::pin(release_switched_tables(context, &empty)).await?;
     let (start, source_fingerprint) = resolve_start_position(context, directory).await?;
     let manifest = RestoreManifest {
         files: directory.fingerprint(),
@@ -237,16 +246,6 @@ fn apply_chunk_records(plan: &mut LoadPlan, state: &LoadState) -> Result<(), Fai
         table.chunks = unfinished;
     }
     Ok(())
-}
-
-/// Fails if a table without a key already has rows on the target, because the load would duplicate them
-/// silently.
-async fn check_keyless_tables_empty(context: &SubtaskContext, plan: &LoadPlan) -> Result<(), Failure> {
-    let keyless = plan.tables.iter().filter(|t| t.model().identity_key().is_none());
-    let keyless: Vec<&TableName> = keyless.map(|t| &t.target).collect();
-    let found = target_occupancies(context, &keyless).await?;
-    let filled = keyless.into_iter().zip(found).find(|(_, found)| *found == Occupancy::HasRows);
-    filled.map_or(Ok(()), |(target, _)| Err(keyless_table_not_empty_error(target)))
 }
 
 /// Resolves the dump's position on the source, and returns it with the source fingerprint. The fingerprint is

@@ -9,6 +9,7 @@ use dm_worker_core::{
     added::check_added_tables,
     checkpoint::DmTables,
     context::{SubtaskContext, target_spec},
+    guards::switched_tables::keep_removed_seal,
     unit::Unit,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
@@ -48,6 +49,7 @@ impl Attempt {
         // The previous run's rows must be removed before stage CREATED. A start time overrides them too.
         let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
         if removes {
+            keep_removed_seal(context).await?;
             remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
         }
         info!("the checkpoint tables on the target are ready");
