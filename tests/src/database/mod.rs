@@ -240,6 +240,13 @@ impl Database {
         self.restart().await
     }
 
+    /// Restarts the server with a further line in its option file.
+    pub async fn restart_with(&mut self, line: &str) -> Result<()> {
+        self.options.extra.push(line.to_owned());
+        self.stop().await?;
+        self.restart().await
+    }
+
     /// Makes this server listen on the port of `other` after its next restart. `other` must have stopped
     /// permanently.
     pub fn take_port_of(&mut self, other: &Self) {

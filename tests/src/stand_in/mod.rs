@@ -118,6 +118,11 @@ impl StandIn {
         self.shared.lock().failing_statement = Some((text.to_owned(), executes));
     }
 
+    /// Rejects every statement with these tokens with error 1105, until it is called with `None`.
+    pub fn keep_failing(&self, text: Option<&str>) {
+        self.shared.lock().lasting_failure = text.map(str::to_owned);
+    }
+
     /// Returns whether the statement that [`Self::fail_statement`] waits for has arrived.
     pub fn has_failed_statement(&self) -> bool {
         self.shared.lock().failing_statement.is_none()

@@ -147,8 +147,10 @@ impl Session {
             return Ok(refusal.into());
         }
         let failing = self.shared.lock().failing_statement.take_if(|(words, _)| is_named(sql, words));
-        if let Some((_, executes)) = failing {
-            if executes {
+        let always_fails =
+            self.shared.lock().lasting_failure.as_ref().is_some_and(|words| is_named(sql, words));
+        if always_fails || failing.is_some() {
+            if failing.is_some_and(|(_, executes)| executes) {
                 self.query(sql.rewritten()).await?;
             }
             return Ok((1105, "rpc error: code = Unknown desc = not leader".to_owned()).into());

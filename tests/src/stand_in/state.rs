@@ -29,6 +29,8 @@ pub(super) struct State {
     pub hold_statement: Option<String>,
     /// The tokens of the next statement to fail, and whether it is executed first.
     pub failing_statement: Option<(String, bool)>,
+    /// The tokens of the statements that always fail.
+    pub lasting_failure: Option<String>,
     /// The names of the DOUBLE(M,D) columns that are kept as DECIMAL, in lower case.
     pub rounded_columns: BTreeSet<String>,
     pub commits: u64,

@@ -67,7 +67,7 @@ fn check_target_settings(target: &ServerInfo, has_innodb: bool, items: &mut Chec
     if target.role() == Role::Secondary || (target.role().is_follower() && target.is_read_only()) {
         items.warn_about(roles::TARGET_ITEM, &roles::target_role_finding(target));
     }
-    if target.is_read_only() {
+    if target.is_read_only() && !target.has_read_only_storage() {
         items.warn(
             "target_read_only",
             "the target has read_only enabled, so only a privileged account can write to it",

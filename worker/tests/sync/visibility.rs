@@ -321,3 +321,25 @@ mod smoke {
         Ok(())
     }
 }
+
+/// An Aurora reader has only this variable, and `read_only` is off.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_with_innodb_read_only_is_not_a_primary() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MySql80, true).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    fixture.target.restart_with("innodb_read_only = ON").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (-7)"]).await?;
+    let names_role = |message: &str| message.contains("the target is a reader instance");
+    let waiting = leader.wait_for_subtask("the wait for a primary", CATCH_UP_TIMEOUT, |report| {
+        report.waits_for_server && report.errors.iter().any(|error| names_role(&error.message))
+    });
+    waiting.await?;
+    let items = run_pre_check(&fixture).await?.items;
+    assert!(items.iter().any(|item| names_role(&item.message)), "{items:?}");
+    assert!(items.iter().all(|item| !item.message.contains("a privileged account can write")), "{items:?}");
+
+    fixture.target.restart_with("innodb_read_only = OFF").await?;
+    fixture.wait_caught_up().await?;
+    assert!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.contains(&"'-7'".to_owned()));
+    Ok(())
+}

@@ -53,6 +53,9 @@ pub fn classify_target_error(error: &TargetError) -> Failure {
     }
     match specific_workaround(error) {
         Some(text) => failure.workaround(text),
+        None if failure.is_unclassified && !error.is_ddl_error() => failure.workaround(
+            "The error names no cause in the data. Check the target's health and its log, then run `resume-task`.",
+        ),
         None => mark_repair(failure, error),
     }
 }

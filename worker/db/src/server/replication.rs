@@ -154,7 +154,7 @@ impl ServerInfo {
     }
 
     /// Returns whether no account can write, and no statement can change that. Aurora's readers are such servers.
-    fn has_read_only_storage(&self) -> bool {
+    pub fn has_read_only_storage(&self) -> bool {
         self.is_on("innodb_read_only") && !self.is_tidb()
     }
 
