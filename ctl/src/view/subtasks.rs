@@ -1,6 +1,6 @@
 //! Renders the table of subtasks.
 
-use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_count, format_duration};
+use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_count, format_duration, wrap};
 use dm_proto::pb::{GetOverviewResponse, SubtaskState, SubtaskView};
 
 /// Workers report every second; the age of an older report is shown.
@@ -40,13 +40,23 @@ fn rank_and_tone(state: SubtaskState) -> (u8, Tone) {
     }
 }
 
-/// Renders one row per subtask, starting with those that need attention. `show_details` adds the target and
-/// the GTID set.
+/// Renders one row per subtask, starting with those that need attention. `show_details` adds the target, the
+/// GTID set, and the reason why a subtask is not synced.
 pub fn render_subtasks(overview: &GetOverviewResponse, show_details: bool, screen: &Screen) -> Vec<Line> {
     let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
     subtasks.sort_by_key(|s| (rank_and_tone(s.state()).0, &s.task, &s.source));
-    Grid::new(COLUMNS, subtasks.into_iter().map(|s| subtask_row(s, overview.now_ms, show_details)))
-        .render(screen)
+    let rows = subtasks.iter().map(|s| subtask_row(s, overview.now_ms, show_details));
+    let mut lines = Grid::new(COLUMNS, rows).render(screen);
+    // The task of a busy source is rarely synced, so the reason would be noise in the short form.
+    if show_details {
+        for SubtaskView { task, source, unsynced_reason, .. } in subtasks {
+            if !unsynced_reason.is_empty() {
+                let text = format!("{task} on {source} is not synced: {unsynced_reason}");
+                lines.extend(wrap(&text, screen.columns).into_iter().map(Line::plain));
+            }
+        }
+    }
+    lines
 }
 
 fn subtask_row(subtask: &SubtaskView, now_ms: u64, show_details: bool) -> [Line; 11] {

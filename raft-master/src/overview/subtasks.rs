@@ -54,6 +54,7 @@ pub fn subtask_view(
         view.rows_per_second = subtask.applied_rows_per_second();
         view.position.clone_from(&sync.applied_binlog);
         view.gtid.clone_from(&sync.applied_binlog_gtid);
+        view.unsynced_reason.clone_from(&sync.unsynced_reason);
     } else if let Some(load) = &report.load {
         view.rows_per_second = if state == SubtaskState::Loading { load.rows_per_second as u64 } else { 0 };
         view.load = Some(load_status(load));

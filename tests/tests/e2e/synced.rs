@@ -47,6 +47,7 @@ async fn assert_behind(fixture: &Fixture, name: &str) -> Result<()> {
     })
     .await?;
     ensure!(sync["synced"] == false && sync["masterBinlog"] != sync["syncerBinlog"], "{name}: {sync}");
+    ensure!(sync["unsyncedReason"].to_string().contains("binlog is not applied yet"), "{name}: {sync}");
     Ok(())
 }
 
@@ -88,6 +89,7 @@ async fn scenario(fixture: &mut Fixture) -> Result<()> {
         fixture.wait_synced(TIMEOUT, name, name).await?;
         let sync = fixture.sync_status(name, name).await?;
         ensure!(sync["masterBinlog"] == sync["syncerBinlog"], "{sync}");
+        ensure!(sync["synced"] == sync["unsyncedReason"].is_null(), "{sync}");
     }
 
     // The task is synced after a mere binlog rotation, and after a restart that finds nothing to read.
@@ -107,6 +109,12 @@ async fn scenario(fixture: &mut Fixture) -> Result<()> {
         fixture.wait_synced(TIMEOUT, name, name).await.context("nothing is missing")?;
         source.run(&[&format!("INSERT INTO {name}.t VALUES (1), (2), (3)")]).await?;
         assert_behind(fixture, name).await?;
+        wait_until_value(TIMEOUT, "the reason in the table", async || {
+            let table = fixture.cluster.dmctl(&["--output", "table", "query-status", name]).await?.stdout;
+            ensure!(table.contains("not synced: the end of the source's binlog"), "{table}");
+            Ok(Some(()))
+        })
+        .await?;
         let path = format!("/tasks/{name}/status");
         let (_, status) = call_api(&fixture.cluster.member("m1")?.addr(), "GET", &path, &json!(null)).await?;
         ensure!(status["data"][0]["sync_status"]["synced"] == false, "{status}");

@@ -25,6 +25,7 @@ async fn terminal_shows_problems_and_pipes_keep_dms_format() -> Result<()> {
     check_progress_indicators(&mut fixture, &terminal).await?;
 
     terminal.run("dmctl pause-task shop").await?;
+    check_unsynced_reason(&fixture, &terminal).await?;
     fixture.cluster.kill9("w1")?;
     fixture.cluster.kill9("w2")?;
     let text = terminal.run_until(STATUS_TABLE_COMMAND, &["订单迁移", "no worker"]).await?;
@@ -60,6 +61,13 @@ async fn check_json_is_the_default(fixture: &Fixture, terminal: &Terminal) -> Re
         "{piped}"
     );
     ensure!(piped.lines().count() == 2, "{piped}");
+    Ok(())
+}
+
+async fn check_unsynced_reason(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
+    fixture.source.run(&["CREATE TABLE shop.unapplied (id INT PRIMARY KEY)"]).await?;
+    let reason = "not synced: the end of the source's binlog";
+    terminal.run_until(&format!("{STATUS_TABLE_COMMAND} shop --more"), &["shop on s1", reason]).await?;
     Ok(())
 }
 
