@@ -166,8 +166,12 @@ pub(super) async fn reload(
     args: Reload,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    let request =
-        ReloadRequest { task: resolve_task_name(args.task), sources, tables: args.tables, dry_run: false };
+    let mut request = ReloadRequest {
+        task: resolve_task_name(args.task),
+        sources,
+        tables: args.tables,
+        ..Default::default()
+    };
     if !args.yes {
         let tables = send_reload(context, ReloadRequest { dry_run: true, ..request.clone() }).await?.tables;
         let lines: String = tables.iter().map(|table| format!("  {}\n", table.escape_debug())).collect();
@@ -180,6 +184,8 @@ pub(super) async fn reload(
                 .with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.")
                 .into());
         }
+        // While the question was open, a new foreign key may have made another table depend on these.
+        request.confirmed_tables = tables;
     }
     jsonpb::format_message(&send_reload(context, request).await?, "ReloadResponse")
 }

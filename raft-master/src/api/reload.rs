@@ -41,6 +41,7 @@ async fn reload(ctx: &LeaderContext, request: &ReloadRequest) -> Result<ReloadRe
             task: task.clone(),
             op: op.into(),
             tables: entries.clone(),
+            confirmed_tables: request.confirmed_tables.clone(),
             ..DefinitionRequest::default()
         };
         call_worker(ctx, "reload", request)

@@ -119,7 +119,7 @@ export function chooseReload(task) {
         commands,
         confirm: t("Empty and reload"),
         done: t("The reload has been requested."),
-        run: () => call("Reload", { task, tables }),
+        run: () => call("Reload", { task, tables, confirmedTables: emptied }),
       }),
   });
 }

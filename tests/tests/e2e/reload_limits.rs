@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_tests::{Fixture, wait_until};
+use mysql_async::prelude::Queryable as _;
 
 use crate::reload::start_shop;
 
@@ -85,4 +86,39 @@ async fn a_cascade_between_other_tables_does_not_empty_them() -> Result<()> {
     let names =
         "SELECT 1 FROM shop.u JOIN shop.w USING (name) HAVING GROUP_CONCAT(name ORDER BY name) = 'new,own'";
     fixture.target.wait_for_row(names).await
+}
+
+/// The pending DELETE could explain any number of rows that only the target has.
+#[tokio::test(flavor = "multi_thread")]
+async fn healing_rebuilds_a_new_child_only_if_all_its_rows_are_the_sources() -> Result<()> {
+    let fixture = start_shop().await?;
+    fixture.source.run(&["DROP TABLE shop.items", "INSERT INTO shop.users VALUES (1)"]).await?;
+    let mut task = fixture.task_file("t", "s", &["shop"]);
+    task.extra.push("diff: {auto-repair: true}".to_owned());
+    fixture.cluster.start_task(&task).await?;
+    fixture.wait_synced(TIMEOUT, "t", "s").await?;
+    fixture.target.run(&["INSERT INTO shop.log VALUES (77)"]).await?;
+
+    start_slow_reload(&fixture, "shop.orders").await?;
+    fixture.cluster.dmctl(&["pause-task", "t"]).await?.success()?;
+    let changes = [
+        "SET foreign_key_checks = 0",
+        "ALTER TABLE shop.log ADD FOREIGN KEY (v) REFERENCES shop.orders (id) ON DELETE CASCADE",
+        "ALTER TABLE shop.users ADD FOREIGN KEY (id) REFERENCES shop.orders (id) ON DELETE CASCADE",
+        "SET foreign_key_checks = 1",
+        "DELETE FROM shop.orders WHERE id = 9000",
+    ];
+    fixture.source.run(&changes).await?;
+    fixture.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
+    fixture.cluster.dmctl(&["limit-load", "t"]).await?.success()?;
+    wait_until(TIMEOUT, "the end of the healing", async || {
+        let status = fixture.cluster.subtask("t", "s").await?.context("no subtask")?;
+        Ok(status["unit"] == "Sync" && status["verification"]["healing"] == "0")
+    })
+    .await?;
+    let rows: Vec<u32> = fixture.target.conn().await?.query("SELECT v FROM shop.log ORDER BY v").await?;
+    assert_eq!(rows, [1, 2, 3, 4, 5, 77]);
+    let log = fixture.cluster.member("w1")?.log_text()?;
+    assert!(log.contains("[\"rebuilding a table\"] [table=`shop`.`users`]"), "{log}");
+    Ok(())
 }

@@ -74,6 +74,15 @@ pub enum TableFault {
     Rows,
     /// A comparison has found them different.
     Difference,
+    /// They are intact, but their foreign keys refer to a table that is being copied.
+    IncompleteParent,
+}
+
+impl TableFault {
+    /// Returns whether the stream cannot continue unless the tables are rebuilt.
+    pub fn blocks_stream(self) -> bool {
+        matches!(self, Self::Statement | Self::Rows)
+    }
 }
 
 /// A cause of a failure for which [`dm_worker::advice`] can build the statement that removes it.

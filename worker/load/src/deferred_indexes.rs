@@ -10,10 +10,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
     scan::parse_definition,
-    tables::{
-        names::table_number,
-        target_definitions::{begin_alteration, finish_alteration},
-    },
+    tables::{names::table_number, target_definitions::Alteration},
     target_server::TargetCatalog,
     translation::{self, rename_definition},
 };
@@ -105,9 +102,9 @@ impl IndexBuilder<'_> {
             let tables = self.next_batch(&selected);
             let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
             self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
-            let altered = self.begin_alteration(&tables).await?;
-            self.add_indexes(&tables, &dialect, &mut TargetCatalog::new(self.context)).await?;
-            finish_alteration(self.context, &altered).await?;
+            let mut alteration = self.begin_alteration(&tables).await?;
+            self.add_indexes(&tables, &dialect, &mut alteration).await?;
+            alteration.finish(self.context).await?;
             let mut state = self.ledger.lock();
             for entry in tables {
                 let table = state.table_mut(&entry.source())?;
@@ -119,7 +116,7 @@ impl IndexBuilder<'_> {
     }
 
     /// Marks the changes that others have made to the tables since the load created them.
-    async fn begin_alteration(&self, tables: &[ManifestTable]) -> Result<Vec<TableName>, Failure> {
+    async fn begin_alteration(&self, tables: &[ManifestTable]) -> Result<Alteration, Failure> {
         // Without a record, the missing indexes would look like the user's work.
         let is_recorded = |entry: &&ManifestTable| {
             self.context.status.verification.read(|ledger| ledger.has_definition(&entry.target()))
@@ -129,7 +126,7 @@ impl IndexBuilder<'_> {
         };
         let sources = Vec::from_iter(tables.iter().filter(is_recorded).map(with_source));
         let tracked = Vec::from_iter(sources.iter().map(|(target, source)| (target.clone(), Some(source))));
-        Box::pin(begin_alteration(self.context, &tracked)).await
+        Box::pin(Alteration::begin(self.context, &tracked)).await
     }
 
     /// Returns `selected` tables of one database that lack indexes, as many as one DDL record should have.
@@ -162,8 +159,9 @@ impl IndexBuilder<'_> {
         &self,
         tables: &[ManifestTable],
         dialect: &Dialect,
-        definitions: &mut TargetCatalog,
+        alteration: &mut Alteration,
     ) -> Result<(), Failure> {
+        let mut definitions = TargetCatalog::new(self.context);
         let targets: Vec<TableName> = tables.iter().map(|entry| entry.target()).collect();
         definitions.prefetch_definitions(targets.iter().collect()).await?;
         let (mut names, mut statements) = (Vec::new(), Vec::new());
@@ -181,6 +179,7 @@ impl IndexBuilder<'_> {
             names.push(target.to_string());
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
+        statements.iter().for_each(|sql| alteration.add_statement(sql));
         let Some((first, more)) = statements.split_first() else { return Ok(()) };
         self.ledger.progress.set_indexing_tables(Some(names.join(", ")));
         let step = DdlStep {

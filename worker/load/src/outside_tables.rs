@@ -1,6 +1,7 @@
 //! Handles the tables that a load would have to copy again, but has no permit to empty.
 //!
-//! Such a table keeps its rows and keeps replicating. A task that heals checks it like any table that it rebuilds.
+//! Such a table keeps its rows and keeps replicating. A task that heals rebuilds it if a count shows that it has no rows of
+//! another client.
 use dm_proto::error::{Code, shell_word};
 use dm_schema::TableName;
 use dm_table_state::{Consent, action::DropTable};
@@ -49,7 +50,7 @@ impl Load<'_> {
         verification::begin_events(context, &events).await?;
         let failure =
             Failure::new(Code::HealingFailed, format!("table {first} must be copied again")).cause(reason);
-        Ok(Some(failure.concerning(TableFault::Difference, selected)))
+        Ok(Some(failure.concerning(TableFault::IncompleteParent, selected)))
     }
 
     /// Adds the remedy to the failure of a row change that the target has rejected because its parent is not copied yet.

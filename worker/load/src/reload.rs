@@ -54,10 +54,11 @@ pub struct Reload {
 
 impl Reload {
     /// Selects the tables that `entries` name, and their descendants, which would miss the cascades of an incomplete
-    /// parent. Fails if one of them may hold rows that the copy would not restore.
+    /// parent. Fails if one of them may hold rows that the copy would not restore, or is missing from a `confirmed` list.
     pub fn plan<'a>(
         context: &'a SubtaskContext,
         entries: &'a [String],
+        confirmed: &'a [String],
     ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(async move {
             let mut reload = Self::select(context, entries, &[]).await?;
@@ -65,8 +66,13 @@ impl Reload {
             let rules = Rules::for_attempt(context)?;
             let merges_shards = context.subtask.shard_mode.is_some();
             let provenance = Provenance { status: &context.status, rules: &rules, merges_shards };
+            let confirmed = BTreeSet::from_iter(confirmed);
             for (source, target) in Vec::from_iter(reload.tables()) {
                 let mut facts = provenance.facts(&source, &target, reload.is_shared(&target));
+                facts.add_if(
+                    !confirmed.is_empty() && !confirmed.contains(&listed_name(&target)),
+                    Obstacle::Unconfirmed,
+                );
                 facts.is_empty = reload.empty.contains(&target);
                 if !facts.is_empty {
                     facts.extend(verification::stored_row_obstacles(context, &target).await?);
@@ -241,13 +247,14 @@ impl Reload {
     }
 
     pub fn to_response(&self) -> DefinitionResponse {
-        let reloaded = self
-            .tables
-            .iter()
-            .map(|table| format!("{}.{}", table.target_schema, table.target_table))
-            .collect();
+        let reloaded = self.tables.iter().map(|table| listed_name(&table.target())).collect();
         DefinitionResponse { reloaded, unmatched: self.unmatched.clone(), ..DefinitionResponse::default() }
     }
+}
+
+/// Returns the name of a target table as a confirmation lists it.
+fn listed_name(target: &TableName) -> String {
+    format!("{}.{}", target.schema, target.table)
 }
 
 fn selects(entry: &str, table: &ManifestTable) -> bool {
@@ -304,8 +311,15 @@ fn check_read_lock(context: &SubtaskContext, rules: &Rules, table: &LoadTable) -
     Ok(())
 }
 
-/// Returns the failure for a target table that may have rows which are not copies of the source table's current rows.
+/// Returns the failure for a target table that the reload may not empty.
 fn refusal(context: &SubtaskContext, target: &TableName, obstacle: &Obstacle) -> Failure {
+    if *obstacle == Obstacle::Unconfirmed {
+        return rejection(
+            context,
+            &format!("the confirmation has not listed {target}, which would now be emptied too"),
+        )
+        .workaround("Repeat the command, and check its new list of tables.");
+    }
     let failure = rejection(
         context,
         &format!("target table {target} may hold rows from elsewhere, because {obstacle}"),

@@ -58,7 +58,7 @@ pub fn rebuild_resolves(failure: &Failure, fault: TableFault, suspicion: Option<
     failure.retry_policy == RetryPolicy::Manual
         && !failure.lacks_privilege()
         && match fault {
-            TableFault::Difference => true,
+            TableFault::Difference | TableFault::IncompleteParent => true,
             TableFault::Statement => is_any(&STATEMENT_ERRORS),
             TableFault::Rows => is_any(&ROW_ERRORS) || (follows_ddl && is_any(&ROW_ERRORS_AFTER_DDL)),
         }

@@ -12,7 +12,7 @@ use dm_worker_core::{
     scan::{TableGraph, parse_definition},
     tables::{
         PersistedDefinitions, provenance::read_provenance, registry::TableRegistry,
-        target_definitions::check_definitions, unexplained::is_generated_key,
+        target_definitions::check_definitions, unexplained::foreign_column,
     },
     target_server::errors::classify_target_error,
     verification::{self, Ownership, RowEffect, Suspicion},
@@ -37,7 +37,7 @@ pub fn tables_to_rebuild(context: &SubtaskContext, failure: &Failure) -> Result<
     // A user who has set a binlog operator has decided how the task continues.
     let has_operator = context.desired.borrow().as_ref().is_none_or(|desired| !desired.operators.is_empty());
     let Some((fault, tables)) = failure.tables.as_deref() else { return Ok(Vec::new()) };
-    if !context.subtask.diff.auto_repair || (has_operator && *fault != TableFault::Difference) {
+    if !context.subtask.diff.auto_repair || (has_operator && fault.blocks_stream()) {
         return Ok(Vec::new());
     }
     let rules = Rules::for_attempt(context)?;
@@ -71,7 +71,7 @@ pub async fn rebuild_tables(
         Err(obstacle) => {
             let reason = obstacle.message_with_cause();
             warn!(reason, cause = %failure.message_with_cause(), "cannot rebuild a table");
-            if fault != TableFault::Difference {
+            if fault.blocks_stream() {
                 // The failure may advise a reload, which the same rows would prevent.
                 let precondition = if obstacle.error.is(Code::ReloadRejected) && obstacle.tables.is_some() {
                     format!(" {}", obstacle.error.workaround)
@@ -139,7 +139,7 @@ async fn plan(
             tables.iter().any(|table| context.retry_hints.recent_rebuilds(table) >= MAX_ATTEMPTS as usize)
         }
         TableFault::Statement => Reload::has_detached(resume, tables) && resume.unfinished_ddl.is_none(),
-        TableFault::Difference => false,
+        TableFault::Difference | TableFault::IncompleteParent => false,
     };
     if is_repeated {
         return Err(obstacle("the table has been copied again, and the error has returned"));
@@ -174,10 +174,14 @@ async fn plan(
             let rules = &registry.tracker.rules;
             let is_ancestor = |table: &TableName| matches!(rules.target_of(table), Ok(Some(to)) if ancestors.leads_to(&target, &to));
             let counting = Box::pin(count_surplus_rows(context, &resume.executed, names, is_ancestor));
-            match timeout_at(deadline, counting).await.ok().transpose()? {
+            match timeout_at(deadline, counting).await.ok().transpose()?.flatten() {
                 Some(0) => {}
                 Some(rows) => return Err(refuse(&format!("the source never had {rows} of its rows"))),
-                None => warn!(table = %target, "the search for rows of other clients has timed out"),
+                // Nothing is wrong with such a table, so nothing justifies the risk.
+                None if fault == TableFault::IncompleteParent => {
+                    return Err(refuse("a count cannot show that all its rows are the source's"));
+                }
+                None => warn!(table = %target, "cannot check a table for rows of other clients"),
             }
         }
     }
@@ -199,10 +203,8 @@ async fn find_own_work(
     let (true, Some(tracked)) = (is_marked, tracked) else { return Ok(None) };
     let tracked = tracked.model()?;
     let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
-    let columns = parse_definition(&create, target)?.columns;
-    let own =
-        columns.iter().find(|column| tracked.column(&column.name).is_none() && !is_generated_key(column));
-    Ok(own.map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
+    let found = parse_definition(&create, target)?;
+    Ok(foreign_column(&tracked, &found).map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
 }
 
 /// Returns the failure for a table that the task may not copy again.

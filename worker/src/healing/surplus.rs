@@ -27,20 +27,21 @@ use dm_worker_sync::removes_rows;
 const MAX_COUNTED_ROWS: u64 = 1_000_000;
 const COUNT_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 
-/// Returns how many rows `target` certainly has beyond those of `source`. The result is 0 if the table is large, or if
-/// the source may have removed rows without logging them. Deletes in an ancestor cascade into the table.
+/// Returns how many rows `target` certainly has beyond those of `source`. The result is `None` if the table is large, or if
+/// the source may have removed those rows without logging them. Deletes in an ancestor cascade into the table.
 pub async fn count_surplus_rows(
     context: &SubtaskContext,
     executed: &ExecutedSet,
     (source, target): (&TableName, &TableName),
     is_ancestor: impl Fn(&TableName) -> bool,
-) -> Result<u64, Failure> {
+) -> Result<Option<u64>, Failure> {
     let on_target = count_target_rows(context, target).await?;
     let start = match executed.resume_point() {
-        _ if on_target == 0 || on_target == MAX_COUNTED_ROWS => return Ok(0),
+        _ if on_target == 0 => return Ok(Some(0)),
+        _ if on_target == MAX_COUNTED_ROWS => return Ok(None),
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(Some(at)) => StartAt::at_or_before(at),
-        ResumePoint::Position(None) => return Ok(0),
+        ResumePoint::Position(None) => return Ok(None),
     };
     let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
     let visible =
@@ -49,19 +50,20 @@ pub async fn count_surplus_rows(
     let counting = count_rows(&mut conn, source, MAX_COUNTED_ROWS);
     let on_source = COUNT_TIMEOUT.query(&format!("cannot count the rows of {source}"), counting).await?;
     if on_source == MAX_COUNTED_ROWS {
-        return Ok(0);
+        return Ok(None);
     }
 
     let mut range = BinlogRange::of_subtask(context, start, read_binlog_end(&mut conn).await?).await?;
     let mut inserted = 0;
     let mut deleted = 0;
+    let mut may_cascade = false;
     while let Some(transaction) = range.next_transaction().await? {
         if executed.contains(&transaction.txn_id(executed)?) {
             continue;
         }
         let mut parts = transaction.ddl.iter().flat_map(|ddl| &ddl.statements);
         if transaction.has_deferred_failure() || parts.any(|part| replaces_rows(part, source)) {
-            return Ok(0);
+            return Ok(None);
         }
         let is_counted =
             transaction.xa.is_none() && visible.as_ref().is_some_and(|visible| transaction.end <= *visible);
@@ -70,15 +72,16 @@ pub async fn count_surplus_rows(
             let SpooledEvent::Rows(rows) = event else { continue };
             let table = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
             let rows = rows.decode().map_err(|error| corrupt_event_failure(transaction.end.text(), error))?;
+            may_cascade |= rows.kind == RowsKind::Delete && is_ancestor(&table);
             match rows.kind {
-                RowsKind::Delete if is_ancestor(&table) => return Ok(0),
                 RowsKind::Delete if table == *source => deleted += rows.count(),
                 RowsKind::Write if table == *source && is_counted => inserted += rows.count(),
                 _ => {}
             }
         }
     }
-    Ok((on_target + inserted).saturating_sub(on_source + deleted))
+    let surplus = (on_target + inserted).saturating_sub(on_source + deleted);
+    Ok((surplus == 0 || !may_cascade).then_some(surplus))
 }
 
 /// Counts the rows of a target table, up to [`MAX_COUNTED_ROWS`].

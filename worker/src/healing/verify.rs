@@ -14,9 +14,11 @@ use dm_worker_core::{
     metrics::HealingAction,
     scan::TableGraph,
     tables::{
+        parse_definition,
         provenance::read_provenance,
         registry::TableRegistry,
         target_definitions::{compare_definition, printed_definition},
+        unexplained::foreign_column,
     },
     target_server::TargetCatalog,
     verification::{self, Outcome, RowEffect, Suspicion, TableResult},
@@ -318,7 +320,7 @@ impl Healer<'_> {
             return Ok(None);
         };
         let difference = describe_rows(report);
-        let permit = self.repair_permit(suspect).await?;
+        let permit = self.repair_permit(suspect, report).await?;
         let obstacle = match (permit, remedy_for_rows(&current, report, self.may_rebuild(suspect)?)) {
             (Err(obstacle), _) => obstacle.to_string(),
             (Ok(_), Remedy::Leave) => "another client may have inserted the extra rows".to_owned(),
@@ -364,11 +366,21 @@ impl Healer<'_> {
     async fn repair_permit(
         &self,
         suspect: &Suspect<'_>,
+        report: &DiffTable,
     ) -> Result<Result<Permit<Repair>, Obstacle>, Failure> {
         let has_foreign_writes = !has_no_foreign_write(self.context).await?;
         read_provenance(self.context).await?;
         let mut facts = self.facts(suspect)?;
         facts.add_if(has_foreign_writes, Obstacle::ForeignWrites);
+        let SettledTable { source, source_create, target, target_create, .. } = suspect.table;
+        if report.missing > 0
+            && report.extra > 0
+            && let Some(target_create) = target_create
+        {
+            let found = parse_definition(target_create, target)?;
+            let column = foreign_column(&parse_definition(source_create, source)?, &found);
+            facts.extend(column.map(|column| Obstacle::UnpairedRows(quote_identifier(&column.name))));
+        }
         Ok(facts.permit(Consent::AutoRepair))
     }
 

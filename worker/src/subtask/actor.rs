@@ -308,7 +308,7 @@ impl SubtaskActor {
         desired: &DesiredSubtask,
     ) -> Result<DefinitionResponse, Failure> {
         let attempt = self.new_attempt(desired, CancellationToken::new());
-        let (context, reload) = attempt.plan_reload(&request.tables).await?;
+        let (context, reload) = attempt.plan_reload(request).await?;
         if request.op() == DefinitionOp::DefinitionPreviewReload {
             return Ok(reload.to_response());
         }

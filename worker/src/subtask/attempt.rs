@@ -282,9 +282,12 @@ impl Attempt {
     }
 
     /// Finds the tables that a reload would empty. It only reads, so a unit may be running.
-    pub async fn plan_reload(&self, entries: &[String]) -> Result<(SubtaskContext, Reload), Failure> {
+    pub async fn plan_reload(
+        &self,
+        request: &DefinitionRequest,
+    ) -> Result<(SubtaskContext, Reload), Failure> {
         let context = self.build_context().await?;
-        let reload = Reload::plan(&context, entries).await?;
+        let reload = Reload::plan(&context, &request.tables, &request.confirmed_tables).await?;
         Ok((context, reload))
     }
 

@@ -7,7 +7,7 @@ use dm_target::DdlStep;
 use dm_worker_core::{
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
-    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions},
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions::Alteration},
     verification::{self, PendingEvents, TableEvent},
 };
 use dm_worker_db::failure::Failure;
@@ -30,7 +30,7 @@ pub struct ApplyState<'a> {
     /// The effects of the running DDL statement on the verification state of its tables.
     table_events: Option<PendingEvents>,
     /// The target tables whose definitions are recorded after the running DDL statement.
-    altered_tables: Vec<TableName>,
+    alteration: Alteration,
 }
 
 impl<'a> ApplyState<'a> {
@@ -49,7 +49,7 @@ impl<'a> ApplyState<'a> {
             batcher,
             shards: ShardReporter::new(context, target),
             table_events: None,
-            altered_tables: Vec::new(),
+            alteration: Alteration::default(),
         }
     }
 
@@ -158,17 +158,16 @@ impl<'a> ApplyState<'a> {
             (target.clone(), tracked)
         };
         let tables = Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(with_source));
-        self.altered_tables = Box::pin(target_definitions::begin_alteration(self.context, &tables)).await?;
+        self.alteration = Box::pin(Alteration::begin(self.context, &tables)).await?;
+        for step in steps {
+            self.alteration.add_statement(&String::from_utf8_lossy(&step.sql));
+        }
         Ok(())
     }
 
     /// Records the definitions that the steps of [`Self::begin_alteration`] have left.
     pub async fn finish_alteration(&mut self) -> Result<(), Failure> {
-        Box::pin(target_definitions::finish_alteration(
-            self.context,
-            &std::mem::take(&mut self.altered_tables),
-        ))
-        .await
+        Box::pin(std::mem::take(&mut self.alteration).finish(self.context)).await
     }
 
     /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.

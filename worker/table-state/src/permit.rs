@@ -107,6 +107,8 @@ pub enum Obstacle {
     KeptRows(String),
     /// An earlier load has completed the table, and the running load does not list it.
     InUse,
+    /// The user has confirmed a list of tables that lacks this one.
+    Unconfirmed,
     EventFilter,
     /// The user has caused or seen differences, for this reason.
     UserIntervention(String),
@@ -114,6 +116,8 @@ pub enum Obstacle {
     ForeignDefinition(String),
     /// Only the target has the column with this quoted name.
     ForeignColumn(String),
+    /// The same, and no key pairs the wrong rows with the source's, so that a repair would delete and insert them.
+    UnpairedRows(String),
     /// A REPLACE could hit another row, or erase values that only the target has.
     OtherKeys,
     IdleSide,
@@ -150,10 +154,11 @@ impl Obstacle {
                 ForeignDefinition(_) => action == Kind::DropTable,
                 _ => false,
             },
-            Consent::Reload | Consent::OnlineSchemaChange => self.concerns_rows() || *self == IdleSide,
+            Consent::Reload => self.concerns_rows() || matches!(self, IdleSide | Unconfirmed),
+            Consent::OnlineSchemaChange => self.concerns_rows() || *self == IdleSide,
             Consent::JoinLoad => self.concerns_rows() || matches!(self, IdleSide | InUse),
             Consent::AutoRepair => match self {
-                NoAutoRepair | EventFilter | UserIntervention(_) | ForeignWrites => true,
+                NoAutoRepair | EventFilter | UserIntervention(_) | ForeignWrites | UnpairedRows(_) => true,
                 IdleSide | Triggers | ForeignColumn(_) => action != Kind::Repair,
                 ForeignDefinition(_) => action == Kind::DropTable,
                 _ => self.concerns_rows(),
@@ -173,6 +178,12 @@ impl fmt::Display for Obstacle {
         f.write_str(match self {
             Self::OtherTask(task) => return write!(f, "task {task} has written to it"),
             Self::ForeignColumn(column) => return write!(f, "only the target has column {column}"),
+            Self::UnpairedRows(column) => {
+                return write!(
+                    f,
+                    "replacing its rows would erase column {column}, which only the target has"
+                );
+            }
             Self::KeptRows(reason) | Self::UserIntervention(reason) | Self::ForeignDefinition(reason) => {
                 reason
             }
@@ -182,6 +193,7 @@ impl fmt::Display for Obstacle {
             Self::DroppedShards => "it keeps the rows of dropped shards",
             Self::RowFilter => "the task's filters make it differ from the source",
             Self::InUse => "the running reload does not list it",
+            Self::Unconfirmed => "the confirmation has not listed it",
             Self::EventFilter => "an event filter applies to it",
             Self::OtherKeys => "its keys or columns differ from the source's",
             Self::IdleSide => {
@@ -281,10 +293,12 @@ mod tests {
             RowFilter,
             KeptRows(text()),
             InUse,
+            Unconfirmed,
             EventFilter,
             UserIntervention(text()),
             ForeignDefinition(text()),
             ForeignColumn(text()),
+            UnpairedRows(text()),
             OtherKeys,
             IdleSide,
             ForeignWrites,

@@ -1,11 +1,12 @@
 //! Healing drops a table only if its definition is as the worker has left it, and no other task has written to it.
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
-use dm_tests::pairs;
+use dm_tests::{Server, pairs};
 
 use crate::{
-    fixture::query_rows,
-    healing::{HealingTask, REJECTED},
+    fixture::{WorkerFixture, query_rows},
+    healing::{AUTO_REPAIR, HealingTask, REJECTED},
+    load_resume::assign_task,
 };
 
 const TEXTS: [&str; 2] = [
@@ -31,6 +32,80 @@ async fn a_change_on_the_target_survives_the_sources_ddl() -> Result<()> {
             assert_eq!(task.remedies().await?, [0, 0]);
             task.restart_worker().await?;
         }
+    }
+    Ok(())
+}
+
+/// A statement that waits for the user's long ALTER TABLE runs directly after it, and one result shows both.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_on_the_target_survives_a_concurrent_statement_of_the_worker() -> Result<()> {
+    let task = HealingTask::start(pairs::MARIADB_TO_MARIADB, &TEXTS, &[]).await?;
+    for (statement, name, change, trace) in [
+        ("ADD KEY (title, id)", "copy", "ADD FULLTEXT KEY (title)", "FULLTEXT KEY"),
+        ("MODIFY title VARCHAR(60)", "copy", "ADD own INT", "`own`"),
+        ("ADD n INT", "copy", "DEFAULT COLLATE utf8mb4_czech_ci", "COLLATE=utf8mb4_czech_ci"),
+        ("RENAME shop.renamed", "renamed", "MODIFY title VARCHAR(99)", "varchar(99)"),
+    ] {
+        task.source(&["CREATE TABLE shop.copy LIKE shop.texts"]).await?;
+        task.settle().await?;
+        task.fixture.hold_task("before_ddl")?;
+        task.source(&[&format!("ALTER TABLE shop.copy {statement}")]).await?;
+        task.fixture.wait_until_held("before_ddl").await?;
+        task.fixture.target.run(&[&format!("ALTER TABLE shop.copy {change}")]).await?;
+        task.fixture.release("before_ddl")?;
+        let report = task.settle().await?;
+        assert!(report.errors.is_empty(), "{report:?}");
+        let create =
+            query_rows(&task.fixture.target, &format!("SHOW CREATE TABLE shop.{name}")).await?.concat();
+        assert!(create.contains(trace), "{change} during {statement}: {create}");
+        task.source(&[&format!("DROP TABLE shop.{name}")]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_on_the_target_survives_the_build_of_deferred_indexes() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
+    fixture.worker().kill9()?;
+    fixture.enable_failpoints = true;
+    fixture.start_worker()?;
+    fixture.load_first();
+    fixture.add_rules("", &format!("{AUTO_REPAIR}\n"));
+    let rows = "INSERT INTO shop.texts SELECT seq, MD5(seq) FROM shop.seq_1_to_50000";
+    fixture.source.run(&["CREATE DATABASE shop", TEXTS[0], rows, "ANALYZE TABLE shop.texts"]).await?;
+    fixture.hold_all("before_chunk")?;
+    let leader = assign_task(&fixture, 1).await?;
+    fixture.wait_until_held("before_chunk").await?;
+    fixture.hold_task("before_ddl")?;
+    fixture.release("before_chunk")?;
+    fixture.wait_until_held("before_ddl").await?;
+    let show_create =
+        async || anyhow::Ok(query_rows(&fixture.target, "SHOW CREATE TABLE shop.texts").await?.concat());
+    assert!(!show_create().await?.contains("KEY `title`"));
+    fixture.target.run(&["ALTER TABLE shop.texts ADD KEY reports (id, title)"]).await?;
+    fixture.release("before_ddl")?;
+    leader.wait_until_healed().await?;
+
+    fixture.source.run(&["ALTER TABLE shop.texts ADD n INT"]).await?;
+    fixture.wait_caught_up().await?;
+    leader.wait_until_healed().await?;
+    let create = show_create().await?;
+    assert!(create.contains("KEY `title`") && create.contains("KEY `reports`"), "{create}");
+    Ok(())
+}
+
+/// Without a key, a repair can only delete a row and insert the source's.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_keeps_the_values_of_the_users_column() -> Result<()> {
+    let task = HealingTask::start(pairs::MARIADB_TO_MARIADB, &[], &[]).await?;
+    for (table, different) in [("shop.t", 0), ("shop.keyless", 1)] {
+        let own = format!("ALTER TABLE {table} ADD own INT; UPDATE {table} SET own = 7");
+        task.fixture.target.run(&[&own]).await?;
+        task.source(&[&format!("ALTER TABLE {table} ADD token CHAR(36) DEFAULT (UUID())")]).await?;
+        let report = task.settle().await?;
+        assert_eq!(query_rows(&task.fixture.target, &format!("SELECT own FROM {table}")).await?, ["'7'"; 3]);
+        let named = report.findings.iter().filter(|finding| finding.message.contains("column `own`"));
+        assert_eq!((named.count(), task.remedies().await?), (different, [1, 0]), "{report:?}");
     }
     Ok(())
 }

@@ -48,6 +48,7 @@ async fn reload_tables(
         sources: body.source_name_list.unwrap_or_default(),
         tables: body.tables,
         dry_run: body.dry_run == Some(true),
+        confirmed_tables: Vec::new(),
     };
     // The leader rejects a malformed name with the same code as a conflict, which would have status 409.
     reloaded_tables(&request)

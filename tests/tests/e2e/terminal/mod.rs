@@ -8,6 +8,7 @@ mod help;
 mod migrate;
 mod prompt;
 mod quorum;
+mod reload;
 mod status;
 mod tasks;
 mod tmux;

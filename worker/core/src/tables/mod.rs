@@ -4,6 +4,7 @@
 //! tracked definitions ([`schema_tracker`]), the servers' current definitions ([`live_catalogs`]), the
 //! target's foreign keys and a cache of row writers.
 mod compatibility;
+mod concurrent_changes;
 mod foreign_keys;
 mod listed;
 pub mod live_catalogs;

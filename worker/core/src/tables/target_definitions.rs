@@ -2,8 +2,13 @@
 use dm_schema::{TableModel, TableName, normalise_charset};
 use dm_table_state::{Ledger, PrintedDefinition};
 use dm_worker_db::failure::Failure;
+use tracing::info;
 
-use super::{parse_definition, unexplained::unexplained_difference};
+use super::{
+    concurrent_changes::{ObservedTable, OwnStatements},
+    parse_definition,
+    unexplained::unexplained_difference,
+};
 use crate::{
     checkpoint::stored::StoredTable, context::SubtaskContext, target_server::TargetCatalog, verification,
 };
@@ -64,62 +69,92 @@ pub async fn check_definitions(
     verification::update_and_save(context, |ledger| compare_all(context, ledger, tables, &found)).await
 }
 
-/// Works like [`check_definitions`] before a statement of the worker changes `tables`. Returns the tables to pass to
-/// [`finish_alteration`] afterwards.
-pub async fn begin_alteration(
-    context: &SubtaskContext,
-    tables: &[TrackedTable<'_>],
-) -> Result<Vec<TableName>, Failure> {
-    let names = Vec::from_iter(tables.iter().map(|(table, _)| table.clone()));
-    if names.is_empty() {
-        return Ok(names);
-    }
-    let heals = context.subtask.diff.auto_repair;
-    let found = if heals { TargetCatalog::new(context).read_definitions(&names).await? } else { Vec::new() };
-    let begin = |ledger: &mut Ledger| {
-        // Recording the result would adopt the parts of an unknown definition that may be the user's.
-        if heals && compare_all(context, ledger, tables, &found) {
-            names.iter().for_each(|table| ledger.begin_alteration(table));
-            names.clone()
-        } else {
-            names.iter().for_each(|table| ledger.invalidate_definition(table));
-            Vec::new()
-        }
-    };
-    verification::update_and_save(context, begin).await
+/// Statements of the worker whose resulting definitions are not recorded yet.
+#[derive(Default)]
+pub struct Alteration {
+    tables: Vec<TableName>,
+    before: Vec<ObservedTable>,
+    statements: OwnStatements,
 }
 
-/// Records the definitions that the statement after [`begin_alteration`] has left.
-pub async fn finish_alteration(context: &SubtaskContext, tables: &[TableName]) -> Result<(), Failure> {
-    record(context, tables, Ledger::record_definition).await
+impl Alteration {
+    /// Works like [`check_definitions`] before the worker changes `tables`.
+    pub async fn begin(context: &SubtaskContext, tables: &[TrackedTable<'_>]) -> Result<Self, Failure> {
+        let names = Vec::from_iter(tables.iter().map(|(table, _)| table.clone()));
+        if names.is_empty() {
+            return Ok(Self::default());
+        }
+        let heals = context.subtask.diff.auto_repair;
+        let found =
+            if heals { TargetCatalog::new(context).read_definitions(&names).await? } else { Vec::new() };
+        let begin = |ledger: &mut Ledger| {
+            // Recording the result would adopt the parts of an unknown definition that may be the user's.
+            if heals && compare_all(context, ledger, tables, &found) {
+                names.iter().for_each(|table| ledger.begin_alteration(table));
+                names.clone()
+            } else {
+                names.iter().for_each(|table| ledger.invalidate_definition(table));
+                Vec::new()
+            }
+        };
+        let tables = verification::update_and_save(context, begin).await?;
+        let before = tables.iter().zip(&found).filter_map(|(table, create)| observe(context, table, create));
+        Ok(Self { before: before.collect(), tables, statements: OwnStatements::default() })
+    }
+
+    /// Declares a statement that the worker runs on the tables.
+    pub fn add_statement(&mut self, sql: &str) {
+        if !self.tables.is_empty() {
+            self.statements.add(sql);
+        }
+    }
+
+    /// Records the definitions that the statements have left, and marks what others have changed meanwhile.
+    pub async fn finish(self, context: &SubtaskContext) -> Result<(), Failure> {
+        if self.tables.is_empty() {
+            return Ok(());
+        }
+        let found = TargetCatalog::new(context).read_definitions(&self.tables).await?;
+        let changes = Vec::from_iter(self.tables.iter().zip(&found).filter_map(|(table, create)| {
+            Some((table, self.statements.concurrent_change(&self.before, &observe(context, table, create)?)?))
+        }));
+        let finish = |ledger: &mut Ledger| {
+            record_all(context, ledger, &self.tables, &found);
+            for (table, change) in changes {
+                info!(%table, change, "a table has changed in more than the replicated statement");
+                ledger.mark_foreign_definition(table, change);
+            }
+        };
+        verification::update_and_save(context, finish).await
+    }
+}
+
+/// Returns `None` for a missing table, and for a definition that healing could not parse and compare either.
+fn observe(context: &SubtaskContext, table: &TableName, create: &Option<String>) -> Option<ObservedTable> {
+    let create = create.as_ref()?;
+    Some(ObservedTable::new(parse_printed(context, create, table).ok()?, create))
 }
 
 /// Records the definitions of tables that the worker has just created or dropped.
 pub async fn record_replaced_tables(context: &SubtaskContext, tables: &[TableName]) -> Result<(), Failure> {
-    if !context.subtask.diff.auto_repair {
-        return Ok(());
-    }
-    record(context, tables, Ledger::record_own_definition).await
-}
-
-async fn record(
-    context: &SubtaskContext,
-    tables: &[TableName],
-    record: fn(&mut Ledger, &TableName, &PrintedDefinition),
-) -> Result<(), Failure> {
-    if tables.is_empty() {
+    if !context.subtask.diff.auto_repair || tables.is_empty() {
         return Ok(());
     }
     let found = TargetCatalog::new(context).read_definitions(tables).await?;
-    let record_all = |ledger: &mut Ledger| {
-        for (table, create) in tables.iter().zip(found) {
-            match create {
-                Some(create) => record(ledger, table, &printed_definition(context, &create, table)),
-                None => ledger.forget_table_definition(table),
-            }
-        }
+    let replace = |ledger: &mut Ledger| {
+        tables.iter().for_each(|table| ledger.forget_table_definition(table));
+        record_all(context, ledger, tables, &found);
     };
-    verification::update_and_save(context, record_all).await
+    verification::update_and_save(context, replace).await
+}
+
+fn record_all(context: &SubtaskContext, ledger: &mut Ledger, tables: &[TableName], found: &[Option<String>]) {
+    for (table, create) in tables.iter().zip(found) {
+        match create {
+            Some(create) => ledger.record_definition(table, &printed_definition(context, create, table)),
+            None => ledger.forget_table_definition(table),
+        }
+    }
 }
 
 fn compare_all(

@@ -48,8 +48,8 @@ pub fn unexplained_difference(
         for part in explained {
             own.iter().position(|found| *found == part).map(|index| own.remove(index));
         }
-        own.retain(|part| part != "INVISIBLE" || !target.columns.iter().any(is_generated_key));
-        own.first().map(|part| format!("only the target has {part}"))
+        own.retain(|part| part.keyword != "INVISIBLE" || !target.columns.iter().any(is_generated_key));
+        own.first().map(|part| format!("only the target has {}", part.description))
     })
 }
 
@@ -58,22 +58,35 @@ pub fn is_generated_key(column: &Column) -> bool {
     column.invisible && column.is_named("my_row_id")
 }
 
-/// Returns the options, comments and CHECK constraints of a statement, which a [`TableModel`] lacks.
-fn unmodelled_parts(sql: &str) -> Vec<String> {
+/// Returns a column whose values only the target has.
+pub fn foreign_column<'t>(source: &TableModel, target: &'t TableModel) -> Option<&'t Column> {
+    let is_stored = |column: &Column| !column.is_generated() && !is_generated_key(column);
+    target.columns.iter().find(|column| source.column(&column.name).is_none() && is_stored(column))
+}
+
+/// An option, a comment or a CHECK constraint, which a [`TableModel`] lacks.
+#[derive(PartialEq, Eq)]
+pub(super) struct UnmodelledPart {
+    pub keyword: &'static str,
+    pub description: String,
+}
+
+pub(super) fn unmodelled_parts(sql: &str) -> Vec<UnmodelledPart> {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
-    let mut parts = Vec::from_iter(storage_options(sql).into_iter().map(str::to_owned));
-    let options =
+    let explicit =
         EXPLICIT_OPTIONS.into_iter().filter(|option| tokens.iter().any(|token| token.is_word(option)));
-    parts.extend(options.map(str::to_owned));
+    let options = storage_options(sql).into_iter().chain(explicit);
+    let mut parts =
+        Vec::from_iter(options.map(|keyword| UnmodelledPart { keyword, description: keyword.to_owned() }));
     for (at, token) in tokens.iter().enumerate() {
         let mut following = tokens[at + 1..].iter().take(2);
         // MariaDB adds such a constraint to each JSON column.
         if token.is_word("CHECK") && !following.clone().any(|next| next.is_word("json_valid")) {
-            parts.push("a CHECK constraint".to_owned());
-        } else if token.is_word("COMMENT") {
-            parts.extend(
-                following.find_map(|next| next.string_value()).map(|text| format!("the comment {text:?}")),
-            );
+            parts.push(UnmodelledPart { keyword: "CHECK", description: "a CHECK constraint".to_owned() });
+        } else if token.is_word("COMMENT")
+            && let Some(text) = following.find_map(|next| next.string_value())
+        {
+            parts.push(UnmodelledPart { keyword: "COMMENT", description: format!("the comment {text:?}") });
         }
     }
     parts

@@ -34,11 +34,18 @@ impl Ledger {
             (_, Some(unexplained)) => unexplained(),
             (_, None) => return false,
         };
-        if change.is_some() && self.foreign_definition(table).is_none() {
-            self.edit(table).foreign_definition = change;
+        if let Some(change) = change {
+            self.mark_foreign_definition(table, change);
         }
         self.record_definition(table, found);
         true
+    }
+
+    /// Records that somebody else has changed a table's definition. The description of the first change stays.
+    pub fn mark_foreign_definition(&mut self, table: &TableName, change: String) {
+        if self.foreign_definition(table).is_none() {
+            self.edit(table).foreign_definition = Some(change);
+        }
     }
 
     /// Announces a statement of the worker. [`Self::record_definition`] or [`Self::forget_table_definition`] must follow it.
