@@ -34,6 +34,9 @@ pub struct Options {
     /// Run the source without GTIDs.
     #[arg(long)]
     pub positions: bool,
+    /// Let the tasks heal their tables, as `dmctl migrate` does.
+    #[arg(long)]
+    pub auto_repair: bool,
 }
 
 #[derive(Debug, Default)]
@@ -63,7 +66,7 @@ pub async fn run(options: &Options) -> Result<()> {
     let mut counts = Counts::default();
     while counts.loads == 0 || started.elapsed().as_secs() < options.seconds {
         let seed = options.seed + counts.loads;
-        if let Err(error) = load_once(&mut deployment, seed, &mut counts).await {
+        if let Err(error) = load_once(&mut deployment, options, seed, &mut counts).await {
             deployment.cluster.keep();
             return Err(error.context(format!(
                 "seed {seed}, log in {}",
@@ -83,7 +86,12 @@ pub async fn run(options: &Options) -> Result<()> {
 }
 
 /// Loads one new database with a task of the same name.
-async fn load_once(deployment: &mut Deployment, seed: u64, counts: &mut Counts) -> Result<()> {
+async fn load_once(
+    deployment: &mut Deployment,
+    options: &Options,
+    seed: u64,
+    counts: &mut Counts,
+) -> Result<()> {
     let Deployment { cluster, source, target } = &mut *deployment;
     let name = format!("load{seed}");
     create_tables(source, &name).await?;
@@ -92,6 +100,9 @@ async fn load_once(deployment: &mut Deployment, seed: u64, counts: &mut Counts) 
     let mut task = TaskFile::new(&name, SOURCE, target, &[&name, &shared]);
     shared_tables::add_filter(&mut task, &shared);
     task.instance.push("loader-thread: 4".to_owned());
+    if options.auto_repair {
+        task.extra.push("diff: {auto-repair: true}".to_owned());
+    }
     cluster.start_task(&task).await?;
     let stop = CancellationToken::new();
     let third = [Client::Rows, Client::Xa, Client::MinimalImages][(seed % 3) as usize];

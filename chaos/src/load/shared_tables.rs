@@ -96,7 +96,9 @@ pub async fn reload_and_check(
         let expected = BTreeSet::from_iter(source.query::<(i32, Option<i32>), _>(&rows).await?);
         let found = BTreeSet::from_iter(target.query(&rows).await?);
         let is_named = table != "orders"
-            && status.contains("may have missed cascades")
+            && ["may have missed cascades", "another client may have inserted"]
+                .iter()
+                .any(|reason| status.contains(reason))
             && status.contains(&format!("{schema}.{table}"));
         ensure!(
             found == expected || is_named,
@@ -114,13 +116,14 @@ async fn wait_for_stream(deployment: &Deployment, schema: &str, marker: &str) ->
     deployment.target.wait_for_row(&format!("SHOW TABLES FROM {schema} LIKE '{marker}'")).await
 }
 
-/// Returns the status once the task runs in `unit`.
+/// Returns the status once the task runs in `unit`. The sync unit must also have finished healing.
 async fn wait_for_unit(deployment: &Deployment, task: &str, unit: &str) -> Result<String> {
     let read_status = async || deployment.cluster.subtask(task, SOURCE).await?.context("no subtask");
     wait_until(TIMEOUT, unit, async || {
         let status = read_status().await?;
         ensure!(status["stage"] != "Paused", "the task has stopped: {status}");
-        Ok(status["unit"] == unit && status["stage"] == "Running")
+        let is_settled = unit == "Load" || status["verification"]["healing"] == "0";
+        Ok(status["unit"] == unit && status["stage"] == "Running" && is_settled)
     })
     .await?;
     Ok(read_status().await?.to_string())

@@ -21,7 +21,7 @@ const TABLES: [(&str, &str, &str); 12] = [
         "k VARCHAR(9) COLLATE utf8mb4_czech_ci PRIMARY KEY, v INT)",
         "CONCAT(ELT(1 + # % 5, 'ch', 'H', 'č', '_', 'c'), #)",
     ),
-    ("pairs", "k CHAR(32), v INT, PRIMARY KEY (k, v))", "MD5(# DIV 3)"),
+    ("pairs", "k CHAR(32), v INT, PRIMARY KEY (k, v))", "LEFT(SHA2(# DIV 3, 256), 32)"),
     ("parent", "k INT PRIMARY KEY, v INT)", "#"),
     (
         "child",

@@ -78,8 +78,18 @@ async fn leader_and_worker_die_while_tables_are_copied() -> Result<()> {
     ended.with_context(|| deployment.cluster.log_tails())
 }
 
+async fn load_under_faults(seed: u64, auto_repair: bool) -> Result<()> {
+    let servers = dm_chaos::deployment::Servers::default();
+    dm_chaos::load::run(&dm_chaos::load::Options { servers, seconds: 0, seed, positions: false, auto_repair })
+        .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_in_rounds_survives_ddl_cascades_xa_purges_and_kills() -> Result<()> {
-    let servers = dm_chaos::deployment::Servers::default();
-    dm_chaos::load::run(&dm_chaos::load::Options { servers, seconds: 0, seed: 1, positions: false }).await
+    load_under_faults(1, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_that_heals_keeps_what_a_second_client_owns() -> Result<()> {
+    load_under_faults(2302, true).await
 }

@@ -22,10 +22,12 @@ mod implicit_values;
 mod known_differences;
 mod needless_stops;
 mod oracle;
+mod outcome;
 mod printed_definitions;
 mod regressions;
 mod row_order;
 mod script;
+mod servers;
 mod side_effects;
 mod snapshot;
 
@@ -37,10 +39,13 @@ use rand::RngExt as _;
 
 use self::{
     grammar::{Generator, Grammar},
-    script::{Case, Outcome, Servers},
+    outcome::Outcome,
+    script::Case,
+    servers::Servers,
 };
 
 const FIXED_SEEDS: [u64; 6] = [0, 1, 3, 10, 12, 61];
+const KEY_CHANGE_SEEDS: [u64; 3] = [70, 76, 77];
 const SHARED_TARGET_SEEDS: [u64; 6] = [70, 71, 72, 73, 74, 75];
 /// Consecutive seeds share their servers, because starting a pair costs more than a case.
 const SEEDS_PER_PAIR: u64 = 10;
@@ -58,13 +63,11 @@ type Setup = (Pair, bool);
 
 enum Input {
     Seed(u64),
+    /// A case whose changes happen during the load.
+    DuringLoad(u64),
     /// A case in which a second client owns parts of the target.
     SharedTarget(u64),
     Script(String),
-}
-
-fn changes_during_load() -> bool {
-    std::env::var_os("RAFT_DM_DIFFERENTIAL_LOAD").is_some()
 }
 
 fn all_seeds_heal() -> bool {
@@ -92,7 +95,11 @@ fn inputs() -> Result<Vec<(Setup, Input)>> {
             .map(parse)
             .collect();
     }
-    Ok(inputs_for_seeds(selected_seeds(&FIXED_SEEDS)?, Input::Seed))
+    let is_during_load = std::env::var_os("RAFT_DM_DIFFERENTIAL_LOAD").is_some();
+    Ok(inputs_for_seeds(
+        selected_seeds(&FIXED_SEEDS)?,
+        if is_during_load { Input::DuringLoad } else { Input::Seed },
+    ))
 }
 
 fn selected_seeds(fixed: &[u64]) -> Result<Vec<u64>> {
@@ -125,8 +132,8 @@ async fn apply_rule(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &s
     Ok(())
 }
 
-async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
-    let mut generator = Generator::new(grammar, seed);
+/// Chooses the settings, and creates the first tables.
+async fn prepare_source(case: &mut Case<'_>, generator: &mut Generator<'_>, heals: bool) -> Result<()> {
     if heals {
         case.run_step("heal").await?;
     }
@@ -134,24 +141,30 @@ async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, hea
         case.run_step(&line).await?;
     }
     for _ in 0..generator.random.random_range(1..=3) {
-        apply_rule(case, &mut generator, "populated_table").await?;
+        apply_rule(case, generator, "populated_table").await?;
+        apply_rule(case, generator, "change").await?;
+    }
+    Ok(())
+}
+
+async fn run_steps_during_load(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
+    let mut generator = Generator::new(grammar, seed);
+    prepare_source(case, &mut generator, heals).await?;
+    apply_rule(case, &mut generator, "ranged_table").await?;
+    case.run_steps("start-slowly\ncopying ranged").await?;
+    // A second change of the key would often restart the table, and so hide the result of the first.
+    apply_rule(case, &mut generator, "key_change").await?;
+    for _ in 0..STREAM_ROUNDS {
         apply_rule(case, &mut generator, "change").await?;
+        apply_rule(case, &mut generator, "change").await?;
+        case.run_step("round").await?;
     }
-    if changes_during_load() {
-        apply_rule(case, &mut generator, "ranged_table").await?;
-        case.run_step("start-slowly").await?;
-        // A second change of the key would often restart the table, and so hide the result of the first.
-        let key_round = generator.random.random_range(0..3);
-        for round in 0..STREAM_ROUNDS {
-            if round == key_round {
-                apply_rule(case, &mut generator, "key_change").await?;
-            }
-            apply_rule(case, &mut generator, "change").await?;
-            apply_rule(case, &mut generator, "change").await?;
-            case.run_step("round").await?;
-        }
-        return Ok(());
-    }
+    Ok(())
+}
+
+async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
+    let mut generator = Generator::new(grammar, seed);
+    prepare_source(case, &mut generator, heals).await?;
     case.run_step("start").await?;
     for _ in 0..STREAM_ROUNDS {
         if generator.random.random_ratio(1, 5) {
@@ -184,6 +197,7 @@ async fn run_case(
     let outcome = async {
         match input {
             Input::Seed(seed) => run_random_steps(&mut case, grammar, *seed, heals).await?,
+            Input::DuringLoad(seed) => run_steps_during_load(&mut case, grammar, *seed, heals).await?,
             Input::SharedTarget(seed) => run_steps_on_shared_target(&mut case, grammar, *seed).await?,
             Input::Script(script) => case.run_steps(script).await?,
         }
@@ -195,12 +209,17 @@ async fn run_case(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
-    run_inputs(all_seeds_heal()).await
+    run_inputs(&inputs()?, all_seeds_heal()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_migrations_with_healing() -> Result<()> {
-    run_inputs(true).await
+    run_inputs(&inputs()?, true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_changes_during_the_load_loses_no_row() -> Result<()> {
+    run_inputs(&inputs_for_seeds(KEY_CHANGE_SEEDS.to_vec(), Input::DuringLoad), false).await
 }
 
 /// Healing may leave a protected table to the user, so the share of stops does not matter.
@@ -215,8 +234,8 @@ async fn what_a_second_client_owns_survives() -> Result<()> {
     Ok(())
 }
 
-async fn run_inputs(heals: bool) -> Result<()> {
-    let results = run_cases(&inputs()?, heals).await?;
+async fn run_inputs(inputs: &[(Setup, Input)], heals: bool) -> Result<()> {
+    let results = run_cases(inputs, heals).await?;
     let failed = check_shares(&results, heals)?;
     ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {failed:?}");
     Ok(())
@@ -248,7 +267,7 @@ async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseRes
         let (script, outcome) =
             Box::pin(run_case(&mut servers, &Grammar::parse(&grammar, source)?, input, heals)).await;
         let name = match input {
-            Input::Seed(seed) | Input::SharedTarget(seed) => format!("seed {seed}"),
+            Input::Seed(seed) | Input::DuringLoad(seed) | Input::SharedTarget(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
         println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));

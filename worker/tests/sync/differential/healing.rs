@@ -64,8 +64,13 @@ pub fn read_remedies(fixture: &WorkerFixture, offset: &mut u64) -> Result<Vec<St
     log.seek(SeekFrom::Start(*offset))?;
     *offset += log.read_to_end(&mut new)? as u64;
     let new = String::from_utf8_lossy(&new);
-    let messages =
-        ["repairing rows", "rebuilding a table", "cannot rebuild a table", "cannot verify the changed"];
+    let messages = [
+        "repairing rows",
+        "rebuilding a table",
+        "cannot rebuild a table",
+        "cannot verify the changed",
+        "changed in more than",
+    ];
     let remedy =
         |line: &str| Some(format!("-- {}", &line[messages.iter().find_map(|text| line.find(text))?..]));
     Ok(new.lines().filter_map(remedy).collect())

@@ -2,7 +2,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{Pair, pairs};
 
-use super::script::Servers;
+use super::servers::Servers;
 
 /// What a case shows, the label of its expected outcome, and its script.
 type Regression<'a> = (&'a str, &'a str, &'a str);

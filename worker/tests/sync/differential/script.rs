@@ -11,111 +11,38 @@
 //! | `route` | the task writes `d1` to `r1` |
 //! | `heal` | the task has `auto-repair`, and its accounts get the privileges that the pre-check says it needs |
 //! | `start` | runs the pre-check and the load, and compares |
+//! | `start-slowly`, `round` | starts a load that copies two rows per round; waits for more rows |
+//! | `copying TABLE` | waits until that load has written the first rows of a table of `d1` |
 //! | `pause` | pauses the task, so that the following statements become a backlog |
 //! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
 //! | `on-target SQL` | changes the target behind the task's back |
+//! | `hold SQL`, `release` | runs DDL on the source, and holds the worker just before it sends that statement |
+//! | `kill` | kills the worker, and runs the task on a new one |
 //! | `filter EVENT` | the task ignores these events of `d2.kept` |
 //! | `keeps QUERY` | the query has a row on the target at every later comparison, and `d2.kept` may differ |
 //! | `-- rejected` | in the script of a test, expects that the source rejects a statement |
-use std::{fmt, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dm_proto::worker::{CheckRequest, LoadLimit, MetaStage, ProcessError, Stage, SubtaskReport};
-use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, TARGET_USER, wait_until, within};
+use dm_proto::worker::{CheckRequest, LoadLimit, MetaStage, ProcessError, Stage};
+use dm_tests::{SOURCE_USER, TARGET_USER, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
-    changes_during_load, healing,
+    healing,
     oracle::Oracle,
+    outcome::{Outcome, stop_outcome},
+    servers::Servers,
     snapshot::{Observer, Snapshot},
 };
-use crate::{
-    fixture::WorkerFixture,
-    healing::AUTO_REPAIR,
-    leader::{Leader, request_pre_check},
-};
+use crate::{healing::AUTO_REPAIR, leader::request_pre_check};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(15);
+const DDL_FAILPOINT: &str = "before_ddl";
 const CASE_USER: &str = "dm_case";
-/// New York's rules for 2025, which is the year of the grammar's values. A new server has no named time zones.
-const NAMED_ZONE: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); \
-    INSERT INTO mysql.time_zone_name VALUES ('America/New_York', 1); \
-    INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, -18000, 0, 'EST'), (1, 1, -14400, 1, 'EDT'); \
-    INSERT INTO mysql.time_zone_transition VALUES (1, 1741503600, 1), (1, 1762063200, 0)";
-
-/// How a case ended.
-#[derive(Debug)]
-pub enum Outcome {
-    Equal,
-    /// The pre-check failed.
-    Refused(ProcessError),
-    /// The task stopped, and the target has nothing that the source never had.
-    Stopped(ProcessError),
-    /// The fault that this test looks for.
-    Different(Vec<String>),
-}
-
-impl Outcome {
-    /// The name under which the outcome is counted.
-    pub fn label(&self) -> String {
-        match self {
-            Self::Equal => "equal".to_owned(),
-            Self::Refused(error) => format!("refused {}", error.code),
-            Self::Stopped(error) => format!("stopped {}", error.code),
-            Self::Different(_) => "DIFFERENT".to_owned(),
-        }
-    }
-}
-
-impl fmt::Display for Outcome {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.label())?;
-        match self {
-            Self::Equal => Ok(()),
-            Self::Refused(error) | Self::Stopped(error) => {
-                let obstacle = error.workaround.split(". ").next().filter(|text| text.starts_with("Healing"));
-                write!(f, ": {} {} {}", error.message, error.raw_cause, obstacle.unwrap_or_default())
-            }
-            Self::Different(differences) => write!(f, ": {}", differences.join("\n")),
-        }
-    }
-}
-
-/// Two servers and a worker, which many cases use in turn.
-pub struct Servers {
-    fixture: WorkerFixture,
-    leader: Leader,
-    source: Observer,
-    target: Observer,
-    oracle: Oracle,
-    /// The length of the worker's log that has been read.
-    log_offset: u64,
-    epoch: u64,
-}
 
 impl Servers {
-    pub async fn start(pair: Pair, gtid: bool) -> Result<Self> {
-        let source = DatabaseOptions { gtid, ..DatabaseOptions::default() };
-        let mut fixture = WorkerFixture::start_with(pair.0, source, pair.1).await?;
-        fixture.load_first();
-        if changes_during_load() {
-            fixture.worker().kill9()?;
-            fixture.broken = "tiny_rounds";
-            fixture.start_worker()?;
-        }
-        let mut source = Observer::open(&fixture.source, pair.0.flavor()).await?;
-        let mut target = Observer::open(&fixture.target, pair.0.flavor()).await?;
-        source.run(NAMED_ZONE).await?;
-        target.run(NAMED_ZONE).await?;
-        let collations =
-            "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
-        let oracle =
-            Oracle { pair, target_collations: target.column(collations).await?.into_iter().collect() };
-        let leader = fixture.leader(1).await?;
-        Ok(Self { fixture, leader, source, target, oracle, epoch: 0, log_offset: 0 })
-    }
-
     /// Runs a complete script, which ends with an implicit `compare`.
     pub async fn replay(&mut self, script: &str) -> Result<Outcome> {
         let mut case = Case::new(self);
@@ -128,16 +55,6 @@ impl Servers {
             case.script.join("\n")
         );
         case.finish().await
-    }
-
-    /// Returns the worker's latest report for the current case.
-    fn report(&self) -> Option<SubtaskReport> {
-        let report = self.leader.reports.borrow();
-        report.sources.iter().find(|source| source.epoch == self.epoch)?.subtasks.first().cloned()
-    }
-
-    fn stop_error(&self) -> Option<ProcessError> {
-        self.report().filter(|report| report.stage() == Stage::Paused)?.errors.into_iter().next()
     }
 }
 
@@ -241,6 +158,7 @@ impl<'a> Case<'a> {
                 add_line(&mut self.task_lines, "", AUTO_REPAIR);
             }
             "start" | "start-slowly" => Box::pin(self.start(word != "start")).await?,
+            "copying" => self.wait_for_first_rows(argument).await?,
             "round" => self.wait_for_round().await?,
             "pause" => {
                 self.servers.fixture.pause(&self.servers.leader).await?;
@@ -249,9 +167,25 @@ impl<'a> Case<'a> {
             "compare" if self.phase == Phase::Loading => Box::pin(self.finish_load()).await?,
             "compare" => Box::pin(self.compare()).await?,
             "on-target" => self.servers.target.run(argument).await?,
+            "hold" => {
+                self.servers.fixture.hold_task(DDL_FAILPOINT)?;
+                Box::pin(self.execute(argument)).await?;
+                self.servers.fixture.wait_until_held(DDL_FAILPOINT).await?;
+            }
+            "release" => self.servers.fixture.release(DDL_FAILPOINT)?,
+            "kill" => Box::pin(self.replace_worker()).await?,
             _ => Box::pin(self.execute(line)).await?,
         }
         Ok(())
+    }
+
+    async fn replace_worker(&mut self) -> Result<()> {
+        let servers = &mut *self.servers;
+        servers.restart_worker().await?;
+        let mut sources = servers.fixture.bound_sources(servers.epoch, MetaStage::MetaCreated);
+        sources[0].config.push_str(&self.source_lines);
+        self.phase = Phase::Running;
+        servers.leader.assign(sources).await
     }
 
     /// Compares a last time, and restores the servers for the next case.
@@ -384,6 +318,10 @@ impl<'a> Case<'a> {
     async fn start(&mut self, slowly: bool) -> Result<()> {
         let marker = "CREATE DATABASE marker; CREATE TABLE marker.m (n BIGINT PRIMARY KEY)";
         self.servers.source.run(marker).await?;
+        let switches = if slowly { "tiny_rounds" } else { "" };
+        if std::mem::replace(&mut self.servers.fixture.broken, switches) != switches {
+            self.servers.restart_worker().await?;
+        }
         self.configure();
         let mut sources = self.servers.fixture.bound_sources(self.servers.epoch, MetaStage::MetaNone);
         sources[0].config.push_str(&self.source_lines);
@@ -416,7 +354,7 @@ impl<'a> Case<'a> {
         self.states.drain(..self.states.len() - 1);
         if slowly {
             self.phase = Phase::Loading;
-            return self.wait_for_round().await;
+            return Ok(());
         }
         self.finish_load().await
     }
@@ -426,9 +364,23 @@ impl<'a> Case<'a> {
         let servers = &*self.servers;
         let rows = || servers.report().and_then(|report| report.load).map_or(0, |load| load.rows_done);
         let before = rows();
-        let has_ended =
-            || servers.stop_error().is_some() || servers.report().is_some_and(|report| report.unit == "Sync");
-        wait_until(STEP_TIMEOUT, "a round", async || Ok(rows() != before || has_ended())).await
+        wait_until(STEP_TIMEOUT, "a round", async || Ok(rows() != before || servers.has_load_ended())).await
+    }
+
+    /// Asks the target itself, because a small table can be complete before the next report.
+    async fn wait_for_first_rows(&mut self, table: &str) -> Result<()> {
+        let query = format!("SELECT 'yes' FROM {}.{table} LIMIT 1", if self.routed { "r1" } else { "d1" });
+        let servers = &mut *self.servers;
+        let copying = async {
+            // The query fails until the load has created the table.
+            while !servers.has_load_ended()
+                && !servers.target.column(&query).await.is_ok_and(|rows| !rows.is_empty())
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            anyhow::Ok(())
+        };
+        within(STEP_TIMEOUT, &query, copying).await
     }
 
     async fn finish_load(&mut self) -> Result<()> {
@@ -455,9 +407,10 @@ impl<'a> Case<'a> {
         };
         let target = self.target_snapshot().await?;
         // A stream that has stopped during the load leaves parts of an earlier state.
-        let damage = if has_changed { Vec::new() } else { Oracle::load_damage(self.source(), &target) };
+        let mut damage = if has_changed { Vec::new() } else { Oracle::load_damage(self.source(), &target) };
+        damage.retain(|found| !self.is_shared(found));
         self.outcome = Some(stop_outcome(error, damage));
-        Ok(())
+        self.check_kept().await
     }
 
     async fn compare(&mut self) -> Result<()> {
@@ -496,24 +449,32 @@ impl<'a> Case<'a> {
             error = healing::needs_operator(report);
         }
         let target = self.target_snapshot().await?;
-        let is_shared = |found: &String| !self.kept.is_empty() && found.starts_with("d2.kept: ");
         if let Some(error) = error {
             // A table that the status names does not differ silently.
             let mut damage = self.servers.oracle.damage(&self.states, &target);
             damage.retain(|found| !unverified.iter().any(|table| found.starts_with(&format!("{table}: "))));
-            damage.retain(|found| !is_shared(found));
+            damage.retain(|found| !self.is_shared(found));
             self.outcome = Some(stop_outcome(error, damage));
         } else {
             let mut differences = self.servers.oracle.differences(self.source(), &target);
-            differences.retain(|found| !is_shared(found));
+            differences.retain(|found| !self.is_shared(found));
             self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));
         }
+        self.states.drain(..self.states.len() - 1);
+        self.check_kept().await
+    }
+
+    /// Returns whether a difference is in the table that deliberately differs.
+    fn is_shared(&self, difference: &str) -> bool {
+        !self.kept.is_empty() && difference.starts_with("d2.kept: ")
+    }
+
+    async fn check_kept(&mut self) -> Result<()> {
         for query in &self.kept {
             if self.servers.target.column(query).await?.is_empty() {
                 self.outcome = Some(Outcome::Different(vec![format!("the target has lost: {query}")]));
             }
         }
-        self.states.drain(..self.states.len() - 1);
         Ok(())
     }
 
@@ -528,13 +489,4 @@ fn add_line(lines: &mut String, indent: &str, line: &str) {
     if !lines.lines().any(|other| other.trim().split(':').next() == key) {
         lines.push_str(&format!("{indent}{line}\n"));
     }
-}
-
-/// Returns the outcome of a stopped task, which is `Different` if the target was damaged before the stop.
-fn stop_outcome(error: ProcessError, mut damage: Vec<String>) -> Outcome {
-    if damage.is_empty() {
-        return Outcome::Stopped(error);
-    }
-    damage.push(format!("then the task {}", Outcome::Stopped(error)));
-    Outcome::Different(damage)
 }
