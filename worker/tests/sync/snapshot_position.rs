@@ -24,7 +24,7 @@ use crate::{
     load_rounds::finish_and_compare,
 };
 
-const POSITION_QUERY: &str = "SHOW STATUS LIKE 'binlog_snapshot_%'";
+const POSITION_QUERY: &str = "SHOW STATUS LIKE 'binlog_snapshot_";
 /// Each of the first readings within a snapshot is replaced, and afterwards one in this many.
 const FIRST_REPLACEMENTS: u32 = 8;
 
@@ -58,26 +58,26 @@ impl ReplacingProxy {
         let mut server = TcpStream::connect((Ipv4Addr::LOCALHOST, self.source.tcp_port())).await?;
         client.set_nodelay(true)?;
         server.set_nodelay(true)?;
-        let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-            (client.split(), server.split());
-        let requests = async {
-            let mut has_snapshot = false;
-            loop {
-                let header = from_client.read_u32_le().await?;
-                let mut packet = vec![0; header as usize & 0xff_ffff];
-                from_client.read_exact(&mut packet).await?;
-                let text = String::from_utf8_lossy(&packet).into_owned();
-                has_snapshot |= text.contains("CONSISTENT SNAPSHOT");
-                if has_snapshot && text.contains(POSITION_QUERY) && self.replaces_next_reading() {
-                    packet = text.replace(POSITION_QUERY, &self.later_position().await?).into_bytes();
+        let mut has_snapshot = false;
+        let mut response = vec![0; 64 << 10];
+        let mut first_byte = [0];
+        loop {
+            tokio::select! {
+                read = server.read(&mut response) => match read? {
+                    0 => return Ok(()),
+                    length => client.write_all(&response[..length]).await?,
+                },
+                _ = client.peek(&mut first_byte) => {
+                    let (sequence, mut packet) = read_packet(&mut client).await?;
+                    let text = String::from_utf8_lossy(&packet).into_owned();
+                    has_snapshot |= text.contains("CONSISTENT SNAPSHOT");
+                    if has_snapshot && text.contains(POSITION_QUERY) && self.replaces_next_reading() {
+                        let text = begin_snapshot_early(&mut server, text).await?;
+                        packet = self.with_later_position(&text).await?.into_bytes();
+                    }
+                    write_packet(&mut server, sequence, &packet).await?;
                 }
-                let header = (header & 0xff00_0000 | u32::try_from(packet.len())?).to_le_bytes();
-                to_server.write_all(&[&header[..], &packet].concat()).await?;
             }
-        };
-        tokio::select! {
-            failed = requests => failed,
-            closed = tokio::io::copy(&mut from_server, &mut to_client) => Ok(closed.map(drop)?),
         }
     }
 
@@ -90,17 +90,44 @@ impl ReplacingProxy {
         insert_rows(conn, self.inserts.fetch_add(1, Ordering::Relaxed)).await
     }
 
-    /// Commits rows, and returns a query whose result is the position after them.
-    async fn later_position(&self) -> Result<String> {
+    /// Commits rows, and rewrites a request so that each way to read the offset returns the one after them.
+    async fn with_later_position(&self, request: &str) -> Result<String> {
         let mut conn = Conn::new(self.source.clone()).await?;
         self.insert_rows(&mut conn).await?;
         let end: Row = conn.query_first("SHOW MASTER STATUS").await?.context("no binlog")?;
         conn.disconnect().await?;
         let [file, offset] = [0, 1].map(|column| end.get::<String, _>(column).unwrap_or_default());
-        Ok(format!(
-            "SELECT 'Binlog_snapshot_file', '{file}' UNION ALL SELECT 'Binlog_snapshot_position', '{offset}'"
-        ))
+        let offset = format!("SELECT 'Binlog_snapshot_position', '{offset}'");
+        let both = format!("SELECT 'Binlog_snapshot_file', '{file}' UNION ALL {offset}");
+        Ok(request
+            .replace(&format!("{POSITION_QUERY}%'"), &both)
+            .replace(&format!("{POSITION_QUERY}position'"), &offset))
     }
+}
+
+async fn read_packet(stream: &mut TcpStream) -> Result<(u8, Vec<u8>)> {
+    let header = stream.read_u32_le().await?;
+    let mut packet = vec![0; header as usize & 0xff_ffff];
+    stream.read_exact(&mut packet).await?;
+    Ok((header.to_le_bytes()[3], packet))
+}
+
+async fn write_packet(stream: &mut TcpStream, sequence: u8, packet: &[u8]) -> Result<()> {
+    let header = u32::from(sequence) << 24 | u32::try_from(packet.len())?;
+    Ok(stream.write_all(&[&header.to_le_bytes(), packet].concat()).await?)
+}
+
+/// Opens the snapshot of a request that reads its position afterwards, so that the proxy can commit in between. Returns
+/// the rest of the request.
+async fn begin_snapshot_early(server: &mut TcpStream, request: String) -> Result<String> {
+    const COM_QUERY: char = '\x03';
+    const BEGIN: &str = "START TRANSACTION WITH CONSISTENT SNAPSHOT";
+    if request.split_once(BEGIN).is_none_or(|(before, _)| before.contains(POSITION_QUERY)) {
+        return Ok(request);
+    }
+    write_packet(server, 0, format!("{COM_QUERY}{BEGIN}").as_bytes()).await?;
+    ensure!(read_packet(server).await?.1.starts_with(&[0]), "the server has rejected {BEGIN}");
+    Ok(request.replace(BEGIN, "DO 0"))
 }
 
 /// Runs `copy` while the source commits continuously, and the proxy replaces positions.

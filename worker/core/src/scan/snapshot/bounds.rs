@@ -38,7 +38,8 @@ impl SourceSnapshot {
             // The account of a one-time copy may lack the privilege, and could not read a window either.
             let can_read_end = identity.can(Capability::ReadBinlogPosition);
             let upper = if can_read_end { binlog_status_sql(identity) } else { mariadb::POSITION_SQL };
-            let before = ["COMMIT", mariadb::POSITION_SQL];
+            // `mariadb::visible_position` explains the second reading.
+            let before = ["COMMIT", mariadb::POSITION_SQL, mariadb::POSITION_SQL];
             let after = [upper, "SELECT @@GLOBAL.gtid_binlog_pos"];
             return (before.map(str::to_owned).to_vec(), after.map(str::to_owned).to_vec());
         }
@@ -51,11 +52,12 @@ impl SourceSnapshot {
     /// Interprets the results of [`Self::queries`]. Returns `None` if the source has no binlog.
     pub fn parse(flavor: Flavor, results: &[Vec<Row>], by_gtid: bool) -> Option<Self> {
         if flavor == Flavor::MariaDb {
-            let upper = mariadb::parse_position(&results[2])
-                .or_else(|| position(text(&results[2], 0), text(&results[2], 1)))?;
-            let lower = mariadb::parse_position(&results[1])?.min(upper.clone());
+            let [_, first, second, end, logged] = results else { return None };
+            let upper = mariadb::parse_position(end).or_else(|| position(text(end, 0), text(end, 1)))?;
+            let lower =
+                mariadb::parse_position(first)?.min(mariadb::parse_position(second)?).min(upper.clone());
             let bounds = SnapshotBounds { lower: Some(lower), gtids: None, upper };
-            return Some(Self { bounds, logged_gtids: gtids(flavor, &results[3]) });
+            return Some(Self { bounds, logged_gtids: gtids(flavor, logged) });
         }
         let state = CommitState::parse(results)?;
         let executed = if by_gtid { gtids(flavor, &results[3]) } else { None };
