@@ -184,7 +184,7 @@ pub(super) async fn reload(
                 .with_workaround("Nothing was changed. To confirm, answer `y`, or add --yes.")
                 .into());
         }
-        // While the question was open, a new foreign key may have made another table depend on these.
+        // While the prompt was open, a new foreign key may have made another table depend on the listed tables.
         request.confirmed_tables = tables;
     }
     jsonpb::format_message(&send_reload(context, request).await?, "ReloadResponse")
