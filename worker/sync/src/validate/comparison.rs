@@ -32,6 +32,8 @@ const MAX_ROWS_PER_ROUND: usize = 10_000;
 const MAX_ROWS_PER_RECHECK: usize = 500;
 /// How often the progress of the sync unit and of the validator's stream is polled.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time between rounds at the cutover point, and the time for which a row must differ there.
+const CUTOVER_INTERVAL: Duration = Duration::from_millis(500);
 /// With more unchecked rows than this, the next round starts immediately.
 const BACKLOG_THRESHOLD_ROWS: usize = 50_000;
 
@@ -45,6 +47,17 @@ pub(super) enum RowLookup {
     Unavailable,
 }
 
+/// Waits for a reason to start a round early. It sleeps first, because the reason lasts while the sync unit has not
+/// applied the rows, and that unit cannot run until the validator yields.
+async fn poll_until(interval: Duration, has_reason: impl Fn() -> bool) {
+    loop {
+        tokio::time::sleep(interval).await;
+        if has_reason() {
+            return;
+        }
+    }
+}
+
 impl Validator<'_> {
     /// Compares pending rows in rounds until a failure occurs. Notifies `found` when it has recorded a row
     /// error.
@@ -54,7 +67,8 @@ impl Validator<'_> {
         loop {
             tokio::select! {
                 _ = rounds.tick() => {}
-                () = self.wait_for_backlog() => {}
+                () = poll_until(PROGRESS_POLL_INTERVAL, || self.has_backlog()) => {}
+                () = poll_until(CUTOVER_INTERVAL, || self.is_at_cutover()) => {}
             }
             self.compare_unchecked_rows().await?;
             // Recheck each suspect once, unless unchecked rows pile up.
@@ -67,12 +81,6 @@ impl Validator<'_> {
                     break;
                 }
             }
-        }
-    }
-
-    async fn wait_for_backlog(&self) {
-        while !self.has_backlog() {
-            tokio::time::sleep(PROGRESS_POLL_INTERVAL).await;
         }
     }
 
@@ -209,12 +217,14 @@ impl Validator<'_> {
             return Ok(false);
         }
         let mut errors = Vec::new();
+        let configured = self.settings.error_delay;
+        let delay = if self.is_at_cutover() { configured.min(CUTOVER_INTERVAL) } else { configured };
         let results = first.iter().zip(&target).zip(&second);
         for ((_, comparable, rows), ((first, target), second)) in batches.iter().zip(results) {
             for (n, (row, version)) in rows.iter().enumerate() {
                 let moved = changed_on_source(comparable, &first[n], &second[n]);
                 let Some(differs) = differences(comparable, &first[n], &target[n]) else { continue };
-                let (clock, delay) = (self.began.elapsed(), self.settings.error_delay);
+                let clock = self.began.elapsed();
                 let judged = self.pending().finish_recheck(row, *version, differs, moved, clock, delay);
                 if judged == RecheckOutcome::Error {
                     errors.push(self.report_row_error(comparable, row, &first[n], &target[n]));

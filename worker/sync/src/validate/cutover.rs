@@ -2,6 +2,32 @@
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_proto::worker::{Validation, ValidationReport};
 
+use super::{validator::Validator, watermark::Watermark};
+
+impl Validator<'_> {
+    /// Returns whether the binlog has been read up to the cutover point, and rows from before it are pending. The user
+    /// then waits for the result, so neither `validate-interval` nor `row-error-delay` applies.
+    pub fn is_at_cutover(&self) -> bool {
+        let desired = self.context.desired.borrow();
+        let Some(desired) = desired.as_ref().and_then(|desired| desired.validation.as_ref()) else {
+            return false;
+        };
+        if desired.cutover_binlog.is_empty() && desired.cutover_gtid.is_empty() {
+            return false;
+        }
+        let has_reached = |mark: &Watermark| {
+            let report = ValidationReport {
+                binlog: mark.position.text(),
+                binlog_gtid: mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default(),
+                ..ValidationReport::default()
+            };
+            pending_cutover(desired, &report, self.context.identity.flavor) == Default::default()
+        };
+        let mut pending = self.pending();
+        pending.read_up_to().is_some_and(has_reached) && !has_reached(pending.processed_up_to())
+    }
+}
+
 /// Returns the cutover position and the cutover GTID set. Each is empty if it is not set or has been reached.
 pub fn pending_cutover(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
     let behind = match (BinlogPosition::parse(&desired.cutover_binlog), BinlogPosition::parse(&report.binlog))

@@ -162,6 +162,11 @@ impl PendingRows {
         self.marks.oldest_pinned()
     }
 
+    /// Returns the watermark up to which the binlog has been read.
+    pub fn read_up_to(&self) -> Option<&Watermark> {
+        self.marks.latest()
+    }
+
     /// Dequeues up to `limit` unchecked rows whose change `is_applied`, each with its current version.
     pub fn take_unchecked(
         &mut self,

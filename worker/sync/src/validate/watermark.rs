@@ -55,6 +55,11 @@ impl Watermarks {
         self.first + self.marks.len() as u64 - 1
     }
 
+    /// Returns the watermark up to which the binlog has been read.
+    pub fn latest(&self) -> Option<&Watermark> {
+        self.marks.back().map(|(mark, _)| mark)
+    }
+
     pub fn unpin(&mut self, number: u64) {
         let index = usize::try_from(number.saturating_sub(self.first)).unwrap_or(usize::MAX);
         if let Some(mark) = self.marks.get_mut(index) {
