@@ -30,6 +30,8 @@ pub(crate) use overview::fetch_overview;
 
 pub(crate) use source::SOURCE_OPERATIONS;
 
+use std::io::Write as _;
+
 use crate::args::{BinlogCommand, Command, LockCommand, OutputFormat};
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
@@ -70,6 +72,21 @@ fn progress_message(command: &Command) -> Option<&'static str> {
     })
 }
 
+/// Returns whether a command acts on all sources, although `--source` suggests that it could select some.
+fn ignores_sources(command: &Command) -> bool {
+    use crate::args::ValidationCommand::{Start, Stop, Update};
+    match command {
+        Command::Validation(args) => !matches!(args.verb, Start { .. } | Stop { .. } | Update { .. }),
+        _ => matches!(
+            command,
+            Command::CheckTask(_)
+                | Command::CheckQueries(_)
+                | Command::Config(_)
+                | Command::BalanceSources { .. }
+        ),
+    }
+}
+
 /// Calls the handler of `command` and converts its result to the selected output format.
 async fn dispatch_command(
     context: &mut Context,
@@ -77,6 +94,13 @@ async fn dispatch_command(
     sources: Vec<String>,
 ) -> Result<String, Failure> {
     use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
+    if !sources.is_empty() && ignores_sources(&command) {
+        // A closed standard error must not fail the command.
+        let _ = writeln!(
+            std::io::stderr(),
+            "warning: `--source` is ignored, because this command applies to all sources"
+        );
+    }
     let text_field = text_field(&command);
     // A status query has succeeded even if it shows a failed source.
     let is_status = matches!(command, Command::QueryStatus(_) | Command::QueryError(_));

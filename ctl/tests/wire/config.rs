@@ -13,6 +13,9 @@ async fn a_configuration_is_printed_or_written_into_a_file() {
         dmctl_with(&["config", "task", "t", "--path", path.to_str().unwrap()], Some(&address), "").await;
     assert!(run.out.contains("t.yaml succeed") && run.out.contains("\"cfg\": \"\""), "{}", run.out);
     assert_eq!(std::fs::read_to_string(&path).unwrap(), "name: t\n");
+    let legacy = dir.path().join("legacy.yaml");
+    dmctl_with(&["get-config", "task", "t", "--file", legacy.to_str().unwrap()], Some(&address), "").await;
+    assert_eq!(std::fs::read_to_string(&legacy).unwrap(), "name: t\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,7 +25,7 @@ async fn configurations_are_exported_and_imported() {
     let dir = tempfile::tempdir().unwrap();
     let export_dir = dir.path().join("kept");
     let path = export_dir.to_str().unwrap();
-    let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
+    let run = dmctl_with(&["config", "export", "--dir", path], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
     assert_eq!(std::fs::read_to_string(export_dir.join("tasks/t1.yaml")).unwrap(), "name: t1\n");
     // A slash in a task name must not create a directory.

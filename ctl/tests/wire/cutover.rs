@@ -94,6 +94,16 @@ async fn text_has_the_plan_the_timeline_and_the_next_commands() {
 }
 
 #[tokio::test]
+async fn only_verbose_output_lists_the_checks_that_passed() {
+    let master = master_with(SWITCH);
+    master.cutover.lock().checks = vec![CutoverCheck::passed("lag", "close behind")];
+    for flag in ["", "--verbose"] {
+        let output = cutover(&master, &format!("--dry-run --output table {flag}")).await.out;
+        assert_eq!(output.contains("close behind"), !flag.is_empty(), "{output}");
+    }
+}
+
+#[tokio::test]
 async fn a_dry_run_a_blocker_or_bad_input_starts_nothing() {
     let master = master_with(SWITCH);
     assert_eq!(outcome(&cutover(&master, "--dry-run").await), json!([0, true, "none", "source"]));

@@ -363,6 +363,9 @@ impl SyncerYaml {
                 let message = "`safe-mode: true` contradicts `safe-mode-duration: 0s`";
                 return Err(Code::SafeModeContradiction.error(message));
             }
+            // DM overwrites rows for this time after a start, where this task stops at a duplicate key.
+            let matters = !safe_mode && ![0, 2 * FLUSH_INTERVAL].contains(&duration.as_secs());
+            warn_about_ignored_keys("syncers", &[("safe-mode-duration", matters)], warnings);
         }
         let unused = [
             ("meta-file", non_empty(self.meta_file).is_some()),

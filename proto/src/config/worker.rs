@@ -80,7 +80,7 @@ pub struct WorkerFile {
     /// No effect: the log is rotated at 512 MiB, and seven old files are kept.
     #[arg(skip)]
     pub log_rotate: Option<String>,
-    /// No effect: rows and statements are never logged.
+    /// No effect: the log always has DDL statements, and the keys of rows that errors name.
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub redact_info_log: Option<bool>,
     /// No effect: use `lease-ttl` on the masters.
@@ -182,6 +182,7 @@ impl WorkerFile {
         let ignored_keys = present_keys([
             ("keepalive-ttl", self.keepalive_ttl.is_some()),
             ("relay-keepalive-ttl", self.relay_keepalive_ttl.is_some()),
+            ("redact-info-log", self.redact_info_log == Some(true)),
         ]);
         let tls = TlsConfig::from_keys(TlsKeys {
             ca: self.ssl_ca,

@@ -55,7 +55,8 @@ fn start(args: &Args) -> anyhow::Result<()> {
     dm_process::start_log(&settings.log, &format!("{},{quiet}", settings.log.level))
         .context("cannot open the log")?;
     if !settings.ignored_keys.is_empty() {
-        let text = "these DM settings have no effect; set `lease-ttl` on the masters instead";
+        let text =
+            "these DM settings have no effect; `lease-ttl` on the masters replaces the keepalive times";
         tracing::warn!(settings = ?settings.ignored_keys, "{text}");
     }
     if settings.data_dir_is_empty {

@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 37] = [
+pub(super) const CHECK_ITEMS: [&str; 41] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -47,6 +47,10 @@ pub(super) const CHECK_ITEMS: [&str; 37] = [
     "switched_target",
     "group_keys",
     "galera_sequences",
+    "gtid_mode",
+    "target_engine",
+    "target_binlog_format",
+    "target_session",
 ];
 
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.

@@ -172,3 +172,17 @@ fn the_full_example_is_a_task() {
     let config = TaskConfig::parse(&without_secrets(EXAMPLE).unwrap()).unwrap();
     assert_eq!(config.subtasks.len(), 2);
 }
+
+#[test]
+fn legacy_keys_take_effect_or_get_a_warning() {
+    let parse = |list: &str, syncer: &str| {
+        let file = format!(
+            "name: t\ntask-mode: all\ntarget-database: {{host: h, port: 1, user: u}}\n{list}: {{l: {{do-dbs: [shop]}}}}\n\
+             mysql-instances: [{{source-id: s, {list}: l, syncer: {{{syncer}}}}}]"
+        );
+        TaskConfig::parse(&file).unwrap()
+    };
+    assert_eq!(parse("black-white-list", "").subtasks, parse("block-allow-list", "").subtasks);
+    assert!(parse("block-allow-list", "safe-mode-duration: 60s").warnings.is_empty());
+    assert!(parse("block-allow-list", "safe-mode-duration: 1h").warnings[0].contains("safe-mode-duration"));
+}

@@ -6,7 +6,7 @@ use dm_proto::pb::{
 
 use super::{
     api_error::ApiError,
-    bodies::{Body, Found, NoBody, Removed},
+    bodies::{Found, NoBody, OptionalBody, Removed},
     client::{Client, check_response, not_found},
     operations::{OperationInfo, Operations},
     parameters::Parameters,
@@ -92,7 +92,7 @@ async fn get_cluster_info(
 async fn update_cluster_info(
     client: Client,
     _: Parameters,
-    body: Body<ClusterTopology>,
+    body: OptionalBody<ClusterTopology>,
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
     let text = to_yaml(&body.0)?;
     operate_topology(&client, DocumentOp::PutDocument, text).await

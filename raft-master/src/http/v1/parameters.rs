@@ -56,7 +56,7 @@ impl Query {
         let name = self.name();
         match (self, given) {
             (Self::List(..), _) | (_, []) | (Self::Text(..), [_]) => Ok(()),
-            (Self::Flag(..), ["true" | "false"]) => Ok(()),
+            (Self::Flag(..), ["true" | "false" | "True" | "False"]) => Ok(()),
             // A form sends an empty value if nothing is selected.
             (Self::Choice(.., values), [value]) if value.is_empty() || values.contains(value) => Ok(()),
             (Self::Number(..), [value]) => value.parse::<u64>().map(drop).map_err(|_| {
@@ -110,7 +110,7 @@ impl Parameters {
 
     /// Returns the boolean query parameter `key`, if present.
     pub fn flag(&self, key: &str) -> Option<bool> {
-        self.text(key).map(|text| text == "true")
+        self.text(key).map(|text| text.eq_ignore_ascii_case("true"))
     }
 
     /// Returns the integer query parameter `key`, if present.

@@ -184,6 +184,9 @@ async fn update_source(
     }
     let file = source_file(&source, Some(&stored))?;
     client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
+    if source.enable != source_json(&stored)?.enable {
+        set_source_enabled(&client, name, source.enable).await?;
+    }
     Ok(Found(client.source(name).await?))
 }
 

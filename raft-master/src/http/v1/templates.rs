@@ -10,7 +10,7 @@ use crate::api::TASK_TEMPLATE as TEMPLATE;
 
 use super::{
     api_error::ApiError,
-    bodies::{Accepted, Body, Created, Found, NoBody, Removed},
+    bodies::{Accepted, Body, Created, Found, NoBody, OptionalBody, Removed},
     client::{Client, check_response},
     operations::{OperationInfo, Operations},
     parameters::Parameters,
@@ -155,7 +155,7 @@ async fn delete_template(client: Client, parameters: Parameters, _: NoBody) -> R
 async fn import_templates(
     client: Client,
     _: Parameters,
-    body: Body<TaskTemplateRequest>,
+    body: OptionalBody<TaskTemplateRequest>,
 ) -> Result<Accepted<TaskTemplateResponse>, ApiError> {
     let mut outcome = TaskTemplateResponse::default();
     for name in client.tasks().await?.into_keys() {

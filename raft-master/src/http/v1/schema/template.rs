@@ -23,7 +23,8 @@ pub struct ConverterTaskResponse {
 }
 
 /// A request to create a template from each task.
-#[derive(Clone, Debug, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+#[serde(default)]
 pub struct TaskTemplateRequest {
     /// Whether existing templates are replaced.
     pub overwrite: bool,

@@ -38,6 +38,9 @@ pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
     let current = task_json(&config);
     let mut desired = Task { status_list: None, ..task.clone() };
     reconcile_on_duplicate(&current, &mut desired);
+    // DM's clients do not know these fields.
+    desired.objects = desired.objects.or_else(|| current.objects.clone());
+    desired.definers = desired.definers.or_else(|| current.definers.clone());
     if desired == current {
         return Ok(stored.to_owned());
     }
@@ -293,7 +296,17 @@ fn patch_units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree
                         *block = json!({});
                     }
                     if let Some(block) = block.as_object_mut() {
-                        set_or_remove(block, key, value);
+                        match (block.get_mut(key), value) {
+                            // JSON has only `--consistency`. The other arguments select tables and rows.
+                            (Some(Value::String(stored)), Some(Value::String(argument)))
+                                if key == "extra-args" =>
+                            {
+                                if !stored.ends_with(argument) {
+                                    *stored = format!("{stored} {argument}");
+                                }
+                            }
+                            _ => set_or_remove(block, key, value),
+                        }
                     }
                 }
                 if let Some(instance) = instance.as_object_mut().filter(|_| key == threads) {

@@ -356,3 +356,48 @@ fn empty_strings_select_the_defaults() {
         SourceConfig::parse(&source_file(&serde_json::from_value(source).unwrap(), None).unwrap()).unwrap();
     assert_eq!((config.flavor, config.from.tls.is_some()), (None, false));
 }
+
+#[test]
+fn optional_fields_reach_the_files() {
+    let mut given = task();
+    let security = json!({"ssl_ca_content": "a", "ssl_cert_content": "b", "ssl_key_content": "c", "cert_allowed_cn": ["n"]});
+    given.target_config.security = serde_json::from_value(security).unwrap();
+    given.definers = Some([("a@%".into(), "b@%".into())].into());
+    given.source_config.source_conf[0].binlog_name = None;
+    given.source_config.source_conf[0].binlog_gtid = None;
+    given.source_config.source_conf[0].binlog_pos = Some(900);
+    let purge = serde_json::from_value(json!({"interval": 1, "expires": 2, "remain_space": 3})).unwrap();
+    let source = Source { security: given.target_config.security.clone(), purge, ..Default::default() };
+    let task = leaves(&task_file(&given).unwrap());
+    let source = leaves(&source_file(&source, None).unwrap());
+    for (file, block) in [(&task, "target-database"), (&source, "from")] {
+        let keys = ["ssl-ca-base64", "ssl-cert-base64", "ssl-key-base64", "cert-allowed-cn"];
+        let values = keys.map(|key| &file[&format!("/{block}/security/{key}")]);
+        assert_eq!(json!(values), json!(["YQ==", "Yg==", "Yw==", ["n"]]));
+    }
+    assert_eq!(
+        ["interval", "expires", "remain-space"].map(|key| &source[&format!("/purge/{key}")]),
+        [1, 2, 3]
+    );
+    assert_eq!(task["/definers/a@%"], "b@%");
+    assert_eq!(task["/mysql-instances/0/meta/binlog-pos"], 900);
+
+    let body = json!({"stop_writes": "hook", "allow": ["objects"], "force": true});
+    let options = cutover_options(&serde_json::from_value(body).unwrap(), true);
+    assert!(
+        options.force
+            && options.allow == ["objects"]
+            && options.stop_writes() == dm_proto::pb::StopWrites::Hook
+    );
+}
+
+#[test]
+fn an_update_from_a_client_of_dm_keeps_the_selection() {
+    let stored = "name: t\ntask-mode: all\nobjects: [views]\ntarget-database: {host: h, port: 1, user: u}\n\
+        mysql-instances: [{source-id: s, mydumper: {extra-args: '-B shop'}}]\n";
+    let mut task = Task { objects: None, ..task_json(&TaskConfig::parse(stored).unwrap()) };
+    task.source_config.full_migrate_conf.as_mut().unwrap().consistency = Some("none".into());
+    let file = leaves(&patch_task_file(&task, stored).unwrap());
+    assert_eq!(file["/mysql-instances/0/mydumper/extra-args"], "-B shop --consistency none");
+    assert_eq!(file["/objects"], json!(["views"]));
+}
