@@ -122,7 +122,15 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
                 if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
                     status.blocking_dd_ls = vec![normalise_ddl(&ddl.ddl)];
                     if ddl.waits {
-                        status.conflict_msg.clone_from(&ddl.reason);
+                        // Scripts extract the location, so it must appear once: in the error, or else here.
+                        let reason = crate::error_text::strip_locations(&ddl.reason);
+                        status.conflict_msg = match &report.stopped_at {
+                            Some(at) if report.errors.is_empty() => format!(
+                                "{reason}; startLocation: [position: ({}, {}), gtid-set: {}]",
+                                at.file, at.pos, at.gtid
+                            ),
+                            _ => reason.to_owned(),
+                        };
                     }
                     if report.errors.iter().any(|error| error.code == Code::ShardConflict.number()) {
                         status.block_ddl_owner = format!("{source}-`{}`.`{}`", ddl.schema, ddl.table);

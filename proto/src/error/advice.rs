@@ -2,6 +2,10 @@
 
 use std::borrow::Cow;
 
+/// How to merge shards whose keys collide without losing a row.
+pub const SHARD_KEY_ADVICE: &str = "Create the target table with an additional column in that key, and fill the column with `extract-table`, \
+     `extract-schema` or `extract-source` in the route.";
+
 /// Quotes `name` as one shell argument if necessary. Non-ASCII letters and `%=,` stay unquoted for
 /// readability, although `shlex` would quote them.
 pub fn shell_word(name: &str) -> Cow<'_, str> {

@@ -6,7 +6,7 @@ mod convert;
 mod entry;
 mod scope;
 
-pub use advice::{shell_word, with_subtask, with_task};
+pub use advice::{SHARD_KEY_ADVICE, shell_word, with_subtask, with_task};
 pub use codes::Code;
 pub use entry::Entry;
 pub use scope::{Level, Scope};

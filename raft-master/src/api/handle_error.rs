@@ -1,9 +1,11 @@
 //! `binlog skip, overwrite, replace, inject, revert, list` (alias `handle-error`).
+use std::time::Duration;
+
 use dm_proto::{
     error::{Code, Error, shell_word},
     pb::{CommonWorkerResponse, ErrorOp, FailedTransaction, HandleErrorRequest, HandleErrorResponse},
-    raft::{RemoveOperator, SetOperator, command::Body},
-    worker::{ErrorOperator, OperatorKind, StopPoint},
+    raft::{RemoveOperator, SetOperator, SetStage, command::Body},
+    worker::{ErrorOperator, OperatorKind, Stage, StopPoint, SubtaskReport},
 };
 use dm_state::CUTOVERS_SINCE;
 use futures::future::join_all;
@@ -18,6 +20,9 @@ use super::{
     wait::{ExpectedReport, wait_for_reports},
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
+
+/// How long a command waits for a resumed subtask to stop at the same event again, or to pass it.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sets, reverts or lists binlog operators. A worker applies an operator when it reaches the event.
 pub async fn handle(
@@ -66,84 +71,112 @@ async fn operate(
         ctx.require_cluster_version(CUTOVERS_SINCE)?;
         check_versions(ctx, Code::InvalidOperation, "binlog overwrite")?;
     }
-    let events =
-        join_all(sources.iter().map(|source| selected_event(ctx, &request.task, source, position.as_ref())))
-            .await;
+    let mut stops = join_all(sources.iter().map(|source| stopped_report(ctx, &request.task, source))).await;
+    if request.sources.is_empty() && position.is_none() {
+        exclude_unrelated_waits(&mut stops);
+    }
+    let events = Vec::from_iter(stops.iter().map(|stop| selected_event(stop.as_ref(), position.as_ref())));
     // The statements are checked for all sources before any source gets them.
     let mut sqls = request.sqls.clone();
     for event in events.iter().flatten().filter(|_| matches!(op, ErrorOp::Replace | ErrorOp::Inject)) {
         sqls = checked_statements(&request.sqls, event.transaction.as_ref())?;
     }
     let request = &HandleErrorRequest { sqls, ..request.clone() };
-    let all = sources
-        .iter()
-        .zip(events)
-        .map(|(source, event)| operate_on_source(ctx, request, kind, source, event));
+    let all = sources.iter().zip(events).zip(&stops).map(|((source, event), stop)| async move {
+        let worker = ctx.binding(source).map(|binding| binding.worker).unwrap_or_default();
+        let Some(event) = event else {
+            return Ok(source_failure(format!("source '{source}' has no error"), source, &worker));
+        };
+        match kind {
+            Some(kind) => set_operator(ctx, request, kind, (source, &worker), event).await,
+            None => {
+                let is_stopped_there =
+                    stop.as_ref().is_some_and(|stop| stop.stopped_at.as_ref() == Some(&event));
+                revert_operator(ctx, &request.task, (source, &worker), event, is_stopped_there).await
+            }
+        }
+    });
     join_all(all).await.into_iter().collect()
+}
+
+/// If some source has failed, removes the sources that merely wait for other shards at another statement. A command
+/// for the whole task is then meant for the error.
+fn exclude_unrelated_waits(stops: &mut [Option<SubtaskReport>]) {
+    let statement = |report: &SubtaskReport| Some(report.shards.as_ref()?.ddl.as_ref()?.ddl.clone());
+    let failed =
+        Vec::from_iter(stops.iter().flatten().filter(|report| !report.errors.is_empty()).map(statement));
+    if !failed.is_empty() {
+        stops.iter_mut().for_each(|stop| drop(stop.take_if(|report| !failed.contains(&statement(report)))));
+    }
 }
 
 /// Returns the event at `position`, which defaults to the event at which the subtask has stopped. Only that event
 /// has a GTID, which identifies it even after the source has switched to another server.
-async fn selected_event(
-    ctx: &LeaderContext,
-    task: &str,
-    source: &str,
-    position: Option<&(String, u64)>,
-) -> Option<StopPoint> {
-    let stopped = stop_point(ctx, task, source).await;
+fn selected_event(stop: Option<&SubtaskReport>, position: Option<&(String, u64)>) -> Option<StopPoint> {
+    let stopped = stop.and_then(|report| report.stopped_at.clone());
     let Some((file, pos)) = position.cloned() else { return stopped };
     let stopped = stopped.filter(|stop| stop.file == file && stop.pos == pos);
     stopped.or_else(|| Some(StopPoint::new(file, pos, String::new())))
 }
 
-/// Sets a binlog operator on one source and waits for the worker to receive it. If `kind` is `None`, reverts the
-/// operator without waiting.
-async fn operate_on_source(
+/// Removes the binlog operator of an event. A subtask that `is_stopped_there` is resumed, because its error is about
+/// the removed statements.
+async fn revert_operator(
+    ctx: &LeaderContext,
+    task: &str,
+    (source, worker): (&str, &str),
+    StopPoint { file, pos, .. }: StopPoint,
+    is_stopped_there: bool,
+) -> Result<CommonWorkerResponse, HandlerError> {
+    let subtask = ctx.state(|state| {
+        let subtask = state.subtask(task, source)?;
+        Some((subtask.operators.at(&file, pos).is_some(), subtask.desired))
+    });
+    let (is_pending, desired) = subtask.unwrap_or_default();
+    if !is_pending && !ctx.call.is_retry() {
+        let error = Code::InvalidOperation
+            .error(format!("task {task} has no pending skip, replace or inject operation at {file}:{pos}"))
+            .with_workaround(format!(
+                "List the pending operations with `dmctl binlog list {}`.",
+                shell_word(task)
+            ));
+        return Ok(source_failure(error.to_string(), source, worker));
+    }
+    let remove = RemoveOperator {
+        task: task.to_owned(),
+        source_id: source.to_owned(),
+        id: 0,
+        file: file.clone(),
+        pos,
+    };
+    ctx.propose(Body::RemoveOperator(remove)).await?;
+    info!(%task, %source, %file, pos, "reverted a binlog operator");
+    let resume = Body::SetStage(SetStage {
+        task: task.to_owned(),
+        sources: vec![source.to_owned()],
+        stage: Stage::Running.into(),
+        ..SetStage::default()
+    });
+    if !is_stopped_there || desired != Stage::Running || ctx.check_cutover_allows(&resume).is_err() {
+        return Ok(source_result(true, String::new(), source, worker));
+    }
+    ctx.propose(resume).await?;
+    wait_until_received(ctx, task, source, worker).await
+}
+
+/// Sets a binlog operator on one source and waits for the worker to receive it.
+async fn set_operator(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
-    kind: Option<OperatorKind>,
-    source: &str,
-    event: Option<StopPoint>,
+    kind: OperatorKind,
+    (source, worker): (&str, &str),
+    StopPoint { file, pos, gtid, transaction, .. }: StopPoint,
 ) -> Result<CommonWorkerResponse, HandlerError> {
     let task = &request.task;
-    let worker = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
-    let Some(StopPoint { file, pos, gtid, transaction, .. }) = event else {
-        return Ok(source_failure(format!("source '{source}' has no error"), source, &worker));
-    };
-    let Some(kind) = kind else {
-        let remove = RemoveOperator {
-            task: task.clone(),
-            source_id: source.to_owned(),
-            id: 0,
-            file: file.clone(),
-            pos,
-        };
-        let is_pending = ctx.state(|state| {
-            let subtask = state.subtask(task, source);
-            subtask.is_some_and(|s| s.operators.at(&file, pos).is_some())
-        });
-        if !is_pending && !ctx.call.is_retry() {
-            let message =
-                format!("task {task} has no pending skip, replace or inject operation at {file}:{pos}");
-            return Ok(source_failure(
-                Error::new(Code::InvalidOperation, message)
-                    .with_workaround(format!(
-                        "List the pending operations with `dmctl binlog list {}`.",
-                        shell_word(task)
-                    ))
-                    .to_string(),
-                source,
-                &worker,
-            ));
-        }
-        ctx.propose(Body::RemoveOperator(remove)).await?;
-        info!(%task, %source, %file, pos, "reverted a binlog operator");
-        return Ok(source_result(true, String::new(), source, &worker));
-    };
     if kind == OperatorKind::OperatorOverwrite
         && let Some(failed) = transaction.as_ref().filter(|failed| !failed.can_overwrite)
     {
-        return Ok(source_failure(cannot_overwrite_error(task, failed).to_string(), source, &worker));
+        return Ok(source_failure(cannot_overwrite_error(task, failed).to_string(), source, worker));
     }
     let operator = ErrorOperator {
         id: 0,
@@ -156,11 +189,11 @@ async fn operate_on_source(
     let set = SetOperator { task: task.clone(), source_id: source.to_owned(), operator: Some(operator) };
     match ctx.propose(Body::SetOperator(set)).await {
         Ok(_) => {}
-        Err(HandlerError::Refused(error)) => return Ok(source_failure(error.to_string(), source, &worker)),
+        Err(HandlerError::Refused(error)) => return Ok(source_failure(error.to_string(), source, worker)),
         Err(problem) => return Err(problem),
     }
     info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
-    let mut response = wait_until_received(ctx, task, source, &worker).await?;
+    let mut response = wait_until_received(ctx, task, source, worker).await?;
     if kind == OperatorKind::OperatorSkip && response.result {
         let separator = if response.msg.is_empty() { "" } else { "; " };
         let contents = transaction.as_ref().map(list_changes).unwrap_or_default();
@@ -238,11 +271,11 @@ async fn wait_until_received(
     })
 }
 
-/// Returns the binlog event at which an error has stopped the subtask, or `None` if none is reported. Waits
-/// up to one lease for a report from after the last resume, because an older report may name an event that
-/// has since been applied.
-async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<StopPoint> {
-    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
+/// Returns the report of a subtask that has stopped or waits at a binlog event. Waits for a report from after the last
+/// resume, because an older report may name an event that has since been applied.
+async fn stopped_report(ctx: &LeaderContext, task: &str, source: &str) -> Option<SubtaskReport> {
+    let started = Instant::now();
+    let mut deadline = started + ctx.node.settings.timing.liveness.lease;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -253,10 +286,11 @@ async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<Sto
             (Some(binding), Some(observation)) => observation.subtask(source, binding.epoch, task),
             _ => None,
         };
-        if let Some(report) = report.filter(|r| r.resume_serial >= serial)
-            && (report.stopped_at.is_some() || report.errors.is_empty())
-        {
-            return report.stopped_at.clone();
+        match report.filter(|report| report.resume_serial >= serial) {
+            Some(report) if report.stopped_at.is_some() => return Some(report.clone()),
+            Some(report) if report.retries_stop_point => deadline = started + RETRY_TIMEOUT,
+            Some(report) if report.errors.is_empty() => return None,
+            _ => {}
         }
         if tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
             return None;

@@ -23,8 +23,17 @@ pub async fn handle(
     ctx: LeaderContext,
     request: OperateTaskRequest,
 ) -> Result<OperateTaskResponse, HandlerError> {
+    handle_with_safe_mode(ctx, request, 0).await
+}
+
+/// Works like [`handle`]. A resumed task uses safe mode up to the Unix time `safe_mode_until`.
+pub async fn handle_with_safe_mode(
+    ctx: LeaderContext,
+    request: OperateTaskRequest,
+    safe_mode_until: u64,
+) -> Result<OperateTaskResponse, HandlerError> {
     let mut response = OperateTaskResponse { op: request.op, ..Default::default() };
-    match operate(&ctx, &request).await {
+    match operate(&ctx, &request, safe_mode_until).await {
         Ok(rows) => {
             response.result = true;
             response.sources = rows;
@@ -40,6 +49,7 @@ pub async fn handle(
 async fn operate(
     ctx: &LeaderContext,
     request: &OperateTaskRequest,
+    safe_mode_until: u64,
 ) -> Result<Vec<CommonWorkerResponse>, HandlerError> {
     let task = &request.name;
     let op = TaskOp::try_from(request.op).unwrap_or(TaskOp::InvalidOp);
@@ -51,7 +61,7 @@ async fn operate(
     }
     let _lock = lock_task(ctx, task).await?;
     if op == TaskOp::Resume {
-        let resume = SetStage { task: task.clone(), sources: Vec::new(), stage: Stage::Running.into() };
+        let resume = SetStage { task: task.clone(), stage: Stage::Running.into(), ..SetStage::default() };
         ctx.check_cutover_allows(&Body::SetStage(resume))?;
     }
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);
@@ -74,10 +84,10 @@ async fn operate(
     }
     let sources = selected_sources(ctx, &request)?;
     let expected = match op {
-        TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused).await?,
+        TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused, 0).await?,
         TaskOp::Resume => {
             check_sources_enabled(ctx, task, &sources)?;
-            set_stage(ctx, task, &sources, Stage::Running).await?
+            set_stage(ctx, task, &sources, Stage::Running, safe_mode_until).await?
         }
         _ => {
             let forget = ctx.call.flag(FORGET_META);
@@ -154,8 +164,10 @@ async fn set_stage(
     task: &str,
     sources: &[String],
     stage: Stage,
+    safe_mode_until: u64,
 ) -> Result<Vec<(String, ExpectedReport)>, HandlerError> {
-    let command = SetStage { task: task.to_owned(), sources: sources.to_vec(), stage: stage.into() };
+    let command =
+        SetStage { task: task.to_owned(), sources: sources.to_vec(), stage: stage.into(), safe_mode_until };
     ctx.propose(Body::SetStage(command)).await?;
     Ok(ctx.state(|state| {
         let subtasks = state.tasks.get(task).map(|t| &t.subtasks);

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_proto::{
     CheckState,
     config::SubtaskConfig,
-    error::Code,
-    worker::{CheckItem, ShardDefinition},
+    error::{Code, SHARD_KEY_ADVICE},
+    worker::{CheckItem, ShardCounter, ShardDefinition},
 };
 use dm_schema::{SqlMode, TableDefaults, TableModel, shard_load_problems};
 
 const ITEM: &str = "schema_of_shard_tables";
+const COUNTER_ITEM: &str = "auto_increment_ID";
 
 struct Shard<'a> {
     source: &'a str,
@@ -39,7 +40,11 @@ pub fn check_shards(task: &SubtaskConfig, definitions: &[(&str, ShardDefinition)
         // rejects it.
         let (mismatch, fails) = match first_mismatch(&shards, false) {
             Some(mismatch) => (mismatch, true),
-            None => (first_mismatch(&shards, true)?, task.shard_mode.is_some()),
+            None => match first_mismatch(&shards, true) {
+                Some(mismatch) => (mismatch, task.shard_mode.is_some()),
+                // Different servers may print one expression differently.
+                None => (first_other_expression(&shards)?, false),
+            },
         };
         let message = format!("the shards of {target} have different columns: {mismatch}");
         match (fails, is_ignored) {
@@ -72,6 +77,59 @@ fn first_mismatch(shards: &[Shard<'_>], with_narrower: bool) -> Option<String> {
             })
         })
     })
+}
+
+/// Describes the first generated column that two shards compute differently.
+fn first_other_expression(shards: &[Shard<'_>]) -> Option<String> {
+    let first = shards.first()?;
+    shards.iter().find_map(|shard| {
+        let mut pairs = first.model.columns.iter().filter_map(|own| Some((own, shard.model.column(&own.name)?)));
+        let (one, other) = pairs.find(|(one, other)| one.has_other_expression(other))?;
+        Some(format!(
+            "column {} is {} in {} of source {}, but {} in {} of source {}, and the target can compute only one",
+            one.name, one.expression.0, first.table, first.source, other.expression.0, shard.table, shard.source
+        ))
+    })
+}
+
+/// Returns a warning for each target table into which two shards may generate the same key.
+pub fn check_counters(task: &SubtaskConfig, counters: &[(&str, ShardCounter)]) -> Vec<CheckItem> {
+    if [COUNTER_ITEM, "all"].iter().any(|name| task.ignore_checks.contains(*name)) {
+        return Vec::new();
+    }
+    let mut tables: BTreeMap<&str, Vec<&(&str, ShardCounter)>> = BTreeMap::new();
+    for entry in counters {
+        tables.entry(&entry.1.target).or_default().push(entry);
+    }
+    let check = |shards: Vec<&(&str, ShardCounter)>| {
+        let mut pairs =
+            shards.iter().enumerate().flat_map(|(n, one)| shards[..n].iter().map(move |other| (other, one)));
+        let ((source, one), (other_source, other)) =
+            pairs.find(|(one, other)| may_collide(&one.1, &other.1))?;
+        Some(CheckItem {
+            name: COUNTER_ITEM.to_owned(),
+            state: CheckState::Warning.into(),
+            message: format!(
+                "{} of source {source} and {} of source {other_source} may generate the same value in the \
+                 AUTO_INCREMENT column {}, which is a unique key of {}",
+                one.table, other.table, one.column, one.target
+            ),
+            instruction: format!(
+                "{SHARD_KEY_ADVICE} If the application keeps the values distinct, add `{COUNTER_ITEM}` to \
+                 `ignore-checking-items`."
+            ),
+            ..CheckItem::default()
+        })
+    };
+    tables.into_values().filter_map(check).collect()
+}
+
+/// Returns false if the servers of two shards generate interleaved values. A server ignores an offset that exceeds
+/// its increment.
+fn may_collide(one: &ShardCounter, other: &ShardCounter) -> bool {
+    one.increment != other.increment
+        || one.offset == other.offset
+        || one.offset.max(other.offset) > one.increment
 }
 
 fn item(state: CheckState, message: String) -> CheckItem {

@@ -80,11 +80,9 @@ fn to_dm_lock(lock: &ShardLock, mode: ShardMode) -> DdlLock {
 /// Describes why shards are waiting at the lock and how to unlock it. Returns `None` if no shard is waiting.
 fn unlock_advice(lock: &ShardLock) -> Option<String> {
     let waiting = lock.at_ddl.iter().filter(|s| s.waits());
+    let source = shell_word(&waiting.clone().next()?.shard.source_id);
     let waiting: Vec<String> =
         waiting.map(|s| format!("{} is waiting: {}", shard_name(&s.shard), s.reason)).collect();
-    if waiting.is_empty() {
-        return None;
-    }
     if lock.at_ddl.iter().all(|at| recreated_column(&at.shape, &at.ddl).is_some()) {
         // `unlock` refuses these statements, and the reasons name the remedy.
         return Some(waiting.join("; "));
@@ -92,7 +90,7 @@ fn unlock_advice(lock: &ShardLock) -> Option<String> {
     Some(format!(
         "{}. Replication resumes automatically when the other shards reach the DDL statement, or when you \
          alter the target table to accept the rows of all shards. `dmctl shard-ddl-lock unlock {} -s \
-         SOURCE --action skip` leaves the target table unchanged, and `--action exec` executes the \
+         {source} --action skip` leaves the target table unchanged, and `--action exec` executes the \
          parts of the statement that it lacks",
         waiting.join("; "),
         shell_word(&lock.id())

@@ -114,6 +114,7 @@ async fn check_and_start(
         start_time: request.start_time.clone(),
         stopped: request.stopped,
         replaces,
+        safe_mode_until: safe_mode_end(request),
     };
     if !is_retried_start(ctx, &command, is_recreated)? {
         let owners = wait_for_owners(ctx, &requested).await?;
@@ -139,6 +140,14 @@ async fn check_and_start(
     }
     ctx.leader.answered.record(&task, created_at_ms, now_ms());
     Ok(StartOutcome { result: true, rows, warnings: config.warnings })
+}
+
+/// Returns the Unix time up to which a start requests safe mode, or 0.
+pub fn safe_mode_end(request: &StartTaskRequest) -> u64 {
+    match request.safe_mode_seconds {
+        0 => 0,
+        seconds => now_ms().div_ceil(1000).saturating_add(seconds),
+    }
 }
 
 /// Replaces a masked-password `error` with an "already exists" error if the task exists. An import contains

@@ -9,7 +9,7 @@ use dm_proto::{
 
 use super::{
     operate_task,
-    start_from_file::start_from_file,
+    start_from_file::{safe_mode_end, start_from_file},
     tasks::{start_recreates_subtask, stored_config},
 };
 use crate::{context::LeaderContext, handler_error::HandlerError};
@@ -31,8 +31,9 @@ pub async fn handle(
     }
     if response.result && !plan.resume.is_empty() {
         let op = TaskOp::Resume.into();
+        let safe_mode_until = safe_mode_end(&request);
         let resume = OperateTaskRequest { op, name: request.stored, sources: plan.resume };
-        let resumed = operate_task::handle(ctx, resume).await?;
+        let resumed = operate_task::handle_with_safe_mode(ctx, resume, safe_mode_until).await?;
         response.result = resumed.result;
         response.msg = resumed.msg;
         response.sources.extend(resumed.sources);

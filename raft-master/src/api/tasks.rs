@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{
     check::{self, CheckNotRun},
     loop_candidates::loop_candidates,
-    shard_check::check_shards,
+    shard_check::{check_counters, check_shards},
     shared_rules,
     source_access::SourceAccess,
 };
@@ -175,14 +175,17 @@ pub async fn pre_check_on(
         response.map_err(|CheckNotRun(error)| HandlerError::Refused(error))
     });
     let (mut items, mut shards) = (Vec::new(), Vec::new());
+    let mut counters = Vec::new();
     for (source, response) in sources.iter().zip(try_join_all(checks).await?) {
         items.extend(response.items);
         shards.extend(response.shards.into_iter().map(|shard| (source.id.as_str(), shard)));
+        counters.extend(response.counters.into_iter().map(|counter| (source.id.as_str(), counter)));
     }
-    if !shards.is_empty()
+    if !(shards.is_empty() && counters.is_empty())
         && let Some(subtask) = TaskConfig::parse(task)?.subtasks.first()
     {
         items.extend(check_shards(subtask, &shards));
+        items.extend(check_counters(subtask, &counters));
     }
     Ok(shared_rules::merge_rule_warnings(items))
 }

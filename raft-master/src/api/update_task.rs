@@ -27,7 +27,7 @@ pub async fn handle(
     request: UpdateTaskRequest,
 ) -> Result<UpdateTaskResponse, HandlerError> {
     let mut response = UpdateTaskResponse::default();
-    match check_and_update(&ctx, &request, &mut response.check_result).await {
+    match check_and_update(&ctx, &request, &mut response).await {
         Ok(Some(sources)) => {
             response.result = true;
             response.sources = sources.iter().map(|id| source_success(id, "")).collect();
@@ -39,13 +39,13 @@ pub async fn handle(
     Ok(response)
 }
 
-/// Checks and stores the new task file, and writes the pre-check report to `check_text`. Returns the task's
+/// Checks and stores the new task file, and writes its warnings and the pre-check report to `response`. Returns the task's
 /// sources, or `None` if the pre-check failed. Rejects a running task. If the file has changed, a paused task
 /// becomes stopped.
 async fn check_and_update(
     ctx: &LeaderContext,
     request: &UpdateTaskRequest,
-    check_text: &mut String,
+    response: &mut UpdateTaskResponse,
 ) -> Result<Option<BTreeSet<String>>, HandlerError> {
     ctx.require_cluster_version(STORED_TASK_MIN_VERSION)?;
     let refused = |message: String| Error::new(Code::InvalidOperation, message);
@@ -80,10 +80,11 @@ async fn check_and_update(
     check_objects_supported(ctx, &config)?;
     let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
     let report = check_report::build_report(&items, ReportLimits::default());
-    *check_text = report.text;
+    response.check_result = report.text;
     if !report.passed {
         return Ok(None);
     }
+    response.msg = config.warnings.join("; ");
     if is_same_config(&file, &stored)? {
         // Commit nothing, so that a paused task stays paused instead of becoming stopped.
         return Ok(Some(sources));

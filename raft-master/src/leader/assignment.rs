@@ -42,6 +42,7 @@ impl WorkerAssignment {
             resume_serial: s.resume_serial,
             remove_meta: s.remove_meta || state.removes_meta(task, id),
             start_time: s.start_time.clone(),
+            safe_mode_until: s.safe_mode_until,
             operators: s.operators.iter().cloned().collect(),
             load_limit: s.load_limit,
             validation: s.validation.clone(),

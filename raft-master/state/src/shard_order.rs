@@ -2,7 +2,7 @@
 //! definitions of the other shards.
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_proto::worker::{ShardGroup, ShardOrder, ShardTable, ShardTurn, ShardVerdict, Stage};
+use dm_proto::worker::{ShardGroup, ShardOrder, ShardPause, ShardTable, ShardTurn, ShardVerdict, Stage};
 
 use crate::{
     shards::{PendingDdl, Shards, target_key},
@@ -33,7 +33,13 @@ pub fn shard_order(state: &State, task: &str, source_id: &str) -> Option<ShardOr
         // Only the leader's sessions know the versions of the workers.
         allows_staging: false,
     });
-    Some(ShardOrder { digest: shards.report.digest, turn })
+    Some(ShardOrder { digest: shards.report.digest, turn, pauses: requested_pauses(task, source_id) })
+}
+
+/// Returns the pauses that the statements of the task's other sources need.
+fn requested_pauses(task: &Task, source_id: &str) -> Vec<ShardPause> {
+    let others = task.subtasks.iter().filter(|(id, _)| *id != source_id);
+    others.filter_map(|(_, subtask)| subtask.shards.as_ref()?.open.as_ref()?.pause()).collect()
 }
 
 pub(crate) fn reported_shards(task: &Task) -> impl Iterator<Item = &Shards> {
@@ -66,7 +72,8 @@ fn other_statements(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<Strin
 
 /// Returns whether `own` waits, and so do all sources with shards of its table, and all sources for which those wait.
 fn is_deadlocked(task: &Task, own: &PendingDdl) -> bool {
-    let waits = |open: &PendingDdl| !open.wait_reason(None).is_empty();
+    // A waiting source still confirms a pause.
+    let waits = |open: &PendingDdl| !open.wait_reason(None).is_empty() && open.pause().is_none();
     if !waits(own) {
         return false;
     }
@@ -102,38 +109,51 @@ fn column_creation_serials(task: &Task, target_table: &(String, String)) -> BTre
 /// Returns the other shards of the target table that `own` alters, grouped by source and table definition.
 fn other_shard_groups(task: &Task, source_id: &str, own: &PendingDdl) -> Vec<ShardGroup> {
     let target_table = own.target_key();
-    let mut groups: BTreeMap<(String, String, bool, bool), Vec<String>> = BTreeMap::new();
+    let pause = own.pause();
+    let mut all = Vec::new();
     for (id, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
         let Some(shards) = &subtask.shards else {
-            groups.insert((id.clone(), String::new(), false, false), Vec::new());
+            all.push(ShardGroup { source_id: id.clone(), ..ShardGroup::default() });
             continue;
         };
         let pending = shards.open.as_ref().filter(|open| open.target_key() == target_table);
-        let mut add = |schema: &str, table: &str, shape: &str, at_ddl: bool| {
-            let group = (id.clone(), shape.to_owned(), pending.is_some(), at_ddl);
-            groups.entry(group).or_default().push(format!("`{schema}`.`{table}`"));
+        let new_group = |shape: &str| ShardGroup {
+            source_id: id.clone(),
+            shape: shape.to_owned(),
+            stopped: pending.is_some(),
+            paused: pause.as_ref().is_some_and(|pause| shards.report.pauses.contains(pause)),
+            ..ShardGroup::default()
         };
         if let Some(open) = pending.filter(|_| id != source_id) {
             // The table may be missing from the report, because this DDL may create it.
-            add(&open.request.schema, &open.request.table, &open.request.shape, true);
+            let reported = shards.report.tables.iter().find(|table| open.applies_to(table));
+            all.push(ShardGroup {
+                tables: vec![format!("`{}`.`{}`", open.request.schema, open.request.table)],
+                at_ddl: true,
+                ddl: open.request.ddl.clone(),
+                drops: reported.map(|table| table.drops.clone()).unwrap_or_default(),
+                ..new_group(&open.request.shape)
+            });
         }
+        let mut groups = BTreeMap::new();
         let same = |t: &&ShardTable| target_key(&t.target_schema, &t.target_table) == target_table;
         for table in
             shards.report.tables.iter().filter(same).filter(|t| !pending.is_some_and(|o| o.applies_to(t)))
         {
-            add(&table.schema, &table.table, shards.text(table.shape), false);
-        }
-    }
-    let group =
-        |((source_id, shape, stopped, at_ddl), mut tables): ((String, String, bool, bool), Vec<String>)| {
-            if tables.len() > MAX_LISTED_TABLES {
-                let more = tables.len() - MAX_LISTED_TABLES;
-                tables.truncate(MAX_LISTED_TABLES);
-                tables.push(format!("{more} more"));
+            let group = groups.entry(shards.text(table.shape)).or_insert_with_key(|shape| new_group(shape));
+            group.tables.push(format!("`{}`.`{}`", table.schema, table.table));
+            for (column, drops) in &table.drops {
+                let highest = group.drops.entry(column.clone()).or_default();
+                *highest = (*highest).max(*drops);
             }
-            ShardGroup { source_id, tables, shape, stopped, at_ddl }
-        };
-    groups.into_iter().map(group).collect()
+        }
+        all.extend(groups.into_values());
+    }
+    for group in all.iter_mut().filter(|group| group.tables.len() > MAX_LISTED_TABLES) {
+        let more = group.tables.split_off(MAX_LISTED_TABLES).len();
+        group.tables.push(format!("{more} more"));
+    }
+    all
 }
 
 /// Returns, by target table, the source that the operator has told to execute its DDL and that has not

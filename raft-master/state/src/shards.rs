@@ -5,7 +5,7 @@
 //! no other source has the turn.
 use dm_proto::{
     raft::ShardsImage,
-    worker::{ShardDdl, ShardReport, ShardTable, ShardVerdict},
+    worker::{ShardDdl, ShardPause, ShardReport, ShardTable, ShardVerdict},
 };
 
 /// The first cluster version that supports merging shards.
@@ -41,6 +41,17 @@ pub(crate) fn target_key(schema: &str, table: &str) -> (String, String) {
 impl PendingDdl {
     pub fn target_key(&self) -> (String, String) {
         target_key(&self.request.target_schema, &self.request.target_table)
+    }
+
+    /// Returns the pause of the other sources' writes that the DDL needs, if any.
+    pub fn pause(&self) -> Option<ShardPause> {
+        (self.request.pause_round != 0).then(|| ShardPause {
+            target_schema: self.request.target_schema.clone(),
+            target_table: self.request.target_table.clone(),
+            since: self.serial,
+            round: self.request.pause_round,
+            ddl: self.request.ddl.clone(),
+        })
     }
 
     /// Returns whether the DDL is on the source table `table`.

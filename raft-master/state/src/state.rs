@@ -121,6 +121,8 @@ pub struct Subtask {
     pub remove_meta: bool,
     /// Overrides every other start point; empty = none.
     pub start_time: String,
+    /// Safe mode applies to the transactions from before this Unix time.
+    pub safe_mode_until: u64,
     /// Set by a switch: the subtask replicates from this position, without a load.
     pub start_position: Option<CutoverPosition>,
     /// Incremented on every resume.

@@ -23,6 +23,9 @@ use dm_worker_db::{
 use super::CheckItems;
 
 const TARGET_ITEM: &str = "target_privilege";
+const WITHOUT_SELECT: &str = "SELECT, so only incremental tasks can run. They decode rows with the target's definitions, which must have the \
+     source's column order, signedness, character sets and ENUM members. Nothing checks that, or the source's foreign \
+     key cascades and other shards. Validation, diff, reload and cutover need SELECT";
 
 /// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
 pub fn check_source_privileges(
@@ -55,6 +58,9 @@ pub fn check_source_privileges(
     let schemas = subtask.into_iter().flat_map(named_schemas).cloned().collect();
     let mut statements = grant_statements(grants, &source.privileges_for_all(&needed), &schemas);
     statements.extend(selects(ObjectGroup::Routines).then(|| source.grant_routine_bodies()));
+    if !loads && source.grants.lacks_select() && subtask.is_none_or(|subtask| subtask.objects.is_empty()) {
+        return items.warn_about(item, &lacking(WITHOUT_SELECT, statements));
+    }
     let failure = lacking("SELECT on the migrated schemas", statements);
     items.fail_unless_role_grants(item, grants, failure);
 }

@@ -96,6 +96,8 @@ async fn run_hazard_checks(
     let schemas = visibility::read_schemas(source).await?;
     let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
     match visibility::hidden_tables(grants, &schemas, subtask, rules) {
+        // The check of the privileges explains what such a task loses.
+        _ if !copies && grants.lacks_select() => {}
         // The stream does not skip a hidden table: it stops at the table's first change.
         Some(finding) if !copies => report.items.warn_about(visibility::ITEM, &finding),
         failure => report.add_result(visibility::ITEM, failure),

@@ -68,6 +68,18 @@ mod tests {
     }
 
     #[test]
+    fn the_names_of_dm_cover_their_counterparts() {
+        for (name, item) in
+            [("primary_key", "table_keys"), ("downstream_table_empty", crate::target_rows::ITEM)]
+        {
+            let mut items = CheckItems::default();
+            items.warn(item, "m", "");
+            apply_ignored_items(&[name.to_owned()].into(), &mut items);
+            assert!(items.into_response().items.is_empty(), "{name}");
+        }
+    }
+
+    #[test]
     fn ignoring_downgrades_failures_and_removes_warnings() {
         let state = |ignored: &[&str], name: &str| {
             states(ignored).into_iter().find(|(n, _)| n == name).map(|(_, s)| s)

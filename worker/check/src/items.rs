@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use dm_proto::{
     error::Scope,
     pb::ServerFacts,
-    worker::{CheckResponse, ShardDefinition},
+    worker::{CheckResponse, ShardCounter, ShardDefinition},
 };
 use dm_worker_db::{
     failure::Failure,
@@ -28,11 +28,19 @@ pub struct CheckItems {
     list: Vec<Problem>,
     source: Option<ServerFacts>,
     shards: Vec<ShardDefinition>,
+    /// The AUTO_INCREMENT keys of shards, which the leader compares with those of the other sources.
+    pub counters: Vec<ShardCounter>,
 }
 
 impl Default for CheckItems {
     fn default() -> Self {
-        Self { started: Instant::now(), list: Vec::new(), source: None, shards: Vec::new() }
+        Self {
+            started: Instant::now(),
+            list: Vec::new(),
+            source: None,
+            shards: Vec::new(),
+            counters: Vec::new(),
+        }
     }
 }
 
@@ -145,6 +153,7 @@ impl CheckItems {
             items: self.list.into_iter().map(Into::into).collect(),
             source: self.source,
             shards: self.shards,
+            counters: self.counters,
         }
     }
 

@@ -247,13 +247,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
                 items.warn_about(long_snapshots::ITEM, &failure);
             }
             let subtasks = (&subtask, others.as_deref().unwrap_or_default());
-            Box::pin(definitions::report_shard_definitions(
-                subtasks,
-                &profile,
-                (&mut conn, &mut target),
-                items,
-            ))
-            .await;
+            Box::pin(definitions::report_shard_definitions(subtasks, facts, (&mut conn, &mut target), items))
+                .await;
         }
         let cached = (&mut conn, &cache);
         definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;

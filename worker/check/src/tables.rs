@@ -67,7 +67,7 @@ pub async fn check_tables(
         Ok(pairs) => pairs,
         Err(failure) => return items.fail("table_schema", &failure),
     };
-    if pairs.is_empty() {
+    if pairs.is_empty() && !servers.source.grants.lacks_select() {
         items.warn(
             "table_schema",
             "no table of the source passes the block-allow-list",

@@ -28,6 +28,8 @@ pub struct DesiredSubtask {
     pub remove_meta: bool,
     /// The value of `--start-time`, or empty. It overrides every other start position.
     pub start_time: String,
+    /// Safe mode applies to the transactions from before this Unix time.
+    pub safe_mode_until: u64,
     /// The pending binlog operators. Changes take effect in a running attempt.
     pub operators: Arc<[ErrorOperator]>,
     /// The rate limit of the full load, if the operator has set one. Changes take effect in a running
@@ -63,6 +65,7 @@ impl DesiredSubtask {
             resume_serial: subtask.resume_serial,
             remove_meta: subtask.remove_meta,
             start_time: subtask.start_time.clone(),
+            safe_mode_until: subtask.safe_mode_until,
             operators: subtask.operators.clone().into(),
             load_limit: subtask.load_limit,
             shards: subtask.shards.clone().map(Arc::new),

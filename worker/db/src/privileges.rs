@@ -101,6 +101,11 @@ impl Grants {
             || self.tables.iter().any(|(_, privileges)| includes_any(privileges, names))
     }
 
+    /// Returns whether the account can read the binlog but no table, so that the catalog shows it nothing.
+    pub fn lacks_select(&self) -> bool {
+        !self.has_anywhere(&["SELECT"]) && !self.has_roles() && self.has_global(&["REPLICATION SLAVE"])
+    }
+
     /// Returns whether one of these privileges applies to everything in a database.
     pub fn has_on_schema(&self, schema: &str, names: &[&str]) -> bool {
         let is_revoked = |name: &str| {

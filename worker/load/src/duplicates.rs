@@ -1,9 +1,10 @@
 //! Implements `on-duplicate-logical: ignore`, and the advice for a duplicate key.
-use dm_proto::config::OnDuplicate;
+use dm_proto::{config::OnDuplicate, error::SHARD_KEY_ADVICE};
 use dm_schema::TableName;
 use dm_target::TargetError;
 use dm_worker_core::{
     context::SubtaskContext,
+    rules::Rules,
     verification::{self, TableEvent},
 };
 use dm_worker_db::failure::Failure;
@@ -42,6 +43,13 @@ pub fn with_duplicate_advice(
     if !matches!(error, Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
         return failure;
     }
+    if may_merge_tables(context) && context.subtask.loader.on_duplicate == OnDuplicate::Error {
+        return failure.workaround(format!(
+            "If two shards have this key, deleting, ignoring or replacing a row would lose it. Run `stop-task`, and \
+             drop the tables that the task has loaded. {SHARD_KEY_ADVICE} Then run `start-task --remove-meta`. If the \
+             row was on the target before the load, delete it there and run `resume-task`."
+        ));
+    }
     failure.workaround(match context.subtask.loader.on_duplicate {
         OnDuplicate::Error => {
             "Delete the conflicting rows on the target, then run `resume-task`. To keep or overwrite them instead, set \
@@ -53,4 +61,14 @@ pub fn with_duplicate_advice(
              equal. Give the target table the source's keys and collations, then run `resume-task`."
         }
     })
+}
+
+/// Returns whether several source tables may feed one target table.
+fn may_merge_tables(context: &SubtaskContext) -> bool {
+    let merges = |rules: Rules| {
+        let mut targets =
+            context.subtask.routes.iter().map(|route| TableName::schema_only(&route.target_schema));
+        targets.any(|target| rules.router.may_merge_into(&target))
+    };
+    !context.other_subtasks.is_empty() || Rules::new(&context.subtask).is_ok_and(merges)
 }

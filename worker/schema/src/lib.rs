@@ -39,14 +39,15 @@ pub use engine::{becomes_innodb, convert_to_innodb, is_transactional};
 pub use expression::{BoundExpression, EvaluationError, Expression, ExpressionError, SUPPORTED_EXPRESSIONS};
 pub use filter::{
     AllowReason, BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule,
-    EventTypes, ExtractRule, ExtractedColumn, FilterAction, FilterDecision, FilterError,
-    NEVER as NEVER_EVENTS, NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, UnusedEntry,
-    is_system_schema, target_databases,
+    EventTypes, ExtractRule, FilterAction, FilterDecision, FilterError, NEVER as NEVER_EVENTS, NamePart,
+    OnlineNames, OnlineRole, RouteRule, Router, TablePattern, UnusedEntry, is_system_schema,
+    target_databases,
 };
 pub use merge::{
-    AlterClauses, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge, ShardMergeState,
-    ShardSourceState, added_columns, column_name_after, describe_table_mismatch, is_staging_column,
-    recreated_column, remaining_ddl, resolve_numbered_foreign_keys, shard_load_problems, split_alter,
+    AlterClauses, ColumnReset, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge,
+    ShardMergeState, ShardSourceState, added_columns, column_name_after, describe_table_mismatch,
+    is_staging_column, recreated_column, remaining_ddl, resolve_numbered_foreign_keys, shard_load_problems,
+    split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
@@ -59,11 +60,11 @@ pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
 pub use row::{
-    CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, Incomparable,
-    KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, OrderRule, ROW_EXISTENCE_BIT,
-    RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions, ScanStatement,
-    SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, diff, extracted_column_errors,
-    has_unchecked_generated_columns, incompatible_columns, narrower_columns,
+    CheckStatement, CheckedRow, ColumnFit, EncodedChange, ExecutionMode, ExpectedResult, ExtractedColumn,
+    Incomparable, KeyConflict, LoadDataWriter, LoadWriter, Misfit, MisfitKind, MisfitReason, OrderRule,
+    ROW_EXISTENCE_BIT, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowWriter, RowWriterOptions,
+    ScanStatement, SqlFragments, StrictModeNeeds, TableTokenReason, TokenMode, WriteError, diff,
+    extracted_column_errors, has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 pub use sql_mode::{ALLOW_ZERO_DATES_SQL, SqlMode};
 pub use transcode::Transcoder;

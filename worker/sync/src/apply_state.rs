@@ -1,4 +1,6 @@
 //! The state that row changes and DDL share: the open batch and the table definitions.
+mod pauses;
+
 use std::collections::BTreeSet;
 
 use dm_proto::worker::ShardDdl;
@@ -31,6 +33,8 @@ pub struct ApplyState<'a> {
     table_events: Option<PendingEvents>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,
+    /// A load writes without regard to the stream, so the stream cannot promise a pause during it.
+    pub is_loading: bool,
 }
 
 impl<'a> ApplyState<'a> {
@@ -50,6 +54,7 @@ impl<'a> ApplyState<'a> {
             shards: ShardReporter::new(context, target),
             table_events: None,
             alteration: Alteration::default(),
+            is_loading: false,
         }
     }
 

@@ -163,6 +163,7 @@ impl<'a> Pipeline<'a> {
         load: Option<&'a dyn OnlineLoad>,
     ) -> Result<(), Failure> {
         self.rows.load = load;
+        self.state.is_loading = load.is_some();
         if reader.started_from_relay {
             self.allow_events_before_start();
         }
@@ -230,6 +231,7 @@ impl<'a> Pipeline<'a> {
             Some(Until::Cancelled(token)) => token,
             _ => &self.context.drain,
         };
+        let mut desired = self.context.desired.clone();
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
             tokio::task::consume_budget().await;
@@ -243,6 +245,7 @@ impl<'a> Pipeline<'a> {
                     self.context.status.sync.set_drained(!self.assembler.in_transaction());
                     let position = (!self.assembler.in_transaction()).then(|| self.assembler.position());
                     self.hold.confirm_while_idle(&mut self.state, position).await?;
+                    self.state.follow_pauses().await?;
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,
@@ -252,6 +255,7 @@ impl<'a> Pipeline<'a> {
                             continue;
                         }
                         () = self.hold.changed() => continue,
+                        Ok(()) = desired.changed() => continue,
                         () = interrupt.cancelled() => return Ok(()),
                         () = self.context.drain.cancelled() => return Ok(()),
                     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::{
     error::Code,
-    worker::{ShardDdl, ShardReport, ShardTable},
+    worker::{ShardDdl, ShardPause, ShardReport, ShardTable},
 };
 use dm_schema::{ALLOW_ZERO_DATES_SQL, is_staging_column, quote_identifier};
 use dm_target::ExecutedSet;
@@ -26,11 +26,13 @@ pub struct ShardReporter<'a> {
     /// The position from which all definitions that the last report has withheld are valid. They were read from the
     /// source ahead of the stream.
     withheld_until: Option<BinlogPosition>,
+    /// The pauses that the stream obeys.
+    pub pauses: Vec<ShardPause>,
 }
 
 impl<'a> ShardReporter<'a> {
     pub fn new(context: &'a SubtaskContext, target: SyncTarget<'a>) -> Self {
-        Self { context, target, withheld_until: None }
+        Self { context, target, withheld_until: None, pauses: Vec::new() }
     }
 
     /// Reports all shards, and the DDL statement that blocks the stream. Does nothing unless the task merges shards.
@@ -42,7 +44,9 @@ impl<'a> ShardReporter<'a> {
         let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
         self.withheld_until = withheld_until;
         self.context.status.set_staging_columns(&staging_findings(catalog)?);
-        self.context.status.set_shards(ShardReport { ddl, ..report });
+        let digest =
+            xxh3_64(format!("{:?}{:?}{:?}", report.texts, report.tables, self.pauses).as_bytes()).max(1);
+        self.context.status.set_shards(ShardReport { ddl, digest, pauses: self.pauses.clone(), ..report });
         Ok(())
     }
 
@@ -108,6 +112,9 @@ fn build_shard_report(
             withheld_until = Some(known);
         }
         let shape = if newer { String::new() } else { reported_definition(stored) };
+        let mut drops = stored.merge.drops.clone();
+        // The size of a report is limited, and other shards need only the counts of columns that exist again.
+        drops.retain(|column, _| shape.contains(&quote_identifier(column)));
         report.tables.push(ShardTable {
             schema: name.schema,
             table: name.table,
@@ -117,9 +124,9 @@ fn build_shard_report(
             ddl: number(&mut report.texts, stored.merge.ddl.clone()),
             ddls: stored.merge.ddls,
             made: stored.merge.made.clone(),
+            drops,
         });
     }
-    report.digest = xxh3_64(format!("{:?}{:?}", report.texts, report.tables).as_bytes()).max(1);
     Ok((report, withheld_until))
 }
 

@@ -191,7 +191,7 @@ async fn run_operator(node: Arc<Node>, operator_state: Arc<Mutex<OperatorState>>
 }
 
 async fn set_stage(node: &Node, stage: Stage, sources: Vec<String>) {
-    let set = SetStage { task: TASK.to_owned(), sources, stage: stage.into() };
+    let set = SetStage { task: TASK.to_owned(), sources, stage: stage.into(), ..Default::default() };
     // Ignore a rejection or an unknown outcome, because the next iteration reads the state again.
     drop(node.propose(Body::SetStage(set)).await);
 }

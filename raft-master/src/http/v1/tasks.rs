@@ -1,8 +1,11 @@
 //! The `/tasks` endpoints.
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::http::Method;
-use dm_proto::pb::{self, QueryStatusResponse, Stage, TaskOp, UpdateTaskRequest, master_server::Master};
+use dm_proto::{
+    config::parse_duration,
+    pb::{self, QueryStatusResponse, Stage, TaskOp, UpdateTaskRequest, master_server::Master},
+};
 
 use super::{
     api_error::ApiError,
@@ -90,7 +93,15 @@ async fn create_task(
     let response = client.service.start_task(client.request(request)).await?.into_inner();
     check_task_response(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(&task.name).await?;
-    Ok(Created(OperateTaskResponse { task, check_result: response.check_result }))
+    Ok(Created(OperateTaskResponse {
+        task,
+        check_result: with_warnings(response.check_result, &response.msg),
+    }))
+}
+
+/// Appends the warnings about a task's settings to its pre-check report, because the response has no other text.
+fn with_warnings(check_result: String, warnings: &str) -> String {
+    if warnings.is_empty() { check_result } else { format!("{check_result}\n{warnings}") }
 }
 
 /// Converts a failed response to a task start or update to an error. If the response has no message, the
@@ -120,7 +131,7 @@ async fn update_task(
     let response = client.service.update_task(client.request(request)).await?.into_inner();
     check_task_response(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(name).await?;
-    Ok(Found(OperateTaskResponse { task, check_result: response.check_result }))
+    Ok(Found(OperateTaskResponse { task, check_result: with_warnings(response.check_result, &response.msg) }))
 }
 
 /// Groups the subtask statuses of a `query-status` response by task name.
@@ -205,11 +216,18 @@ async fn start_task(
         return Err(task_not_found(name));
     }
     let OptionalBody(options) = body;
+    let safe_mode = match options.safe_mode_time_duration.as_deref().unwrap_or_default() {
+        "" => Duration::ZERO,
+        text => parse_duration(text).ok_or_else(|| {
+            ApiError::bad_request("`safe_mode_time_duration` must be a duration, such as `10s`")
+        })?,
+    };
     let request = pb::StartTaskRequest {
         stored: name.to_owned(),
         sources: options.source_name_list.unwrap_or_default(),
         remove_meta: options.remove_meta.unwrap_or(false),
         start_time: options.start_time.unwrap_or_default(),
+        safe_mode_seconds: safe_mode.as_secs().max((!safe_mode.is_zero()).into()),
         ..Default::default()
     };
     let response = client.service.start_task(client.request(request)).await?.into_inner();

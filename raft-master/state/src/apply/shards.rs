@@ -110,6 +110,7 @@ pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcom
             changed |= open.granted || !open.request.waits || open.verdict != ShardVerdict::ShardOpen;
             // An earlier decision is dropped too: other shards may wait for it.
             (open.granted, open.request.waits, open.verdict) = (false, true, ShardVerdict::ShardOpen);
+            open.request.pause_round = 0;
         } else {
             changed |= open.verdict != verdict;
             open.verdict = verdict;

@@ -69,6 +69,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
             remove_meta: c.remove_meta,
             start_time: c.start_time.clone(),
             start_position: None,
+            safe_mode_until: c.safe_mode_until,
             resume_serial: 0,
             created_at_ms: proposed_at_ms,
             operators: Operators::default(),
@@ -114,6 +115,7 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
         subtask.desired = stage;
         if stage == Stage::Running {
             subtask.resume_serial += 1;
+            subtask.safe_mode_until = subtask.safe_mode_until.max(c.safe_mode_until);
         }
     }
     Ok(done(changed, 0))

@@ -16,7 +16,7 @@ fn an_unknown_command_stops_the_replica() {
     // Field 99 of the oneof: a kind that a later version may define.
     let later = Command::decode(&[0x9a, 0x06, 0x00][..]).unwrap();
     assert_eq!(apply(&mut state, &later), Err(Incompatible::UnknownKind));
-    let stage = raft::SetStage { task: "t".into(), sources: vec![], stage: 77 };
+    let stage = raft::SetStage { task: "t".into(), sources: vec![], stage: 77, ..Default::default() };
     let unknown = apply(&mut state, &command(0, Body::SetStage(stage)));
     assert_eq!(unknown, Err(Incompatible::UnknownValue { field: "stage", value: 77 }));
     assert_eq!(state, State::default());

@@ -46,7 +46,12 @@ fn ids(state: &State) -> Vec<(u64, u64)> {
 #[test]
 fn an_operator_resumes_its_subtask_and_survives_a_snapshot() {
     let mut state = state_with_task();
-    let pause = raft::SetStage { task: "t".into(), sources: vec![], stage: Stage::Paused.into() };
+    let pause = raft::SetStage {
+        task: "t".into(),
+        sources: vec![],
+        stage: Stage::Paused.into(),
+        ..Default::default()
+    };
     execute(&mut state, Body::SetStage(pause));
     assert!(matches!(
         execute(&mut state, operator(OperatorKind::OperatorSkip, "b.999999", 4, &[])),

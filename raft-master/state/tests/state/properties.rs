@@ -52,7 +52,7 @@ fn body() -> impl Strategy<Value = Body> {
             |(task, config, sources, [remove_meta, stopped, replaces])| Body::StartTask(
                 raft::StartTask { task, config, sources, remove_meta, stopped, replaces, ..Default::default() })),
         3 => (task(), sources(), 0..9i32).prop_map(|(task, sources, stage)| Body::SetStage(
-            raft::SetStage { task, sources, stage })),
+            raft::SetStage { task, sources, stage, ..Default::default() })),
         1 => (task(), sources(), any::<bool>()).prop_map(|(task, sources, forget)| Body::RemoveSubtasks(
             raft::RemoveSubtasks { task, sources, forget })),
         2 => (task(), source(), 0..4i32, 1..4u64, "[x]{0,1}").prop_map(|(task, source_id, kind, pos, sql)| {

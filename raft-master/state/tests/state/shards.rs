@@ -64,6 +64,7 @@ fn ddl(txn: &str, table: &str, waits: bool) -> ShardDdl {
         shape: "new".into(),
         waits,
         reason: if waits { "of the others".into() } else { String::new() },
+        pause_round: 0,
     }
 }
 
@@ -75,6 +76,7 @@ fn report_shapes(state: &mut State, source: &str, shapes: [&str; 2], ddl: Option
         texts: shapes.map(str::to_owned).to_vec(),
         tables: vec![table("a", 1), table("b", 2)],
         ddl,
+        pauses: Vec::new(),
     };
     apply_report(state, source, report)
 }
@@ -125,6 +127,31 @@ fn the_first_source_gets_the_turn_and_sees_the_current_definitions() {
 /// A column may be dropped and added again. A shard that reached its DDL before that has seen the previous
 /// column.
 #[test]
+fn a_confirmation_counts_only_for_the_pause_that_was_requested() {
+    let mut state = state_with_task(&["s1", "s2"]);
+    let order = |state: &State, source: &str| shard_order(state, "t", source).unwrap();
+    let is_confirmed =
+        |state: &State| order(state, "s1").turn.unwrap().others.iter().any(|group| group.paused);
+    let request = |txn, pause_round| Some(ShardDdl { pause_round, ..ddl(txn, "a", false) });
+    assert!(report_shapes(&mut state, "s2", ["new", "new"], None));
+    assert!(report_shapes(&mut state, "s1", ["old", "new"], request("1:1", 1)));
+    let pauses = order(&state, "s2").pauses;
+    assert!(pauses.len() == 1 && order(&state, "s1").pauses.is_empty() && !is_confirmed(&state));
+
+    let tables = vec![table("a", 1)];
+    let report =
+        ShardReport { digest: 99, whole: true, texts: vec!["new".into()], tables, ddl: None, pauses };
+    assert!(apply_report(&mut state, "s2", report));
+    assert!(is_confirmed(&state) && is_confirmed(&decode(&encode(&state)).unwrap()));
+    for later in [request("1:1", 2), request("1:2", 1)] {
+        assert!(report_shapes(&mut state, "s1", ["old", "new"], later));
+        assert!(!is_confirmed(&state));
+    }
+    assert!(report_shapes(&mut state, "s1", ["new", "new"], None));
+    assert!(order(&state, "s2").pauses.is_empty());
+}
+
+#[test]
 fn serials_show_whether_a_ddl_predates_a_column() {
     let mut state = state_with_task(&["s1", "s2"]);
     let turn = |state: &State, source: &str| shard_order(state, "t", source).unwrap().turn.unwrap();
@@ -136,8 +163,13 @@ fn serials_show_whether_a_ddl_predates_a_column() {
     assert!(first.seen == second.since && second.since > first.since);
     let mut made = table("a", 1);
     made.made.insert("c".into(), first.seen);
-    let report =
-        ShardReport { digest: 99, whole: true, texts: vec!["new".into()], tables: vec![made], ddl: None };
+    let report = ShardReport {
+        digest: 99,
+        whole: true,
+        texts: vec!["new".into()],
+        tables: vec![made],
+        ..Default::default()
+    };
     assert!(apply_report(&mut state, "s1", report));
     assert_eq!(turn(&state, "s2").made["c"], second.since);
     assert_eq!(turn(&decode(&encode(&state)).unwrap(), "s2"), turn(&state, "s2"));

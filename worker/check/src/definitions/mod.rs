@@ -2,6 +2,7 @@
 //!
 //! Translation rules are never complete, so the target itself decides: each distinct definition is created as a scratch
 //! table and dropped again.
+mod counters;
 mod shapes;
 mod shards;
 pub mod trial;

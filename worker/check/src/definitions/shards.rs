@@ -10,7 +10,6 @@ use dm_proto::{
     worker::ShardDefinition,
 };
 use dm_schema::TableName;
-use dm_target::Profile;
 use dm_worker_core::rules::Rules;
 use dm_worker_db::{
     catalog::{definition_from_result, show_create_table_sql},
@@ -21,8 +20,10 @@ use mysql_async::Conn;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{READ_BATCH_SIZE, TIME_RESERVE, routed_tables, shapes::Route, without_existing};
-use crate::{CheckItems, items::PRE_CHECK_TIMEOUT};
+use super::{
+    READ_BATCH_SIZE, TIME_RESERVE, counters::report_counters, routed_tables, shapes::Route, without_existing,
+};
+use crate::{CheckItems, Servers, items::PRE_CHECK_TIMEOUT};
 
 const ITEM: &str = "schema_of_shard_tables";
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,21 +34,30 @@ const MAX_DEFINITION_BYTES: usize = 2 << 20;
 /// compares the shards with an existing table. `others` are the subtasks of the task's other sources.
 pub async fn report_shard_definitions(
     (subtask, others): (&SubtaskConfig, &[SubtaskConfig]),
-    profile: &Profile,
+    servers: Servers<'_>,
     (source, target): (&mut Conn, &mut Conn),
     items: &mut CheckItems,
 ) {
     let can_merge = !others.is_empty() || !subtask.routes.is_empty();
-    if !can_merge || !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) {
+    if !can_merge {
         return;
     }
     let read = async {
-        let shards = without_existing(list_shards(subtask, others, source).await?, profile, target).await?;
-        read_distinct_definitions(&shards, source, items).await
+        let shards = list_shards(subtask, others, source).await?;
+        if matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) {
+            let missing = without_existing(shards.clone(), servers.profile, target).await?;
+            read_distinct_definitions(&missing, source, items).await?;
+        }
+        report_counters(shards, servers.source, (source, target), read_deadline(items), items).await;
+        Ok(())
     };
     if let Err(failure) = read.await {
         items.fail(ITEM, &failure);
     }
+}
+
+fn read_deadline(items: &CheckItems) -> Instant {
+    Instant::now() + READ_TIMEOUT.min(PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + TIME_RESERVE))
 }
 
 /// Lists the tables that share their target table with another table, or may share it with another source.
@@ -72,8 +82,7 @@ async fn read_distinct_definitions(
     source: &mut Conn,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let deadline =
-        Instant::now() + READ_TIMEOUT.min(PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + TIME_RESERVE));
+    let deadline = read_deadline(items);
     let (mut seen, mut bytes, mut read) = (HashSet::new(), 0, 0);
     for batch in shards.chunks(READ_BATCH_SIZE) {
         if Instant::now() >= deadline || bytes > MAX_DEFINITION_BYTES {

@@ -70,6 +70,9 @@ pub struct StoredMerge {
     /// When this shard's DDL added each column to the target, in the same numbering.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub made: BTreeMap<String, u64>,
+    /// How often the shard has dropped each column. Earlier releases discard the counts, which can only cause a wait.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drops: BTreeMap<String, u32>,
     /// The shard's last DDL statement, with target names.
     #[serde(default)]
     pub ddl: String,
@@ -331,6 +334,9 @@ impl StoredTable {
         if written.column(from).is_none() || written.column(to).is_some() {
             return Ok(());
         }
+        if let Some(unreliable) = self.merge.loose.iter_mut().find(|name| **name == from.to_lowercase()) {
+            *unreliable = to.to_lowercase();
+        }
         let renamed = &mut self.merge.renamed;
         match renamed.values_mut().find(|target_name| target_name.eq_ignore_ascii_case(from)) {
             Some(target_name) => to.clone_into(target_name),
@@ -369,7 +375,8 @@ impl StoredTable {
         for change in &self.altered {
             model.apply_alter(&change.sql, SqlMode::from_bits(change.mode)).map_err(|e| broken(&e))?;
         }
-        if !self.altered.is_empty() {
+        // If the first default is unknown, the columns that have it must not get a later default of the table.
+        if !self.altered.is_empty() && defaults.charset.is_some() {
             model.inherit_defaults(&defaults);
         }
         Ok(model.renamed(name))
@@ -379,6 +386,17 @@ impl StoredTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_new_default_character_set_applies_only_to_new_columns() {
+        let mut stored =
+            StoredTable::from_create(&TableName::new("a", "t"), "CREATE TABLE t (s TEXT)".to_owned());
+        stored
+            .altered
+            .push(StoredDdl { sql: "ALTER TABLE a.t CHARSET latin2, ADD n TEXT".to_owned(), mode: 0 });
+        let charsets = stored.model().unwrap().columns.into_iter().map(|column| column.charset);
+        assert_eq!(Vec::from_iter(charsets), [None, Some("latin2".to_owned())]);
+    }
 
     #[test]
     fn altered_table_round_trips() {

@@ -105,6 +105,10 @@ pub fn hidden_tables(
             hidden.insert(TableName::schema_only(schema));
         }
     }
+    if hidden.is_empty() && grants.lacks_select() {
+        // Patterns name no database, and a diff of no tables must not count as equal.
+        return hidden_databases(grants, subtask);
+    }
     let hidden: Vec<TableName> = hidden.into_iter().collect();
     let failure =
         visibility_finding(grants, Scope::Upstream, "all tables and columns", &["SELECT"], &hidden)?;

@@ -1,11 +1,11 @@
 //! Parses the expression filters of a subtask and binds them to table definitions.
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use dm_proto::{config::ExpressionFilterConfig, error::Code};
 use dm_schema::{
     BoundExpression, Expression, ExpressionError, SUPPORTED_EXPRESSIONS, TableModel, TableName, quote_string,
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, source::SourceCatalog};
 
 /// The row image that an expression is evaluated on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl ExpressionRules {
 
     /// Returns SQL conditions that limit the load to the rows whose INSERT no expression filter would skip.
     ///
-    /// `NOW()` is evaluated in `zone`, or in the source's global time zone if `zone` is `None`.
+    /// `NOW()` and the literals for TIMESTAMP columns are in `zone`, or in the source's global time zone if `zone` is `None`.
     pub fn load_conditions(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
         let skipped = self.conditions(model, RowImageKind::Insert, zone)?;
         Ok(skipped.iter().map(|condition| format!("({condition} IS NOT TRUE)")).collect())
@@ -83,7 +83,7 @@ impl ExpressionRules {
             for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
                 if *image == kind {
                     // The newline terminates a trailing comment in the expression.
-                    let text = localise_time_functions(text, expression, &zone);
+                    let text = localise_times(text, expression, &zone);
                     conditions.push(format!("({text}\n)"));
                 }
             }
@@ -102,6 +102,31 @@ impl ExpressionRules {
     /// Binds the filters of a table to its columns. Fails if an expression does not fit the definition.
     pub fn bind(&self, model: &TableModel) -> Result<Arc<[BoundRule]>, Failure> {
         self.rules_for_table(&model.name).map(|rule| rule.bind(model)).collect()
+    }
+
+    /// Works like [`Self::bind`], for the rows of the binlog. The source converts the literals for TIMESTAMP columns
+    /// from `zone` to UTC, because only it knows its time zones.
+    pub async fn bind_in_zone(
+        &self,
+        model: &TableModel,
+        zone: Option<&str>,
+        source: &mut SourceCatalog,
+    ) -> Result<Arc<[BoundRule]>, Failure> {
+        let mut all = Vec::new();
+        for rule in Vec::from_iter(self.rules_for_table(&model.name)) {
+            let mut bound = rule.bind(model)?;
+            for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&mut bound.parts) {
+                let mut edits = Vec::new();
+                for (range, local) in expression.timestamp_literals() {
+                    edits.push((range.clone(), quote_string(&source.convert_to_utc(local, zone).await?)));
+                }
+                let in_utc =
+                    Expression::parse(&replace_ranges(text, edits)).and_then(|parsed| parsed.bind(model));
+                *expression = in_utc.map_err(|e| invalid_expression_error(&rule.name, *image, text, &e))?;
+            }
+            all.push(bound);
+        }
+        Ok(all.into())
     }
 }
 
@@ -132,18 +157,28 @@ impl ExpressionRule {
     }
 }
 
-/// Rewrites the current-time functions in an expression so that a UTC session evaluates them in `zone`.
-fn localise_time_functions(text: &str, expression: &BoundExpression, zone: &str) -> String {
-    let mut out = text.to_owned();
-    let mut ranges = expression.local_times().to_vec();
-    ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
-    ranges.dedup();
-    for range in ranges {
-        let Some(call) = text.get(range.clone()) else { continue };
+/// Rewrites the current-time functions and the TIMESTAMP literals of an expression, so that a UTC session evaluates
+/// them in `zone`.
+fn localise_times(text: &str, expression: &BoundExpression, zone: &str) -> String {
+    let calls = expression.local_times().iter().filter_map(|range| {
+        let call = text.get(range.clone())?.to_ascii_uppercase();
         let now = format!("CONVERT_TZ(NOW(),'+00:00',{zone})");
-        let day =
-            call.to_ascii_uppercase().starts_with("CUR") && !call.to_ascii_uppercase().contains("STAMP");
-        out.replace_range(range, &if day { format!("DATE({now})") } else { now });
+        let is_date = call.starts_with("CUR") && !call.contains("STAMP");
+        Some((range.clone(), if is_date { format!("DATE({now})") } else { now }))
+    });
+    let literals = expression.timestamp_literals().iter();
+    let literals = literals.map(|(range, local)| {
+        (range.clone(), format!(" CONVERT_TZ({},{zone},'+00:00')", quote_string(local)))
+    });
+    replace_ranges(text, calls.chain(literals).collect())
+}
+
+fn replace_ranges(text: &str, mut edits: Vec<(Range<usize>, String)>) -> String {
+    edits.sort_by_key(|(range, _)| std::cmp::Reverse(range.start));
+    edits.dedup();
+    let mut out = text.to_owned();
+    for (range, replacement) in edits {
+        out.replace_range(range, &replacement);
     }
     out
 }

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use dm_binlog::{RowsEvent, RowsKind};
 use dm_proto::error::Code;
-use dm_schema::{FilterDecision, RowChange, TableModel, TableName};
+use dm_schema::{FilterDecision, RowChange, TableName};
 use dm_worker_db::failure::Failure;
 
 use crate::rules::{
@@ -43,10 +43,10 @@ impl RowFilter {
         Self { actions, ..Self::default() }
     }
 
-    /// Adds the table's expression filters. Fails if an expression uses a column that `model` lacks.
-    pub fn with_expressions(mut self, rules: &Rules, model: &TableModel) -> Result<Self, Failure> {
-        self.expressions = rules.expressions.bind(model)?;
-        Ok(self)
+    /// Adds the table's expression filters.
+    #[must_use]
+    pub fn with_expressions(self, expressions: Arc<[BoundRule]>) -> Self {
+        Self { expressions, ..self }
     }
 
     /// Returns whether an expression filter calls `NOW()` or a similar function.
@@ -69,20 +69,17 @@ impl RowFilter {
 
     /// Returns whether an event filter skips the row event. Fails if the filter's action is `Error`.
     pub fn skips_event(&self, rows: &RowsEvent<'_>, source: &TableName) -> Result<bool, Failure> {
-        let kind = match rows.kind {
-            RowsKind::Write => &self.actions[0],
-            RowsKind::Update => &self.actions[1],
-            RowsKind::Delete => &self.actions[2],
+        let (action, event) = match rows.kind {
+            RowsKind::Write => (&self.actions[0], "insert"),
+            RowsKind::Update => (&self.actions[1], "update"),
+            RowsKind::Delete => (&self.actions[2], "delete"),
         };
-        match kind {
+        match action {
             EventAction::Keep => Ok(false),
             EventAction::Skip => Ok(true),
             EventAction::Reject(name) => Err(Failure::new(
                 Code::FilterStops,
-                format!(
-                    "event filter `{name}`: its action for {:?} row events of table {source} is Error",
-                    rows.kind
-                ),
+                format!("event filter `{name}`: its action for event {event} on {source} is Error"),
             )),
         }
     }

@@ -1,14 +1,15 @@
 //! The observed state of one subtask.
+mod shards;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_binlog::{BinlogLocation, GtidSet};
+use dm_binlog::{BinlogLocation, BinlogPosition, GtidSet};
 use dm_proto::{
     UnitKind,
     error::{Error, Scope, with_subtask},
     pb::LockWait,
     worker::{
-        LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
-        ValidationReport,
+        LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, SubtaskReport, ValidationReport,
     },
 };
 use dm_table_state::Ledger;
@@ -60,19 +61,11 @@ struct State {
     shards: Option<ShardReport>,
     /// The digest of the shard report that the leader has.
     shards_held: u64,
-    /// The error of a shard DDL statement at which the running unit waits for the operator.
-    shard_conflict: Option<(ProcessError, Option<StopPoint>)>,
+    /// The shard DDL statement at which the running unit waits, with its error if only the operator can end the wait.
+    shard_wait: Option<(Option<ProcessError>, Option<StopPoint>)>,
+    /// A position within the event at which the subtask had stopped when it was last resumed.
+    resumed_at: Option<BinlogPosition>,
     validation: Option<ValidationReport>,
-}
-
-impl State {
-    /// Shows a conflict between shards as the error of a paused subtask.
-    fn add_shard_conflict(&self, report: &mut SubtaskReport) {
-        if let Some((error, stop)) = self.shard_conflict.clone().filter(|_| self.stage == Stage::Running) {
-            report.set_stage(Stage::Paused);
-            (report.errors, report.stopped_at) = (vec![error], stop);
-        }
-    }
 }
 
 /// Shared between the subtask's actor, its unit and the reports. Most changes trigger a report to the leader.
@@ -168,8 +161,10 @@ impl SubtaskStatus {
             if s.resume_serial != desired.resume_serial {
                 // The stop position belongs to the previous attempt, and would be mistaken for the current
                 // one's.
-                s.stopped_at = None;
-                s.shard_conflict = None;
+                let waited_at = s.shard_wait.take().and_then(|(_, stop)| stop);
+                if let Some(stop) = s.stopped_at.take().or(waited_at) {
+                    s.resumed_at = Some(BinlogPosition::new(stop.file, stop.pos + 1));
+                }
             }
             s.operators = desired.operators.iter().map(|o| o.id).collect();
             let known = &s.operators;
@@ -322,43 +317,6 @@ impl SubtaskStatus {
         self.lock().tolerated_gtids.clone()
     }
 
-    /// Replaces the report of the merged tables and the DDL statement that the subtask has reached.
-    pub fn set_shards(&self, shards: ShardReport) {
-        if self.lock().shards.as_ref() != Some(&shards) {
-            self.update_and_notify(|s| s.shards = Some(shards));
-        }
-    }
-
-    /// Sets or clears a conflict between shards. The subtask is reported as paused while it has one.
-    pub fn set_shard_conflict(&self, failure: Option<&Failure>) {
-        let conflict = failure.map(|f| (self.to_process_error(&f.error), f.stop_point.as_deref().cloned()));
-        if self.lock().shard_conflict != conflict {
-            self.update_and_notify(|s| s.shard_conflict = conflict);
-        }
-    }
-
-    /// Replaces the findings about staging columns of merged tables. The subtask is not synced while it has any.
-    pub fn set_staging_columns(&self, findings: &[Failure]) {
-        self.set_findings(STAGING_COLUMNS, findings);
-    }
-
-    /// Returns the shard DDL statement that the subtask last reported.
-    pub fn shard_ddl(&self) -> Option<ShardDdl> {
-        self.lock().shards.as_ref().and_then(|shards| shards.ddl.clone())
-    }
-
-    /// Reports the subtask's current shard DDL as waiting because of `reason`, so that other shards can run
-    /// their DDL first until the operator intervenes. Does nothing if there is no such DDL or it is already
-    /// waiting.
-    pub fn yield_shard_ddl_turn(&self, reason: &str) {
-        self.update_and_notify(|s| {
-            let ddl = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut());
-            if let Some(ddl) = ddl.filter(|ddl| !ddl.waits) {
-                (ddl.waits, ddl.reason) = (true, reason.to_owned());
-            }
-        });
-    }
-
     /// Replaces the validation report, and triggers a report to the leader if it changed. `None` means that
     /// validation is disabled.
     pub fn set_validation(&self, report: Option<ValidationReport>) {
@@ -417,6 +375,8 @@ impl SubtaskStatus {
             verification: summary.verification,
             released: s.released,
             stopped_at: s.stopped_at.clone(),
+            retries_stop_point: s.stage != Stage::Paused
+                && s.resumed_at.as_ref().is_some_and(|at| !self.sync.has_applied(at)),
             // The unit may report an operator again before it learns that the leader has deleted it.
             operators_done: s.operators_done.intersection(&s.operators).copied().collect(),
             shards: s.shards.as_ref().map(|shards| match shards.digest == s.shards_held {
@@ -429,10 +389,12 @@ impl SubtaskStatus {
             validation: s.validation.clone(),
             diff: self.diff.progress(),
         };
-        s.add_shard_conflict(&mut report);
+        s.add_shard_wait(&mut report);
         if let Some(sync) = &mut report.sync {
             let reason = self.unsynced_reasons_in(&s, None).into_iter().min();
             sync.reached_end = reason.is_none();
+            // After a failover of the source, the positions are not comparable.
+            report.retries_stop_point &= !sync.reached_end;
             // Without a request, the polled end may be older than a transaction that the stream is stuck at.
             sync.synced = sync.reached_end && self.sync.is_idle();
             sync.unsynced_reason = reason.map(|reason| reason.to_string()).unwrap_or_default();

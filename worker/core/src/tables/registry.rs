@@ -93,7 +93,8 @@ impl TableRegistry {
         match self.servers.source.list_tables().await {
             Ok(names) => {
                 let catalog = &mut self.tracker;
-                if !catalog.others.is_empty() {
+                // The other sources must not take an empty list for the absence of tables.
+                if !catalog.others.is_empty() && !self.servers.lacks_select {
                     let listed = names.iter().filter(|name| catalog.may_be_shared(name)).cloned().collect();
                     catalog.listed.initialise(listed);
                 }
@@ -193,13 +194,18 @@ impl TableRegistry {
         check_replicable(&model, &target_model)?;
         definitions.complete_charsets(&mut model).await?;
         let compared = definitions.model_for_filters(&model).await?;
-        let filter = RowFilter::new(&self.tracker.rules, &name)
-            .with_expressions(&self.tracker.rules, &compared)
-            .map_err(|f| {
-                f.context(format!("rows of {name} at {}", at.text()))
+        let rules = &self.tracker.rules;
+        let zone = self.time_zone.0.as_deref();
+        let expressions = rules.expressions.bind_in_zone(&compared, zone, &mut self.servers.source).await;
+        let expressions =
+            expressions.map_err(|failure| match failure.error.is(Code::ExpressionFilterGrammar) {
+                true => failure
+                    .context(format!("rows of {name} at {}", at.text()))
                     .workaround(STALE_FILTER_ADVICE)
-                    .without_skip()
+                    .without_skip(),
+                false => failure,
             })?;
+        let filter = RowFilter::new(rules, &name).with_expressions(expressions);
         if let Some(stored) = self.tracker.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
             model = model.with_renamed_columns(&stored.merge.renamed);
         }
@@ -271,6 +277,9 @@ impl TableRegistry {
         let extracted = rules.extracted_columns(name)?;
         // If several tables merge into one, only the full row image identifies a row.
         let merged = !others.is_empty() || name != target;
+        let logged = model;
+        let with_text = self.tracker.is_merged(target).then(|| logged.with_enums_as_text(target_model));
+        let model = with_text.as_ref().unwrap_or(logged);
         let mut writer =
             RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
                 .map_err(|e| unwritable_event_error(&self.task, &rules.source_id, name, target, e, map))?;
@@ -279,6 +288,8 @@ impl TableRegistry {
             expected.map_err(|e| unwritable_table_error(name, target, e))?;
             let merge = self.tracker.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
             writer.set_unreliable_columns(&merge.loose);
+            writer.write_enums_as_text(logged);
+            writer.tolerate_other_shards(model, target_model);
             writer.exclude_other_shards(target_model, &merge.left);
         }
         // TiDB evaluates an expression for many rows at once.

@@ -6,7 +6,9 @@ use dm_worker_db::failure::Failure;
 use crate::rules::Rules;
 
 /// The session settings under which `SHOW CREATE` output is executed on the target.
-pub const DEFINITION_SESSION: [&str; 3] = [
+pub const DEFINITION_SESSION: [&str; 4] = [
+    // A child table may be created before its parent, even if the task's `session` checks the rows.
+    "SET foreign_key_checks = 0",
     "SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'",
     "SET NAMES utf8mb4",
     "SET default_storage_engine = InnoDB",

@@ -37,12 +37,22 @@ pub fn start_reporting(context: &SubtaskContext) {
     let servers =
         [&context.identity.server(), &context.profile.server].map(ServerIdentity::instance).join(" ");
     context.status.verification.update(|ledger| ledger.set_servers(servers));
-    let run = run(LedgerStore::new(context), Arc::clone(&context.source), Arc::clone(&context.subtask));
+    let run = run(
+        LedgerStore::new(context),
+        Arc::clone(&context.source),
+        Arc::clone(&context.subtask),
+        context.identity.grants.lacks_select(),
+    );
     let task = tokio::spawn(run.in_current_span());
     context.status.verification.replace_background_task(Some(task.abort_handle()));
 }
 
-async fn run(store: LedgerStore, source: Arc<SourceConfig>, subtask: Arc<SubtaskConfig>) {
+async fn run(
+    store: LedgerStore,
+    source: Arc<SourceConfig>,
+    subtask: Arc<SubtaskConfig>,
+    source_lacks_select: bool,
+) {
     let state = &store.status.verification;
     let save = || async {
         let target = SharedConnection::new(subtask.target.clone());
@@ -50,7 +60,9 @@ async fn run(store: LedgerStore, source: Arc<SourceConfig>, subtask: Arc<Subtask
         store.save(&target).await
     };
     let list = || async {
-        let tables = Box::pin(list_target_tables(&source, &subtask, &store.status.lookalikes)).await?;
+        let tables =
+            Box::pin(list_target_tables(&source, &subtask, &store.status.lookalikes, source_lacks_select))
+                .await?;
         state.update(|ledger| ledger.tables = Some(tables));
         // The remaining tables may all be verified, which clears a risk to all tables.
         state.save_requests.notify_one();
@@ -90,12 +102,23 @@ async fn list_target_tables(
     source: &SourceConfig,
     subtask: &SubtaskConfig,
     lookalikes: &Lookalikes,
+    source_lacks_select: bool,
 ) -> Result<BTreeSet<TableName>, Failure> {
     let mut server = SharedConnection::new(source.from.clone());
     let listing = catalog::list_user_tables(&mut server);
     let tables = LIST_TABLES_TIMEOUT.query("cannot list the source's tables", listing).await?;
     let rules = Rules::new(subtask)?.with_lookalikes(lookalikes);
     let route = if subtask.task_mode.syncs() { Rules::target_of } else { Rules::load_target_of };
+    if tables.is_empty() && source_lacks_select {
+        // The risks of such a task must be reported too.
+        let mut target = SharedConnection::new(subtask.target.clone());
+        let listing = catalog::list_user_tables(&mut target);
+        let tables = LIST_TABLES_TIMEOUT.query("cannot list the target's tables", listing).await?;
+        return Ok(tables
+            .into_iter()
+            .filter(|table| table.schema != subtask.meta_schema && rules.may_write_to(table))
+            .collect());
+    }
     // The task itself reports an ambiguous route when it meets the table.
     Ok(tables.iter().filter_map(|table| route(&rules, table).ok().flatten()).collect())
 }

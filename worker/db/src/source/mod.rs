@@ -23,7 +23,7 @@ pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};
 pub use location::ServerLocation;
-pub use source_catalog::SourceCatalog;
+pub use source_catalog::{SourceCatalog, SourceDefinition};
 pub use source_fingerprint::{
     AppliedEvent, BinlogStart, ReachedFile, SourceFingerprint, hash_event, read_stream_start,
 };

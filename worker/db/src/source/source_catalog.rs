@@ -3,7 +3,10 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_binlog::BinlogLocation;
 use dm_dial::Query as _;
-use dm_proto::{config::SourceConfig, error::Scope};
+use dm_proto::{
+    config::SourceConfig,
+    error::{Code, Scope},
+};
 use dm_schema::{TableName, quote_string};
 use dm_target::strip_auto_increment;
 use futures::future::BoxFuture;
@@ -182,6 +185,22 @@ impl SourceCatalog {
             Ok(format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
         };
         QUERY_TIMEOUT.run(message, work).await
+    }
+
+    /// Converts a date and time from `zone`, or from the source's global time zone, to UTC.
+    pub async fn convert_to_utc(&mut self, local: &str, zone: Option<&str>) -> Result<String, Failure> {
+        let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
+        let (time, fraction) = local.split_at(local.find('.').unwrap_or(local.len()));
+        let sql = format!("SELECT LEFT(CONVERT_TZ({}, {zone}, '+00:00'), 19)", quote_string(time));
+        let message = format!("the source cannot convert a time from time zone {zone}");
+        let utc: Option<Option<String>> =
+            self.run_query(&message, |conn| Box::pin(conn.query_first(sql))).await?;
+        let utc = utc.flatten().ok_or_else(|| {
+            Failure::new(Code::TimezoneInvalid, message)
+                .workaround("Load the source's time zone tables, or set the task's `timezone` to an offset such as `+01:00`.")
+                .without_skip()
+        })?;
+        Ok(utc + fraction)
     }
 
     /// Lists the base tables outside the system databases that the source account can see.

@@ -95,6 +95,13 @@ mod tests {
     }
 
     #[test]
+    fn a_configured_method_is_used_without_a_measurement() {
+        let choosers = [DiffMethod::Rows, DiffMethod::Checksum].map(MethodChooser::new);
+        assert!(!choosers.iter().any(MethodChooser::is_measuring));
+        assert_eq!(choosers.map(|chooser| chooser.use_checksums()), [false, true]);
+    }
+
+    #[test]
     fn checksums_are_used_only_where_they_are_clearly_faster() {
         assert_eq!(checksum_chunks(60.0, 25.0), 0);
         assert_eq!(checksum_chunks(3.0, 25.0), 997);

@@ -24,11 +24,18 @@ pub struct BoundExpression {
     uses_now: bool,
     /// The byte ranges of the calls that use the current local time.
     local_time_calls: Vec<Range<usize>>,
+    timestamp_literals: Vec<(Range<usize>, String)>,
 }
 
 impl BoundExpression {
     pub(super) fn new(text: &str, tree: &SyntaxNode, table: &TableModel) -> Result<Self, ExpressionError> {
-        let binder = Binder { text, table, clock: Arc::default(), local_time_calls: RefCell::default() };
+        let binder = Binder {
+            text,
+            table,
+            clock: Arc::default(),
+            local_time_calls: RefCell::default(),
+            timestamp_literals: RefCell::default(),
+        };
         if matches!(
             tree.kind,
             SyntaxKind::Column(_) | SyntaxKind::Number(_) | SyntaxKind::Text(_) | SyntaxKind::Null
@@ -44,6 +51,7 @@ impl BoundExpression {
             clock: binder.clock,
             uses_now,
             local_time_calls: binder.local_time_calls.into_inner(),
+            timestamp_literals: binder.timestamp_literals.into_inner(),
         })
     }
 
@@ -61,6 +69,12 @@ impl BoundExpression {
     /// Returns the byte ranges of the calls that use the current local time, in order.
     pub fn local_times(&self) -> &[Range<usize>] {
         &self.local_time_calls
+    }
+
+    /// Returns the byte range and the value of each literal that is compared with a TIMESTAMP column. The expression
+    /// takes them as UTC, so the caller must first convert those of another time zone.
+    pub fn timestamp_literals(&self) -> &[(Range<usize>, String)] {
+        &self.timestamp_literals
     }
 
     /// Returns whether the expression is true for a row. NULL is not true.
@@ -86,7 +100,8 @@ pub(super) type BindResult = Result<(Node, OperandType), ExpressionError>;
 /// Converts a syntax tree to nodes that can be evaluated for the rows of `table`.
 pub(super) struct Binder<'a> {
     text: &'a str,
-    table: &'a TableModel,
+    pub(super) table: &'a TableModel,
+    pub(super) timestamp_literals: RefCell<Vec<(Range<usize>, String)>>,
     clock: Arc<Clock>,
     local_time_calls: RefCell<Vec<Range<usize>>>,
 }
@@ -125,6 +140,9 @@ impl Binder<'_> {
             },
             // The value of a string literal depends on the type of the other operand.
             SyntaxKind::Text(text) => Ok((Node::Literal(Scalar::Null), OperandType::Literal(text.clone()))),
+            SyntaxKind::Binary(text) => {
+                Self::fail(tree, format!("`{text}` can only be compared with a column"))
+            }
             SyntaxKind::Arithmetic(what, left, right) => self.bind_arithmetic(tree, *what, left, right),
             SyntaxKind::Minus(of) => self.bind_negation(tree, of),
             SyntaxKind::Call(function, list) => self.bind_call(tree, *function, list),
@@ -137,8 +155,13 @@ impl Binder<'_> {
                 OperandType::Number(ExactNumber::from_integer((*value).into())),
             )),
             SyntaxKind::Compare(op, left, right) => {
-                let sides = (self.bind_node(left)?, self.bind_node(right)?);
-                truth(self.bind_comparison(tree, *op, sides.0, sides.1)?)
+                let sides = (self.bind_compared(left, right)?, self.bind_compared(right, left)?);
+                let mut node = self.bind_comparison(tree, *op, sides.0, sides.1)?;
+                let tolerance = self.tolerance(left, right).or_else(|| self.tolerance(right, left));
+                if let (Node::Compare { how, .. }, Some(tolerance)) = (&mut node, tolerance) {
+                    *how = ComparisonType::Within(tolerance);
+                }
+                truth(node)
             }
             SyntaxKind::Logic(logic, left, right) => truth(Node::Logic(
                 *logic,
@@ -157,7 +180,7 @@ impl Binder<'_> {
                 let (node, sort) = self.bind_list_operand(of, list.iter())?;
                 let mut literals = Vec::with_capacity(list.len());
                 for item in list {
-                    let (how, literal) = match self.bind_node(item)? {
+                    let (how, literal) = match self.bind_compared(item, of)? {
                         (_, OperandType::Literal(_)) if !accepts_string_literal(&node, &sort) => {
                             return Self::fail(
                                 item,
@@ -171,7 +194,9 @@ impl Binder<'_> {
                         _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
                     }
                     .map_err(|what| ExpressionError { at: item.start, what })?;
-                    literals.push((how, literal));
+                    // The servers parse IN with one value as `=`.
+                    let tolerance = if list.len() == 1 { self.tolerance(of, item) } else { None };
+                    literals.push((tolerance.map_or(how, ComparisonType::Within), literal));
                 }
                 let part = self.source_text(tree);
                 truth(negate_if(*not, Node::In { of: Box::new(node), list: literals, part }))
@@ -202,7 +227,8 @@ impl Binder<'_> {
             }
             SyntaxKind::Between { not, of, low, high } => {
                 let (node, sort) = self.bind_list_operand(of, [&**low, &**high].into_iter())?;
-                let (of, low, high) = ((node, sort), self.bind_node(low)?, self.bind_node(high)?);
+                let (of, low, high) =
+                    ((node, sort), self.bind_compared(low, of)?, self.bind_compared(high, of)?);
                 let low = self.bind_comparison(tree, ComparisonOp::GreaterEqual, of.clone(), low)?;
                 let high = self.bind_comparison(tree, ComparisonOp::LessEqual, of, high)?;
                 truth(negate_if(*not, Node::Logic(LogicalOp::And, Box::new([low, high]))))
@@ -253,18 +279,20 @@ impl Binder<'_> {
             );
         }
         let mut texts = None;
+        let mut sample = of;
         for item in list {
             let text = match item.kind {
                 SyntaxKind::Null => continue,
-                SyntaxKind::Number(_) | SyntaxKind::Bool(_) => false,
+                SyntaxKind::Number(_) | SyntaxKind::Bool(_) | SyntaxKind::Binary(_) => false,
                 SyntaxKind::Text(_) => true,
                 _ => return Self::fail(item, "IN and BETWEEN support only literals".to_owned()),
             };
+            sample = item;
             if *texts.get_or_insert(text) != text {
                 return Self::fail(item, "strings and numbers cannot be mixed in IN or BETWEEN".to_owned());
             }
         }
-        self.bind_node(of)
+        self.bind_compared(of, sample)
     }
 
     /// Makes a `NOW()` node use UTC if it is compared with a TIMESTAMP. Otherwise the node uses local time

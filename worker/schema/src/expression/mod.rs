@@ -7,6 +7,7 @@
 mod arithmetic;
 mod bind;
 mod bind_call;
+mod bind_literal;
 mod bind_number;
 mod bind_same_type;
 mod call;

@@ -35,9 +35,10 @@ pub(super) enum OperandType {
     /// A DATETIME with this many fractional digits.
     DateTime(u32),
     Time(u32),
-    /// A TIMESTAMP column, by name. It can only be compared with NOW(), because a literal would depend on the
-    /// session time zone.
-    Timestamp(String),
+    /// A TIMESTAMP in UTC, with this many fractional digits.
+    Timestamp(u32),
+    /// MariaDB's UUID, INET4 or INET6.
+    Address(TypeKind),
     Now,
     Year,
     /// A string literal, which is converted to the type of the other operand.
@@ -57,6 +58,10 @@ pub(super) enum ComparisonType {
     /// digits.
     ExactAsDouble,
     Double,
+    /// Like `Double`, but operands with less than this distance are equal.
+    Within(f64),
+    /// Byte strings whose order depends on the server's version.
+    Unordered,
     Text(Collation),
     /// Both operands are packed dates or times.
     Packed,
@@ -78,7 +83,7 @@ impl OperandType {
                 OperandType::Decimal { whole: digits.saturating_sub(scale), scale }
             }
             Bit | Decimal => OperandType::Exact,
-            // The servers compare FLOAT(M,D) and DOUBLE(M,D) with a tolerance.
+            // The servers compare FLOAT(M,D) and DOUBLE(M,D) with a tolerance, which is known only for a literal.
             Float | Double if column.ty.decimals.is_some() => return refuse(),
             Float | Double => OperandType::Double,
             Char | VarChar | TinyText | Text | MediumText | LongText => {
@@ -86,7 +91,8 @@ impl OperandType {
                     Collation::for_column(column).map_err(|e| format!("column {}: {e}", column.name))?;
                 OperandType::Text { collation }
             }
-            Enum => {
+            Uuid | Inet4 | Inet6 => OperandType::Address(column.ty.kind),
+            Enum | Set => {
                 let collation =
                     Collation::for_column(column).map_err(|e| format!("column {}: {e}", column.name))?;
                 OperandType::Text { collation: collation.for_enum_labels() }
@@ -97,7 +103,7 @@ impl OperandType {
             DateTime => OperandType::DateTime(column.ty.length.unwrap_or(0)),
             Time => OperandType::Time(column.ty.length.unwrap_or(0)),
             Year => OperandType::Year,
-            Timestamp => OperandType::Timestamp(column.name.clone()),
+            Timestamp => OperandType::Timestamp(column.ty.length.unwrap_or(0)),
             _ => return refuse(),
         })
     }
@@ -152,29 +158,55 @@ pub(super) fn convert_literal(
         OperandType::Bytes(_) => {
             Ok((ComparisonType::Text(Collation::BINARY), ConvertedLiteral::Bytes(text.as_bytes().to_vec())))
         }
-        OperandType::Date => match parse_datetime_literal(text, None) {
-            Some(n) => Ok((ComparisonType::Packed, ConvertedLiteral::Packed(n))),
-            None => invalid("a valid date in the format YYYY-MM-DD"),
-        },
-        OperandType::DateTime(digits) => match parse_datetime_literal(text, Some(*digits)) {
-            Some(n) => Ok((ComparisonType::Packed, ConvertedLiteral::Packed(n))),
-            None => invalid(
-                "a valid DATETIME in the format YYYY-MM-DD [hh:mm:ss], with at most the column's fractional \
+        OperandType::Date => {
+            match parse_datetime_literal(text.strip_suffix(" 00:00:00").unwrap_or(text), None) {
+                Some(n) => Ok((ComparisonType::Packed, ConvertedLiteral::Packed(n))),
+                None => invalid("a valid date in the format YYYY-MM-DD"),
+            }
+        }
+        OperandType::DateTime(digits) | OperandType::Timestamp(digits) => {
+            match parse_datetime_literal(text, Some(*digits)) {
+                Some(n) => Ok((ComparisonType::Packed, ConvertedLiteral::Packed(n))),
+                None => invalid(
+                    "a valid DATETIME in the format YYYY-MM-DD [hh:mm:ss], with at most the column's fractional \
              digits",
-            ),
-        },
+                ),
+            }
+        }
         OperandType::Time(digits) => match parse_time_literal(text, *digits) {
             Some(n) => Ok((ComparisonType::Packed, ConvertedLiteral::Packed(n))),
             None => {
                 invalid("a valid TIME in the format hh:mm:ss, with at most the column's fractional digits")
             }
         },
-        OperandType::Timestamp(name) => {
-            Err(format!("the TIMESTAMP column {name} can only be compared with NOW()"))
-        }
-        OperandType::Year => Err("compare a YEAR with a number, such as 2024".to_owned()),
+        OperandType::Address(kind) => match parse_address(*kind, text) {
+            Some(bytes) if *kind == TypeKind::Uuid => {
+                Ok((ComparisonType::Unordered, ConvertedLiteral::Bytes(bytes)))
+            }
+            Some(bytes) => Ok((ComparisonType::Text(Collation::BINARY), ConvertedLiteral::Bytes(bytes))),
+            None => invalid(&format!("a valid {}", kind.name())),
+        },
+        OperandType::Year => match text.parse::<i128>() {
+            Ok(year @ 1901..=2155) => {
+                Ok((ComparisonType::Exact, ConvertedLiteral::Exact(ExactNumber::from_integer(year))))
+            }
+            _ => invalid("a year from 1901 to 2155"),
+        },
         OperandType::Literal(_) | OperandType::Number(_) | OperandType::Now | OperandType::Null => {
             Err("a string literal can only be compared with a column".to_owned())
+        }
+    }
+}
+
+/// Returns the bytes of an IP address, or the text of a UUID in lower case.
+fn parse_address(kind: TypeKind, text: &str) -> Option<Vec<u8>> {
+    match kind {
+        TypeKind::Inet4 => Some(text.parse::<std::net::Ipv4Addr>().ok()?.octets().to_vec()),
+        TypeKind::Inet6 => Some(text.parse::<std::net::Ipv6Addr>().ok()?.octets().to_vec()),
+        _ => {
+            let is_valid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
+                && text.chars().all(|c| c == '-' || c.is_ascii_hexdigit());
+            is_valid.then(|| text.to_ascii_lowercase().into_bytes())
         }
     }
 }
@@ -196,7 +228,7 @@ pub(super) fn comparison_type(a: &OperandType, b: &OperandType) -> Result<Compar
         }
         (OperandType::Bytes(_), OperandType::Bytes(_)) => Ok(ComparisonType::Text(Collation::BINARY)),
         (OperandType::Date | OperandType::DateTime(_), OperandType::Date | OperandType::DateTime(_)) => Ok(ComparisonType::Packed),
-        (OperandType::Time(_), OperandType::Time(_)) => Ok(ComparisonType::Packed),
+        (OperandType::Time(_), OperandType::Time(_)) | (OperandType::Timestamp(_), OperandType::Timestamp(_)) => Ok(ComparisonType::Packed),
         (OperandType::Date | OperandType::DateTime(_) | OperandType::Timestamp(_), OperandType::Now)
         | (OperandType::Now, OperandType::Date | OperandType::DateTime(_) | OperandType::Timestamp(_)) => Ok(ComparisonType::Packed),
         _ => Err("the operands have types or collations that cannot be compared without a conversion, which is not \

@@ -8,6 +8,7 @@ use super::now::pack_timestamp;
 use super::number::ExactNumber;
 use super::operand::{ComparisonType, OperandType, fits_double};
 use super::temporal::{pack_datetime, pack_time};
+use crate::{model::TypeKind, row::uuid_text};
 
 /// A value in the form in which it is compared.
 #[derive(Debug, Clone, PartialEq)]
@@ -25,7 +26,7 @@ const ROUNDED_COMPARISON: &str = "the source rounds a number of more than 15 dig
  without quotes";
 
 impl<'a> Scalar<'a> {
-    /// Converts a value of a row image. `labels` are the members of an ENUM column.
+    /// Converts a value of a row image. `labels` are the members of an ENUM or SET column.
     pub fn from_value(
         sort: &OperandType,
         labels: &'a [String],
@@ -47,6 +48,14 @@ impl<'a> Scalar<'a> {
             Value::CompressedBytes(bytes) => {
                 Scalar::zero_padded(sort, inflate_column(bytes).map_err(|_| TYPE_MISMATCH)?.into())
             }
+            Value::Enum(index) if sort.is_number() => Scalar::Int(index.into()),
+            Value::Set(mask) if sort.is_number() => Scalar::Int(mask.into()),
+            Value::Set(mask) => {
+                let members = labels.iter().zip(0..u64::BITS).filter(|(_, bit)| mask >> bit & 1 == 1);
+                Scalar::Bytes(
+                    Vec::from_iter(members.map(|(label, _)| label.as_str())).join(",").into_bytes().into(),
+                )
+            }
             Value::Enum(0) => Scalar::Bytes(Cow::Borrowed(b"")),
             Value::Enum(n) => {
                 let label = labels.get(usize::from(n) - 1).ok_or(TYPE_MISMATCH)?;
@@ -55,6 +64,7 @@ impl<'a> Scalar<'a> {
             Value::Date { .. } | Value::DateTime { .. } => {
                 Scalar::Packed(pack_datetime(value).ok_or(TYPE_MISMATCH)?)
             }
+            Value::Timestamp { secs: 0, micros: 0, .. } => Scalar::Packed(0),
             Value::Timestamp { secs, micros, .. } => {
                 Scalar::Packed(pack_timestamp(i64::from(secs), i64::from(micros)))
             }
@@ -66,6 +76,12 @@ impl<'a> Scalar<'a> {
     /// Restores the trailing zero bytes of a BINARY value, which the binlog omits.
     fn zero_padded(sort: &OperandType, bytes: Cow<'a, [u8]>) -> Self {
         match sort {
+            OperandType::Address(TypeKind::Uuid) => {
+                let stored = std::array::from_fn(|index| bytes.get(index).copied().unwrap_or(0));
+                Scalar::Bytes(uuid_text(&stored).into_bytes().into())
+            }
+            OperandType::Address(TypeKind::Inet4) => Self::zero_padded(&OperandType::Bytes(4), bytes),
+            OperandType::Address(_) => Self::zero_padded(&OperandType::Bytes(16), bytes),
             OperandType::Bytes(length) if bytes.len() < *length => {
                 let mut bytes = bytes.into_owned();
                 bytes.resize(*length, 0);
@@ -103,6 +119,7 @@ impl<'a> Scalar<'a> {
     pub fn equal(&self, other: &Self, comparison: ComparisonType) -> Result<bool, &'static str> {
         match (comparison, self, other) {
             (ComparisonType::Text(collation), Scalar::Bytes(a), Scalar::Bytes(b)) => collation.equal(a, b),
+            (ComparisonType::Unordered, a, b) => Ok(a == b),
             _ => Ok(self.order(other, comparison)? == Ordering::Equal),
         }
     }
@@ -113,7 +130,15 @@ impl<'a> Scalar<'a> {
             (ComparisonType::Exact, Scalar::Int(a), Scalar::Int(b)) => Ok(a.cmp(b)),
             (ComparisonType::Packed, Scalar::Packed(a), Scalar::Packed(b)) => Ok(a.cmp(b)),
             (ComparisonType::Text(collation), Scalar::Bytes(a), Scalar::Bytes(b)) => collation.order(a, b),
-            (ComparisonType::Double, a, b) => {
+            (ComparisonType::Unordered, ..) => {
+                Err("the order of UUIDs depends on the server's version; use = or <>")
+            }
+            (ComparisonType::Within(distance), a, b)
+                if (a.to_double()? - b.to_double()?).abs() < distance =>
+            {
+                Ok(Ordering::Equal)
+            }
+            (ComparisonType::Double | ComparisonType::Within(_), a, b) => {
                 a.to_double()?.partial_cmp(&b.to_double()?).ok_or(TYPE_MISMATCH)
             }
             (ComparisonType::Exact | ComparisonType::ExactAsDouble, a, b) => {

@@ -293,6 +293,7 @@ impl Parser<'_, '_> {
                 }
                 _ => return Err(self.unexpected(token)),
             },
+            TokenKind::Hex | TokenKind::Bit => SyntaxKind::Binary(token.text.to_owned()),
             TokenKind::Number => SyntaxKind::Number(token.text.to_owned()),
             TokenKind::Str { .. } if token.text.starts_with(['\'', '"']) => {
                 SyntaxKind::Text(token.string_value().unwrap_or_default().into_owned())

@@ -50,9 +50,12 @@ pub(super) fn pack_time(value: &Value<'_>) -> Option<i64> {
     Some(if negative { -size } else { size })
 }
 
-/// Parses and packs a valid `YYYY-MM-DD [hh:mm:ss[.f]]`. `fraction` limits the fractional digits, and `None`
+/// Parses and packs the zero date or a valid `YYYY-MM-DD [hh:mm:ss[.f]]`. `fraction` limits the fractional digits, and `None`
 /// allows only a date.
 pub(super) fn parse_datetime_literal(text: &str, fraction: Option<u32>) -> Option<i64> {
+    if ["0000-00-00", "0000-00-00 00:00:00"].contains(&text) {
+        return Some(0);
+    }
     let (date, rest) = match text.split_once(' ') {
         Some((date, rest)) => (date, Some(rest)),
         None => (text, None),
@@ -127,7 +130,7 @@ mod tests {
             "2023-02-29",
             "2024-2-29",
             "24-02-29",
-            "0000-00-00",
+            "0000-00-01",
             "2024-02-29 1:00:00",
             "2024-02-29T10:00:00",
             "",

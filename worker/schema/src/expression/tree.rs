@@ -53,6 +53,8 @@ pub(super) enum SyntaxKind {
     /// A numeric literal as written, including its sign.
     Number(String),
     Text(String),
+    /// A hexadecimal or bit-value literal as written.
+    Binary(String),
     Null,
     Bool(bool),
     Arithmetic(ArithmeticOp, Box<SyntaxNode>, Box<SyntaxNode>),

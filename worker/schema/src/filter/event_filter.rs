@@ -134,6 +134,14 @@ impl EventFilter {
         verdict.unwrap_or(FilterDecision::Keep)
     }
 
+    /// Returns the event types of a change that the rule `name` lists. The result is empty if only a `sql-pattern`
+    /// can have matched.
+    pub fn matching_events(&self, name: &str, event: &EventTypes) -> Vec<&str> {
+        let mut entries = self.rules.iter().filter(|c| c.rule.name == name).flat_map(|c| &c.rule.events);
+        let entry = entries.find(|entry| event.covered_by(entry) == Some(true));
+        entry.map(|entry| event.matching_names(entry)).unwrap_or_default()
+    }
+
     /// Decides whether a CREATE, ALTER or DROP DATABASE is replicated. A rule with a `table-pattern` also
     /// applies if it matches every table or mentions database statements. A `Do` rule for CREATE TABLE also
     /// allows CREATE DATABASE, and an `Ignore` or `Error` rule for DROP TABLE also covers DROP DATABASE.

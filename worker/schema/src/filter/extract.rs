@@ -3,7 +3,7 @@
 use regex::Regex;
 
 use super::pattern::FilterError;
-use crate::name::TableName;
+use crate::{name::TableName, row::ExtractedColumn};
 
 /// The name from which a value is taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -25,17 +25,6 @@ pub struct ExtractRule {
     pub regexp: String,
     /// The target column that receives the value.
     pub column: String,
-}
-
-/// A column of the target that the source does not have, with its value for all rows of one source table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExtractedColumn {
-    /// The column's name.
-    pub column: String,
-    /// The concatenated capture groups.
-    pub value: String,
-    /// Whether the name did not match, in which case the value is empty.
-    pub unmatched: bool,
 }
 
 #[derive(Debug, Clone)]

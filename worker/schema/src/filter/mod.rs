@@ -1,6 +1,7 @@
 //! Decides which tables and events are migrated, and under which names.
 
 mod block_allow;
+mod clause_events;
 mod databases;
 mod event_filter;
 mod events;
@@ -16,7 +17,7 @@ pub use block_allow::{
 pub use databases::target_databases;
 pub use event_filter::{EventFilter, EventRule, FilterAction, FilterDecision};
 pub use events::{EVENT_NAMES, EventTypes, NEVER};
-pub use extract::{ExtractRule, ExtractedColumn, NamePart};
+pub use extract::{ExtractRule, NamePart};
 pub use online::{OnlineNames, OnlineRole};
 pub use pattern::FilterError;
 pub use router::{RouteRule, Router};

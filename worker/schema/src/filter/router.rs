@@ -1,8 +1,9 @@
 //! DM's table routes.
 
-use super::extract::{ExtractRule, ExtractedColumn, Extractor};
+use super::extract::{ExtractRule, Extractor};
 use super::pattern::{FilterError, Pattern};
 use crate::name::TableName;
+use crate::row::ExtractedColumn;
 
 /// One route as written in the task file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -134,14 +135,28 @@ impl Router {
     /// Returns whether any rule may route a source table to `target`, or into that database if `target` has
     /// no table.
     pub fn may_route_to(&self, target: &TableName) -> bool {
-        self.rules.iter().any(|(_, tables, rule)| {
+        self.rules_into(target).next().is_some()
+    }
+
+    /// Returns whether the rules may route several tables into the table or database `target`.
+    pub fn may_merge_into(&self, target: &TableName) -> bool {
+        let is_pattern = |text: &str| text.starts_with('~') || text.contains(['*', '?', '[']);
+        let merges = |rule: &RouteRule| {
+            is_pattern(&rule.schema_pattern)
+                || (!rule.target_table.is_empty() && is_pattern(&rule.table_pattern))
+        };
+        self.rules_into(target).nth(1).is_some() || self.rules_into(target).any(merges)
+    }
+
+    fn rules_into(&self, target: &TableName) -> impl Iterator<Item = &RouteRule> {
+        self.rules.iter().filter_map(move |(_, tables, rule)| {
             let keeps_name = rule.target_table.is_empty() || rule.table_pattern.is_empty();
             let table = match (target.is_schema(), keeps_name) {
                 (true, _) => true,
                 (false, true) => tables.as_ref().is_none_or(|p| p.matches(&target.table)),
                 (false, false) => rule.target_table.eq_ignore_ascii_case(&target.table),
             };
-            rule.target_schema.eq_ignore_ascii_case(&target.schema) && table
+            (rule.target_schema.eq_ignore_ascii_case(&target.schema) && table).then_some(rule)
         })
     }
 

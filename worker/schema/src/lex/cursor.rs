@@ -135,6 +135,15 @@ impl<'t, 'a> Cursor<'t, 'a> {
         false
     }
 
+    /// Skips one token, or a parenthesis with its content.
+    pub fn skip_token_or_group(&mut self) {
+        if self.is_punct('(') {
+            self.skip_parens();
+        } else {
+            self.take();
+        }
+    }
+
     /// Skips to the next "," or unmatched ")" of this level, or to the end.
     pub fn skip_item(&mut self) {
         while let Some(token) = self.peek() {

@@ -118,16 +118,9 @@ pub fn describe_table_mismatch(expected: &TableModel, actual: &TableModel) -> Op
 
 /// Returns whether two columns hold the same values and have the same default and attributes, however they
 /// are spelled.
-fn equivalent_columns(expected: &Column, actual: &Column) -> bool {
+pub(super) fn equivalent_columns(expected: &Column, actual: &Column) -> bool {
     let fits = |a, b| matches!(ColumnFit::between(a, b), Ok(ColumnFit::Same | ColumnFit::Wider));
     let equal_if_known = |a: &Option<String>, b: &Option<String>| a.is_none() || b.is_none() || a == b;
-    let same_default = match (InitialValue::for_column(expected), InitialValue::for_column(actual)) {
-        (InitialValue::Unknown, InitialValue::Unknown) => {
-            normalise_expression(expected.default.as_deref())
-                == normalise_expression(actual.default.as_deref())
-        }
-        (a, b) => a == b,
-    };
     expected.ty.kind.is_equivalent(actual.ty.kind)
         && fits(expected, actual)
         && fits(actual, expected)
@@ -135,8 +128,18 @@ fn equivalent_columns(expected: &Column, actual: &Column) -> bool {
         && expected.auto_increment == actual.auto_increment
         && expected.on_update_now == actual.on_update_now
         && (expected.nullable || expected.default.is_some() == actual.default.is_some())
-        && same_default
+        && same_initial_value(expected, actual)
         && equal_if_known(&expected.collation, &actual.collation)
+}
+
+/// Returns whether the defaults of two columns are the same value or the same expression.
+pub(crate) fn same_initial_value(one: &Column, other: &Column) -> bool {
+    match (InitialValue::for_column(one), InitialValue::for_column(other)) {
+        (InitialValue::Unknown, InitialValue::Unknown) => {
+            normalise_expression(one.default.as_deref()) == normalise_expression(other.default.as_deref())
+        }
+        (a, b) => a == b,
+    }
 }
 
 /// Lower-cases an expression and removes the spaces, parentheses and backticks that servers add when they
@@ -157,7 +160,7 @@ fn equivalent_foreign_keys(table: &TableModel, a: &ForeignKey, b: &ForeignKey) -
 }
 
 /// Returns whether a clause has IF EXISTS or IF NOT EXISTS.
-fn is_conditional(text: &str) -> bool {
+pub(super) fn is_conditional(text: &str) -> bool {
     tokenize(text, SqlMode::default()).is_ok_and(|tokens| {
         tokens.windows(2).any(|t| t[0].is_word("IF") && (t[1].is_word("NOT") || t[1].is_word("EXISTS")))
     })

@@ -8,7 +8,7 @@ use crate::{
 
 /// The kind of a clause, with the names that it affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum ClauseKind {
+pub(crate) enum ClauseKind {
     AddColumn(String),
     DropColumn(String),
     /// MODIFY, CHANGE or RENAME COLUMN, with the old and the new name.
@@ -31,13 +31,13 @@ pub(super) enum ClauseKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Clause {
+pub(crate) struct Clause {
     pub text: String,
     pub kind: ClauseKind,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct AlterStatement {
+pub(crate) struct AlterStatement {
     /// The `ALTER TABLE t` prefix. It is empty for CREATE INDEX and DROP INDEX, whose only clause is the
     /// whole statement.
     head: String,
@@ -201,7 +201,7 @@ fn eat_name(c: &mut Cursor<'_, '_>) -> Option<String> {
 }
 
 /// Classifies one ALTER TABLE clause. Returns `None` if the clause cannot be handled separately.
-fn classify_clause(text: &str) -> Option<ClauseKind> {
+pub(crate) fn classify_clause(text: &str) -> Option<ClauseKind> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let c = &mut Cursor::new(&tokens);
     let if_exists = |c: &mut Cursor<'_, '_>| c.eat_words(&["IF", "EXISTS"]);
@@ -302,7 +302,7 @@ fn position_offset(text: &str) -> usize {
 }
 
 /// Returns a column clause without FIRST or AFTER.
-pub(super) fn without_position(text: &str) -> String {
+pub(crate) fn without_position(text: &str) -> String {
     text.get(..position_offset(text)).unwrap_or(text).trim_end().to_owned()
 }
 
@@ -313,16 +313,61 @@ pub(super) fn with_default(text: &str, value: &str) -> String {
     format!("{} DEFAULT {value} {place}", definition.trim_end()).trim_end().to_owned()
 }
 
+/// Returns a column clause with NULL in place of NOT NULL.
+pub(super) fn as_nullable(text: &str) -> String {
+    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let mut c = Cursor::new(&tokens);
+    while !c.at_end() && !c.is_words(&["NOT", "NULL"]) {
+        c.skip_token_or_group();
+    }
+    let mut text = text.to_owned();
+    if let Some((not, null)) = c.peek().zip(c.peek_at(1)) {
+        text.replace_range(not.start..null.start, "");
+    }
+    text
+}
+
+/// Returns a column clause with an explicit character set, unless it has one.
+pub(super) fn with_charset(text: &str, charset: &str, collation: Option<&str>) -> String {
+    const CHARSETS: [&str; 8] =
+        ["CHARSET", "COLLATE", "ASCII", "UNICODE", "NCHAR", "NVARCHAR", "NATIONAL", "BINARY"];
+    const TYPES: [&str; 10] = [
+        "CHAR",
+        "CHARACTER",
+        "VARCHAR",
+        "VARYING",
+        "TINYTEXT",
+        "TEXT",
+        "MEDIUMTEXT",
+        "LONGTEXT",
+        "ENUM",
+        "SET",
+    ];
+    let tokens = tokenize(&text[..position_offset(text)], SqlMode::default()).unwrap_or_default();
+    let mut c = Cursor::new(&tokens);
+    let mut type_end = None;
+    while !c.at_end() {
+        if c.is_any_word(&CHARSETS) || c.is_words(&["CHARACTER", "SET"]) {
+            return text.to_owned();
+        }
+        if c.eat_any_word(&TYPES) {
+            c.skip_parens();
+            type_end = Some(c.end_of_last());
+        } else {
+            c.skip_token_or_group();
+        }
+    }
+    let Some((head, tail)) = type_end.map(|end| text.split_at(end)) else { return text.to_owned() };
+    let collation = collation.map(|name| format!(" COLLATE {name}")).unwrap_or_default();
+    format!("{head} CHARACTER SET {charset}{collation}{tail}")
+}
+
 /// Returns a column definition without its DEFAULT, or `None` if it has none.
 fn without_default(definition: &str) -> Option<String> {
     let tokens = tokenize(definition, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
     while !c.at_end() && !c.is_word("DEFAULT") {
-        if c.is_punct('(') {
-            c.skip_parens();
-        } else {
-            c.take();
-        }
+        c.skip_token_or_group();
     }
     let start = c.peek()?.start;
     c.take();

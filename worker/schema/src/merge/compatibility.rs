@@ -39,6 +39,11 @@ impl fmt::Display for Incompatibility {
 
 /// Returns every reason why the target table cannot accept the rows of `shard`.
 pub(super) fn incompatibilities(target: &TableModel, shard: &TableModel) -> BTreeSet<Incompatibility> {
+    load_incompatibilities(target, &shard.with_enums_as_text(target))
+}
+
+/// Works like [`incompatibilities`] for the load, which cannot write an ENUM to a text column.
+fn load_incompatibilities(target: &TableModel, shard: &TableModel) -> BTreeSet<Incompatibility> {
     let incompatibilities = shard.diff(target).into_iter().filter_map(|difference| match difference {
         Difference::ColumnRemoved(column) => Some(Incompatibility::MissingColumn(column.name.to_lowercase())),
         Difference::ColumnChanged { old, new, .. } => {
@@ -69,11 +74,22 @@ pub fn shard_load_problems(target: &TableModel, shard: &TableModel, with_narrowe
         }
         Incompatibility::UniqueKey(_) => false,
     };
-    incompatibilities(target, shard)
+    load_incompatibilities(target, shard)
         .into_iter()
         .filter(stops_load)
         .map(|problem| problem.to_string())
         .collect()
+}
+
+/// Returns whether `target` holds every value of `source`.
+pub(super) fn fits(source: &Column, target: &Column) -> bool {
+    ColumnFit::between(source, target).is_ok()
+        || source.enum_as_text(target).is_some_and(|text| fits(&text, target))
+}
+
+/// Returns whether two columns hold the same values, however their servers spell the type.
+pub(super) fn has_same_type(one: &Column, other: &Column) -> bool {
+    fits(one, other) && fits(other, one) && one.ty.members_agree(&other.ty)
 }
 
 /// Returns whether an INSERT may omit the column.

@@ -6,7 +6,12 @@ use super::{
     compatibility::{equivalent_keys, same_key_part},
     shard_merge::ShardMerge,
 };
-use crate::{model::Key, sql_mode::SqlMode};
+use crate::{
+    lex::tokenize,
+    model::{Key, TableModel, format_key, same_name},
+    quote::quote_identifier,
+    sql_mode::SqlMode,
+};
 
 impl ShardMerge {
     /// Returns the ADD INDEX clause if it should run now, and applies it to the model of the target. A
@@ -16,7 +21,7 @@ impl ShardMerge {
         let Some(new) = self.added_key(alter, text)? else { return Ok(None) };
         let keeps_target_keys = new.unique
             && (self.has_operator_defined_keys() || (new.primary && self.target.primary_key().is_some()));
-        if keeps_target_keys || self.target.keys.iter().any(|key| equivalent_keys(key, &new)) {
+        if keeps_target_keys || self.target.keys.iter().any(|key| same_key(key, &new)) {
             return Ok(None);
         }
         Ok(self.try_apply(alter, text.to_owned()).ok())
@@ -25,7 +30,7 @@ impl ShardMerge {
     /// Returns whether the target has an index like the one that the clause `text` adds.
     pub(super) fn has_equivalent_key(&self, alter: &AlterStatement, text: &str) -> bool {
         let Ok(Some(new)) = self.added_key(alter, text) else { return false };
-        self.target.keys.iter().any(|key| key.primary == new.primary && equivalent_keys(key, &new))
+        self.target.keys.iter().any(|key| same_key(key, &new))
     }
 
     /// Returns the index that the clause `text` defines.
@@ -48,12 +53,12 @@ impl ShardMerge {
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
-        let key = self.target.keys.iter().find(|key| key.name.eq_ignore_ascii_case(name)).cloned();
-        let Some(key) = key else { return Ok(None) };
+        let Some(key) = self.key_to_drop(name).cloned() else { return Ok(None) };
+        let text = &with_index_name(text, name, &key.name);
         // The statement recreates the index, and another shard has already applied that change.
         let is_new = |part: &Clause| {
             let added = (part.kind == ClauseKind::AddKey).then(|| self.added_key(alter, &part.text));
-            matches!(added, Some(Ok(Some(new))) if equivalent_keys(&new, &key))
+            matches!(added, Some(Ok(Some(new))) if same_key(&new, &key))
         };
         if alter.clauses.iter().any(is_new) {
             return Ok(None);
@@ -69,6 +74,32 @@ impl ShardMerge {
         let needed =
             self.others().iter().any(|other| other.shape.as_ref().is_none_or(|shape| has(&shape.keys)));
         Ok(if needed { None } else { self.try_apply(alter, text.to_owned()).ok() })
+    }
+
+    /// Returns the target's index for the one that the shard drops. Servers number unnamed indexes, so the names may
+    /// differ.
+    fn key_to_drop(&self, name: &str) -> Option<&Key> {
+        let is_named = |key: &&Key| same_name(&key.name, name);
+        let named = self.target.keys.iter().find(is_named);
+        let Some(own) = &self.own else { return named };
+        let Some(dropped) = own.before.keys.iter().find(is_named) else { return named };
+        let same = Vec::from_iter(self.target.keys.iter().filter(|key| same_key(key, dropped)));
+        if same.is_empty() {
+            // The user may have extended a unique key, which could still reject the shard's rows.
+            return named.filter(|key| key.unique && dropped.unique);
+        }
+        // The target has only one of the shard's duplicate indexes, unless the load has copied them.
+        let is_still_needed = same.len() == 1 && own.after.keys.iter().any(|key| same_key(key, dropped));
+        if is_still_needed { None } else { same.into_iter().max_by_key(is_named) }
+    }
+
+    /// Returns the clauses that add what remains of the shard's unique keys on a dropped column. The first shard that
+    /// dropped the column has removed these keys from the target.
+    pub(super) fn restore_shortened_keys(&mut self, alter: &AlterStatement, column: &str) -> Vec<String> {
+        let Some(own) = self.own.clone() else { return Vec::new() };
+        let shortened = own.before.unique_keys().filter(|key| key.has_column(column));
+        let remaining = shortened.filter_map(|old| own.after.unique_keys().find(|key| key.name == old.name));
+        remaining.filter_map(|key| self.add_key(alter, &format!("ADD {}", format_key(key))).ok()?).collect()
     }
 
     /// Returns the ADD FOREIGN KEY clause if the key is new and no shard conflicts with it. Skipping it is
@@ -93,6 +124,10 @@ impl ShardMerge {
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
+        let has_key = |table: &TableModel| table.unique_keys().any(|key| same_name(&key.name, name));
+        if self.own.as_ref().is_some_and(|own| has_key(&own.before) && !has_key(&own.after)) {
+            return self.drop_key(alter, &format!("DROP INDEX {}", quote_identifier(name)), name);
+        }
         match self.target_after(alter, text) {
             Ok(next) if next != self.target => self.try_apply(alter, text.to_owned()).map(Some),
             Ok(_) => Ok(self.has_check_constraint(name).then(|| text.to_owned())),
@@ -101,7 +136,24 @@ impl ShardMerge {
     }
 }
 
-impl crate::model::TableModel {
+fn same_key(a: &Key, b: &Key) -> bool {
+    a.primary == b.primary && equivalent_keys(a, b)
+}
+
+/// Returns a DROP INDEX clause or statement with `to` in place of the index name `from`.
+fn with_index_name(text: &str, from: &str, to: &str) -> String {
+    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let name = tokens.iter().skip(2).find(|token| token.identifier().is_some_and(|name| name == from));
+    let mut text = text.to_owned();
+    if let Some(name) = name
+        && !same_name(from, to)
+    {
+        text.replace_range(name.start..name.end, &quote_identifier(to));
+    }
+    text
+}
+
+impl TableModel {
     /// Returns a copy of this target table with the unique keys of `shard` added, because they may be created
     /// on the target at any time.
     pub(crate) fn with_unique_keys_of(&self, shard: &Self) -> Self {

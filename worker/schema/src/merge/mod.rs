@@ -8,11 +8,16 @@
 mod already_applied;
 mod alter_statement;
 mod clauses;
+mod column_reset;
+mod columns;
 mod compatibility;
 mod forced;
+mod interim_type;
 mod keys;
 mod numbered_keys;
+mod partitions;
 mod renames;
+mod result;
 mod shape;
 mod shard_merge;
 mod shard_state;
@@ -21,9 +26,12 @@ mod staging;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use already_applied::same_initial_value;
 pub use already_applied::{DefinitionConflict, RemainingDdl, describe_table_mismatch, remaining_ddl};
 pub use alter_statement::column_name_after;
+pub(crate) use alter_statement::{AlterStatement, Clause, ClauseKind, classify_clause, without_position};
 pub use clauses::AlterClauses;
+pub use column_reset::ColumnReset;
 pub use compatibility::shard_load_problems;
 pub use numbered_keys::resolve_numbered_foreign_keys;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};

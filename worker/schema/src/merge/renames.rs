@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 
 use super::{
+    already_applied::equivalent_columns,
     alter_statement::{AlterStatement, Clause, ClauseKind, without_position},
     shard_merge::{OtherShard, ShardMerge, ShardSourceState},
     shard_state::{ShardMergeState, clause_kinds},
 };
 use crate::{
     lex::{Cursor, append, tokenize},
-    model::{Column, TableModel},
+    model::TableModel,
     quote::quote_identifier,
-    row::ColumnFit,
     sql_mode::SqlMode,
 };
 
@@ -26,10 +26,15 @@ impl ShardMerge {
         from: &str,
         to: &str,
     ) -> Result<Option<String>, String> {
+        let text = &self.with_own_charset(text, (from, to));
         if let Some(target_name) = self.state.renamed.get(&from.to_lowercase()).cloned() {
-            self.check_renamed_column(alter, text, (from, to), &target_name)?;
             self.state.record_rename(from, to);
-            return self.narrow_renamed_column(alter, text, &target_name);
+            return self.redefine_renamed_column(alter, text, &target_name);
+        }
+        if let Some(unreliable) =
+            self.state.unreliable_columns.iter_mut().find(|name| **name == from.to_lowercase())
+        {
+            *unreliable = to.to_lowercase();
         }
         match (self.target.column(from).is_some(), self.target.column(to).is_some()) {
             (true, false) => {
@@ -47,35 +52,11 @@ impl ShardMerge {
             (false, false) => Err(format!("the target table has neither column {from} nor column {to}")),
             (false, true) => {
                 // Another source has applied the rename while all sources were waiting.
-                self.check_renamed_column(alter, text, (from, to), to)?;
                 self.others.iter_mut().for_each(|other| other.follow_rename(from, to));
                 self.renames.push((from.to_owned(), to.to_owned()));
-                self.narrow_renamed_column(alter, text, to)
+                self.redefine_renamed_column(alter, text, to)
             }
         }
-    }
-
-    /// Checks that the target column, which is already renamed to `target_name`, can hold the values of the
-    /// column that the clause defines.
-    fn check_renamed_column(
-        &self,
-        alter: &AlterStatement,
-        text: &str,
-        (from, to): (&str, &str),
-        target_name: &str,
-    ) -> Result<(), String> {
-        let column = self.target.column(target_name).cloned();
-        let column = column.ok_or_else(|| format!("the target table has no column {target_name}"))?;
-        let mut before = self.clone();
-        let back = format!("CHANGE COLUMN {} {} INT", quote_identifier(target_name), quote_identifier(from));
-        before.target = before.target_after(alter, &back)?;
-        if let Some(previous) = before.target.columns.iter_mut().find(|c| c.is_named(from)) {
-            *previous = Column { name: from.to_owned(), ..column.clone() };
-        }
-        let requested = before.target_after(alter, &without_position(text))?.column(to).cloned();
-        ColumnFit::between(&requested.ok_or("cannot find the column that the clause defines")?, &column)
-            .map(drop)
-            .map_err(|reason| reason.text)
     }
 
     /// Returns a clause that renames the column, and changes its type only as far as all other shards allow.
@@ -111,19 +92,21 @@ impl ShardMerge {
         Ok(definition.trim_end_matches(',').to_owned())
     }
 
-    /// Returns a clause that narrows the type of an already renamed column, once no shard needs the wider
-    /// type.
-    fn narrow_renamed_column(
+    /// Returns a clause that gives an already renamed column the shard's definition, as far as the other shards allow.
+    fn redefine_renamed_column(
         &mut self,
         alter: &AlterStatement,
         text: &str,
         target_name: &str,
     ) -> Result<Option<String>, String> {
+        let current = self.target_column(target_name)?;
         let Some(definition) = changed_definition(text) else { return Ok(None) };
         let modify = format!("MODIFY COLUMN {} {definition}", quote_identifier(target_name));
-        let (current, next) = (self.target_column(target_name)?, self.target_after(alter, &modify)?);
+        let next = self.target_after(alter, &modify)?;
         match next.column(target_name) {
-            Some(requested) if ColumnFit::between(&current, requested).is_err() => {
+            Some(requested)
+                if !equivalent_columns(requested, &current) || requested.has_other_expression(&current) =>
+            {
                 self.change_column(alter, &modify, target_name)
             }
             _ => Ok(None),
@@ -168,7 +151,7 @@ impl OtherShard {
         let knows = match &self.source {
             ShardSourceState::Same => true,
             ShardSourceState::Waiting(after) => after.column(from).is_none() && after.column(to).is_some(),
-            ShardSourceState::Running => false,
+            ShardSourceState::Running | ShardSourceState::Paused => false,
         };
         if let Some(shape) = self.shape.as_mut().filter(|_| knows) {
             let renamed = BTreeMap::from([(from.to_lowercase(), to.to_owned())]);

@@ -1,5 +1,6 @@
 //! The shape of a table: a canonical text of the columns and keys that matter for a shard merge.
 
+use super::compatibility::incompatibilities;
 use crate::model::{Column, Generated, Key, KeyPart, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
@@ -15,6 +16,13 @@ impl TableModel {
         lines.append(&mut keys);
         format!("CREATE TABLE t ({})", lines.join(", "))
     }
+
+    /// Returns whether two shards have the same column types and unique keys, however their servers print them.
+    pub fn has_same_shape(&self, other: &Self) -> bool {
+        self.columns.len() == other.columns.len()
+            && incompatibilities(self, other).is_empty()
+            && incompatibilities(other, self).is_empty()
+    }
 }
 
 /// Formats a column for [`TableModel::shape`].
@@ -26,8 +34,10 @@ fn column_shape(column: &Column) -> String {
     column.push_charset(&mut text);
     match column.generated {
         Generated::No => {}
-        Generated::Virtual => text.push_str(" AS (1) VIRTUAL"),
-        Generated::Stored | Generated::RowPeriod => text.push_str(" AS (1) STORED"),
+        Generated::Virtual => text.push_str(&format!(" AS ({}) VIRTUAL", column.canonical_expression())),
+        Generated::Stored | Generated::RowPeriod => {
+            text.push_str(&format!(" AS ({}) STORED", column.canonical_expression()))
+        }
     }
     text.push_str(if column.nullable { " NULL" } else { " NOT NULL" });
     text

@@ -1,23 +1,24 @@
 //! Decides which clauses of a shard's DDL run on the target, and when.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{
-    alter_statement::{AlterStatement, Clause, ClauseKind, add_as_modify, with_default, without_position},
+    alter_statement::{AlterStatement, Clause, ClauseKind},
     compatibility::{Incompatibility, can_be_omitted, incompatibilities, writer_conflict},
+    result::OwnChange,
     shard_state::{MergeTurn, ShardMergeState, clause_kinds},
+    split::extract_unique_key,
     staging::generation_of,
 };
 use crate::{
-    model::{
-        Column, TableModel,
-        initial_value::{InitialValue, implicit_default, placeholder_default},
-    },
+    model::{Column, TableModel, initial_value::InitialValue},
     quote::quote_identifier,
     row::ColumnFit,
     sql_mode::SqlMode,
 };
 
 /// Another shard of the merged table, or a group of shards with the same shape.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OtherShard {
     /// The name used in messages.
     pub name: String,
@@ -26,10 +27,28 @@ pub struct OtherShard {
     pub shape: Option<TableModel>,
     /// Whether the shard is waiting at a DDL statement. If so, `shape` is its definition after the statement.
     pub is_waiting: bool,
+    /// The columns that the statement of a waiting shard adds. If they are unknown, it may add any column.
+    pub added_columns: Option<Vec<String>>,
+    /// The shard's [`ShardMergeState::drop_counts`].
+    pub drop_counts: BTreeMap<String, u32>,
     /// Whether the writer of the shard's rows learns of the change.
     pub writer_is_informed: bool,
     /// The state of the shard's source.
     pub source: ShardSourceState,
+}
+
+impl OtherShard {
+    /// Returns the shard's definition of a column, if the shard is known to have the column.
+    pub(super) fn column(&self, name: &str) -> Option<&Column> {
+        self.shape.as_ref()?.column(name)
+    }
+
+    /// Returns whether the shard's rows on the target may have got the value of `column` from its default.
+    pub(super) fn relies_on_default(&self, column: &Column) -> bool {
+        let may_add =
+            self.added_columns.as_ref().is_none_or(|added| added.iter().any(|name| column.is_named(name)));
+        self.column(&column.name).is_none() || (self.is_waiting && may_add)
+    }
 }
 
 /// The state of another shard's source.
@@ -38,6 +57,8 @@ pub enum ShardSourceState {
     /// The source is replicating, or its state is unknown.
     #[default]
     Running,
+    /// The source has suspended its writes to the table, and reads the target's definition again afterwards.
+    Paused,
     /// The source is waiting at a statement that gives one of its shards this definition.
     Waiting(TableModel),
     /// The source is the one whose statement is being merged.
@@ -58,6 +79,13 @@ pub struct ShardMerge {
     pub(super) turn: MergeTurn,
     pub(super) allows_staging: bool,
     pub(super) renames: Vec<(String, String)>,
+    /// The shard's definition before its next statement, if known.
+    pub(super) definition: Option<TableModel>,
+    /// The shard's definitions around the statement that is being merged, if known.
+    pub(super) own: Option<OwnChange>,
+    pub(super) doubtful_columns: BTreeSet<String>,
+    /// The columns to reset in the shard's rows, or `None` if the caller cannot do that.
+    pub(super) resets: Option<Vec<String>>,
 }
 
 impl ShardMerge {
@@ -80,6 +108,10 @@ impl ShardMerge {
             turn,
             allows_staging: false,
             renames: Vec::new(),
+            definition: None,
+            own: None,
+            doubtful_columns: BTreeSet::new(),
+            resets: None,
         }
     }
 
@@ -101,6 +133,12 @@ impl ShardMerge {
         Self { allows_staging, ..self }
     }
 
+    /// Sets the shard's definition before the first statement, with the source's column names.
+    #[must_use]
+    pub fn with_definition(self, definition: Option<TableModel>) -> Self {
+        Self { definition, ..self }
+    }
+
     /// Returns the shard state to store after the merged statements.
     pub fn into_state(self) -> ShardMergeState {
         self.state
@@ -108,7 +146,8 @@ impl ShardMerge {
 
     /// Checks that the target table's columns accept the rows of a newly created shard. Unique keys are not
     /// compared. The error describes the first incompatibility.
-    pub fn check_new_shard(&self, shard: &TableModel) -> Result<(), String> {
+    pub fn check_new_shard(&mut self, shard: &TableModel) -> Result<(), String> {
+        self.doubt_other_expressions(shard);
         let target = self.target.without_columns(self.extracted_columns.iter().map(String::as_str));
         // The target's unique keys existed before the shard, so they do not count.
         let lacking = incompatibilities(&target, shard)
@@ -132,12 +171,20 @@ impl ShardMerge {
             .ok_or("the statement cannot be split into separate ALTER TABLE clauses")?;
         self.follow_missed_promotions(&clause_kinds(sql));
         self.require_promotions_followed()?;
+        self.begin_own_change(sql);
+        self.remove_void_clauses(&mut alter);
+        if !self.others.is_empty() {
+            // The column is added with the first shard, and its unique key with the last.
+            let keys: Vec<Clause> = alter.clauses.iter_mut().filter_map(extract_unique_key).collect();
+            alter.clauses.extend(keys);
+        }
         alter.sort_clauses();
         let mut whole = self.target.clone();
         let mut run = Vec::new();
         for part in &alter.clauses {
             run.extend(self.merge_clause(&alter, part)?);
         }
+        self.check_result(sql);
         if run.is_empty() {
             return Ok(None);
         }
@@ -175,10 +222,7 @@ impl ShardMerge {
             ClauseKind::DropConstraint(name) => self.drop_constraint(alter, text, name),
             // The sources enforce CHECK constraints.
             ClauseKind::AddCheck | ClauseKind::AlgorithmOrLock => Ok(None),
-            ClauseKind::Partitions if self.create.contains("PARTITION BY") => {
-                Err("the partitions of the target table hold the rows of all shards".to_owned())
-            }
-            ClauseKind::Partitions => Ok(None),
+            ClauseKind::Partitions => self.change_partitions(text),
             ClauseKind::TableOption => self.change_table_option(alter, text),
             ClauseKind::Other => {
                 Err(format!("the clause `{text}` cannot be separated from the rest of the statement"))
@@ -214,11 +258,14 @@ impl ShardMerge {
         {
             return Err(format!("the rows of {} would not fit after the statement: {problem}", other.name));
         }
-        // A shard with an unknown shape may lack any column, and a waiting shard may only be about to add it.
-        let lacks = |c: &&Column| other.shape.as_ref().is_none_or(|shape| shape.column(&c.name).is_none());
-        let absent = |c: &&Column| other.is_waiting || lacks(c);
-        let both = next.columns.iter().filter(absent).filter_map(|c| Some((c, self.target.column(&c.name)?)));
-        for (after, before) in both {
+        for (after, before) in next.columns.iter().filter_map(|c| Some((c, self.target.column(&c.name)?))) {
+            let is_expected = |own: &Column| !own.has_other_expression(after);
+            if before.has_other_expression(after) && !other.column(&after.name).is_none_or(is_expected) {
+                return Err(format!("{} computes column {} with another expression", other.name, after.name));
+            }
+            if !other.relies_on_default(after) {
+                continue;
+            }
             if InitialValue::for_column(after) != InitialValue::for_column(before)
                 || (can_be_omitted(before) && !can_be_omitted(after))
             {
@@ -232,176 +279,6 @@ impl ShardMerge {
         match writer_conflict(&self.target, next).filter(|_| !other.is_waiting && !other.writer_is_informed) {
             Some(reason) => Err(format!("{} writes to the table, and {reason}", other.name)),
             None => Ok(()),
-        }
-    }
-
-    /// Returns the clause, without its position if AFTER names a column that the target lacks.
-    pub(super) fn with_valid_position(&self, alter: &AlterStatement, text: &str) -> String {
-        let bare = without_position(text);
-        let lost = self.target_after(alter, text).is_err() && self.target_after(alter, &bare).is_ok();
-        if lost { bare } else { text.to_owned() }
-    }
-
-    /// Returns the clause to run now, if any, for a shard's ADD COLUMN. If another shard has already added
-    /// the column, the defaults must match, and the type is widened if necessary. The error is the reason to
-    /// wait.
-    pub(super) fn add_column(
-        &mut self,
-        alter: &AlterStatement,
-        text: &str,
-        name: &str,
-    ) -> Result<Option<String>, String> {
-        let Some(existing) = self.target.column(name).cloned() else {
-            let text = self.with_valid_position(alter, text);
-            let start = self.target_after(alter, &text)?.column(name).map(InitialValue::for_column);
-            if self.is_keyless() && matches!(start, Some(InitialValue::Now | InitialValue::Unknown)) {
-                // Rows that got a non-constant default could not be distinguished from rows with an explicit
-                // value.
-                self.require_column_in_all_shards(name)?;
-            }
-            let applied = self.try_apply(alter, text.clone()).or_else(|reason| {
-                // The other shards omit the column, so make its implicit default explicit until they have it.
-                let next = self.target_after(alter, &text)?;
-                let value = next.column(name).filter(|c| !can_be_omitted(c)).and_then(implicit_default);
-                let value = value.ok_or_else(|| reason.clone())?;
-                self.try_apply(alter, with_default(&text, &value)).map_err(|_| reason)
-            })?;
-            self.record_created_column(name);
-            return Ok(Some(applied));
-        };
-        let lower = name.to_lowercase();
-        // Derive the shard's definition of the column.
-        let mut bare = self.target.without_columns(std::iter::once(name));
-        let alone = alter.sql_with(&[without_position(text)]);
-        bare.apply_alter(&alone, SqlMode::default()).map_err(|e| e.to_string())?;
-        let requested = bare.column(name).cloned().ok_or("cannot find the column that the clause defines")?;
-        let (ours, theirs) = (InitialValue::for_column(&requested), InitialValue::for_column(&existing));
-        if !ours.is_known_equal(&theirs) {
-            return Err(format!(
-                "column {lower} has a different default on this shard ({}) than on the target ({})",
-                requested.default.as_deref().unwrap_or("no default"),
-                existing.default.as_deref().unwrap_or("no default"),
-            ));
-        }
-        // Another statement may have changed the column in this shard's rows since it was added.
-        self.mark_unreliable(name, ours != InitialValue::Now)?;
-        if let Err(reason) = ColumnFit::between(&requested, &existing) {
-            let wider = add_as_modify(text).ok_or_else(|| format!("column {lower}: {reason}"))?;
-            return self
-                .try_apply(alter, wider)
-                .map(Some)
-                .map_err(|e| format!("column {lower}: {reason}; {e}"));
-        }
-        if !requested.nullable && requested.default.is_none() && existing.default.is_some() {
-            // If this is the last shard, the temporary default can be removed.
-            let bare = format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(name));
-            return Ok(self.try_apply(alter, bare).ok());
-        }
-        Ok(None)
-    }
-
-    /// Returns the clause to run now, if any, for a shard's DROP COLUMN. While other shards need the column,
-    /// it is kept, with a default if necessary. The error is the reason to wait.
-    fn drop_column(
-        &mut self,
-        alter: &AlterStatement,
-        text: &str,
-        name: &str,
-    ) -> Result<Option<String>, String> {
-        let lower = name.to_lowercase();
-        self.state.unreliable_columns.retain(|n| *n != lower);
-        self.state.renamed.retain(|_, existing| !existing.eq_ignore_ascii_case(name));
-        if self.was_created_while_waiting(&lower) {
-            // While this shard was waiting, another shard dropped and recreated the column for both.
-            return Ok(None);
-        }
-        let Some(existing) = self.target.column(name).cloned() else {
-            self.record_removed_column(lower);
-            return Ok(None);
-        };
-        let reason = match self.try_apply(alter, text.to_owned()) {
-            Ok(text) => {
-                self.record_removed_column(lower);
-                return Ok(Some(text));
-            }
-            Err(reason) => reason,
-        };
-        if self.is_keyless() {
-            return Err(format!(
-                "{reason}; the drop cannot be deferred, because rows without a key are matched by all columns"
-            ));
-        }
-        let has = |key: &crate::model::Key| {
-            key.parts.iter().any(|p| p.column.as_ref().is_some_and(|c| existing.is_named(c)))
-        };
-        if self.target.unique_keys().any(has) {
-            return Err(format!(
-                "{reason}; the drop cannot be deferred, because the column is part of a unique key"
-            ));
-        }
-        let kept = match can_be_omitted(&existing) {
-            true => None,
-            false => {
-                let value = placeholder_default(&existing).ok_or_else(|| reason.clone())?;
-                let text = format!("ALTER COLUMN {} SET DEFAULT {value}", quote_identifier(name));
-                Some(self.try_apply(alter, text).map_err(|_| reason)?)
-            }
-        };
-        self.state.dropped_columns.insert(lower, self.turn.latest);
-        Ok(kept)
-    }
-
-    /// Returns the clause to run now, if any, for a shard's MODIFY COLUMN. A narrower type is deferred while
-    /// other shards need the wider one. The error is the reason to wait.
-    pub(super) fn change_column(
-        &mut self,
-        alter: &AlterStatement,
-        text: &str,
-        name: &str,
-    ) -> Result<Option<String>, String> {
-        let existing = self.target_column(name)?;
-        let text = self.with_valid_position(alter, text);
-        let requested = self
-            .target_after(alter, &text)?
-            .column(name)
-            .cloned()
-            .ok_or("cannot find the column that the clause defines")?;
-        if existing.ty.kind.is_integer()
-            && requested.ty.kind.is_text()
-            && self.create.to_lowercase().contains("zerofill")
-        {
-            return Err(format!(
-                "column {} may be ZEROFILL, so converting it to a string type may add leading zeros",
-                name.to_lowercase()
-            ));
-        }
-        if ColumnFit::between(&existing, &requested).is_err()
-            && ColumnFit::between(&requested, &existing).is_err()
-        {
-            self.require_column_in_all_shards(name)?;
-        }
-        // Shards that lack the column rely on its current default.
-        let none = || {
-            implicit_default(&existing).filter(|_| !existing.nullable).unwrap_or_else(|| "NULL".to_owned())
-        };
-        let default = existing.default.clone().unwrap_or_else(none);
-        // NOT NULL DEFAULT NULL is invalid.
-        let same_default = (requested.nullable || !default.eq_ignore_ascii_case("NULL"))
-            .then(|| with_default(&text, &default));
-        match self
-            .try_apply(alter, text)
-            .or_else(|reason| same_default.and_then(|text| self.try_apply(alter, text).ok()).ok_or(reason))
-        {
-            // A redundant MODIFY is cheap, and applies attributes that the model does not track, such as a
-            // comment.
-            Ok(text) => Ok(Some(text)),
-            Err(reason) => {
-                ColumnFit::between(&requested, &existing).map_err(|_| reason)?;
-                // The target column stays wider, so it does not reflect how the narrower type has changed
-                // existing values.
-                self.mark_unreliable(name, ColumnFit::between(&existing, &requested).is_ok())?;
-                Ok(None)
-            }
         }
     }
 
@@ -420,9 +297,7 @@ impl ShardMerge {
     /// Fails unless every other shard has the column. A shard without it may still be about to add its
     /// previous definition.
     pub(super) fn require_column_in_all_shards(&self, column: &str) -> Result<(), String> {
-        let lacks =
-            |other: &&OtherShard| other.shape.as_ref().is_none_or(|shape| shape.column(column).is_none());
-        let behind = self.others.iter().find(lacks);
+        let behind = self.others.iter().find(|other| other.column(column).is_none());
         behind.map_or(Ok(()), |other| Err(format!("{} has not reached this change yet", other.name)))
     }
 
@@ -453,37 +328,34 @@ impl ShardMerge {
     /// Stops using a column to match this shard's rows, because its values on the target may differ. If the
     /// column is needed to identify rows, it stays in use, and this fails unless `values_equal` is set. In a
     /// table without a key, a wrong assumption then stops the task.
-    fn mark_unreliable(&mut self, name: &str, values_equal: bool) -> Result<(), String> {
-        let lower = name.to_lowercase();
-        let Some((key, _)) = self.target.identity_key() else {
-            return match values_equal {
-                true => Ok(()),
-                false => Err(format!(
-                    "the table has no key, so rows are matched by column {lower}, whose values may differ \
-                     on the target"
-                )),
-            };
-        };
-        let in_key =
-            |part: &crate::model::KeyPart| part.column.as_ref().is_some_and(|c| c.to_lowercase() == lower);
-        if key.parts.iter().any(in_key) {
-            return if values_equal {
-                Ok(())
-            } else {
-                Err(format!("column {lower} identifies the rows, and its values may differ on the target"))
-            };
+    pub(super) fn mark_unreliable(&mut self, name: &str, values_equal: bool) -> Result<(), String> {
+        if self.stop_matching_by(name) || values_equal {
+            return Ok(());
         }
-        if !self.state.unreliable_columns.contains(&lower) {
+        let lower = name.to_lowercase();
+        Err(match self.is_keyless() {
+            true => format!(
+                "the table has no key, so rows are matched by column {lower}, whose values may differ on the target"
+            ),
+            false => format!("column {lower} identifies the rows, and its values may differ on the target"),
+        })
+    }
+
+    /// Stops using a column to match this shard's rows. Returns false if the rows cannot be identified without it.
+    pub(super) fn stop_matching_by(&mut self, name: &str) -> bool {
+        let lower = name.to_lowercase();
+        let is_dispensable = self.target.identity_key().is_some_and(|(key, _)| !key.has_column(name));
+        if is_dispensable && !self.state.unreliable_columns.contains(&lower) {
             self.state.unreliable_columns.push(lower);
         }
-        Ok(())
+        is_dispensable
     }
 
     pub(super) fn others(&self) -> &[OtherShard] {
         &self.others
     }
 
-    fn is_keyless(&self) -> bool {
+    pub(super) fn is_keyless(&self) -> bool {
         self.target.identity_key().is_none()
     }
 

@@ -13,6 +13,8 @@ pub struct ShardMergeState {
     /// Columns that the shard has dropped but whose old values remain on the target, each with
     /// [`MergeTurn::latest`] at the time of the drop.
     pub dropped_columns: BTreeMap<String, u64>,
+    /// How often the shard has dropped each column, which shows whether another shard is ahead of it.
+    pub drop_counts: BTreeMap<String, u32>,
     /// Columns that the shard's statements have created or dropped on the target, each with
     /// [`MergeTurn::latest`] at that time. The target has no older values in a column of that name.
     pub created_columns: BTreeMap<String, u64>,

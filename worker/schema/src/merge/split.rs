@@ -74,7 +74,7 @@ fn clause_order(clause: &Clause) -> ClauseOrder {
 }
 
 /// Removes UNIQUE from an ADD COLUMN clause and returns it as a separate ADD UNIQUE clause.
-fn extract_unique_key(clause: &mut Clause) -> Option<Clause> {
+pub(super) fn extract_unique_key(clause: &mut Clause) -> Option<Clause> {
     let ClauseKind::AddColumn(name) = &clause.kind else { return None };
     let tokens = tokenize(&clause.text, SqlMode::default()).ok()?;
     let at = tokens.iter().position(|token| token.is_word("UNIQUE"))?;

@@ -93,7 +93,7 @@ impl ShardMergeState {
 
 impl OtherShard {
     fn has_column(&self, name: &str) -> bool {
-        self.shape.as_ref().is_some_and(|shape| shape.column(name).is_some())
+        self.column(name).is_some()
     }
 
     fn is_of_same_source(&self) -> bool {
@@ -136,6 +136,9 @@ impl ShardMerge {
         if !was_dropped || !exists {
             return self.add_column(alter, text, name);
         }
+        if self.should_reset(name) {
+            return self.reset_column(alter, text, name);
+        }
         let is_behind = |other: &OtherShard| other.shape.is_none() || other.has_column(name);
         if self.allows_staging
             && self.others.iter().any(|other| other.is_of_same_source() && is_behind(other))
@@ -170,14 +173,19 @@ impl ShardMerge {
             &format!("ADD COLUMN {} {definition}", quote_identifier(&staging)),
             &staging,
         )?;
+        if self.doubtful_columns.remove(&staging) {
+            self.doubtful_columns.insert(name.to_owned());
+        }
         if !completes_source {
             self.state.created_columns.remove(&staging);
             self.state.renamed.insert(name.to_lowercase(), staging);
             return Ok(added);
         }
         // Each source waits here, because a running source would not learn of the promotion.
+        let will_follow =
+            |other: &OtherShard| other.writer_is_informed && other.source != ShardSourceState::Paused;
         if let Some(other) =
-            self.others.iter().find(|other| !other.has_column(&staging) || !other.writer_is_informed)
+            self.others.iter().find(|other| !other.has_column(&staging) || !will_follow(other))
         {
             return Err(format!("{} has not dropped column {name} and added it again yet", other.name));
         }

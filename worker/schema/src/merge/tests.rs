@@ -11,13 +11,7 @@ fn table(sql: &str) -> TableModel {
 }
 
 fn running_shard(create: &str) -> OtherShard {
-    OtherShard {
-        name: "`s2`".to_owned(),
-        shape: Some(table(create)),
-        is_waiting: false,
-        writer_is_informed: false,
-        source: ShardSourceState::Running,
-    }
+    OtherShard { name: "`s2`".to_owned(), shape: Some(table(create)), ..OtherShard::default() }
 }
 
 const BASE_TABLE: &str = "CREATE TABLE t (id INT NOT NULL, a INT DEFAULT NULL, PRIMARY KEY (id))";
@@ -279,7 +273,7 @@ fn equivalent_tables_have_one_shape_that_round_trips() {
     );
     let b = table(
         "CREATE TABLE y (d DECIMAL(5,2) DEFAULT 1, v VARCHAR(9) COLLATE utf8mb4_bin, id BIGINT UNSIGNED NOT NULL, \
-         e ENUM('a''b','c'), g INT AS (id + 2) STORED, FULLTEXT (v), PRIMARY KEY (id), UNIQUE z (v(3))) CHARSET=utf8mb4",
+         e ENUM('a''b','c'), g INT AS ((`id`+1)) STORED, FULLTEXT (v), PRIMARY KEY (id), UNIQUE z (v(3))) CHARSET=utf8mb4",
     );
     assert_eq!(a.shape(), b.shape());
     let read = table(&a.shape());
@@ -424,13 +418,7 @@ mod histories {
                         shape = s.notes.shape_while_waiting(&after, &script[s.done]);
                     }
                     let shape = Some(table(&shape)).filter(|_| random.random_bool(0.95));
-                    OtherShard {
-                        name: i.to_string(),
-                        shape,
-                        is_waiting: s.waits,
-                        writer_is_informed: false,
-                        source: ShardSourceState::Running,
-                    }
+                    OtherShard { name: i.to_string(), shape, is_waiting: s.waits, ..OtherShard::default() }
                 });
                 let others: Vec<OtherShard> = others.collect();
                 if !shards[n].waits {

@@ -57,6 +57,12 @@ impl InitialValue {
             _ => return InitialValue::Unknown,
         };
         InitialValue::Value(match column.ty.kind {
+            // This is the implicit default.
+            TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp
+                if value.chars().all(|c| "0-:. ".contains(c)) =>
+            {
+                String::new()
+            }
             TypeKind::DateTime | TypeKind::Timestamp if value.len() == 10 => format!("{value} 00:00:00"),
             TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time if value.contains('.') => {
                 value.trim_end_matches('0').trim_end_matches('.').to_owned()
@@ -73,9 +79,9 @@ impl InitialValue {
         })
     }
 
-    /// Returns whether both values are known and equal.
-    pub fn is_known_equal(&self, other: &Self) -> bool {
-        self == other && *self != InitialValue::Unknown
+    /// Returns whether every row gets the same value, whenever the column is added.
+    pub fn is_constant(&self) -> bool {
+        matches!(self, Self::Null | Self::Value(_))
     }
 }
 
@@ -156,7 +162,7 @@ mod tests {
             let sql = format!("CREATE TABLE t (a {column_type} DEFAULT {a}, b {column_type} DEFAULT {b})");
             let table = TableModel::parse_create(&sql, SqlMode::default(), "d", &Default::default()).unwrap();
             let [first, second] = [0, 1].map(|index| InitialValue::for_column(&table.columns[index]));
-            assert_eq!(first.is_known_equal(&second), equal, "{sql}");
+            assert_eq!(first.is_constant() && first == second, equal, "{sql}");
         }
     }
 }

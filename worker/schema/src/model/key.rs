@@ -56,6 +56,11 @@ impl Key {
         Key { name, unique: false, primary: false, special: false, keyword, parts, implicit: false }
     }
 
+    /// Returns whether the column, or a prefix of it, is a part of this index.
+    pub fn has_column(&self, name: &str) -> bool {
+        self.parts.iter().filter_map(|part| part.column.as_deref()).any(|column| same_name(column, name))
+    }
+
     /// Returns whether this index starts with all parts of `other`, so that a foreign key can use it instead.
     pub(super) fn covers(&self, other: &Key) -> bool {
         !self.special

@@ -12,6 +12,7 @@ mod diff;
 mod error;
 mod foreign_keys;
 mod from_table_map;
+mod generated_expression;
 pub(crate) mod initial_value;
 mod kept_values;
 mod key;

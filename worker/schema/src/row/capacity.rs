@@ -12,7 +12,7 @@ const BMP_CHARSETS: [&str; 2] = ["utf8mb3", "ucs2"];
 const NON_ASCII_CHARSETS: [&str; 1] = ["swe7"];
 
 /// Returns whether the character set `to` has every character of `from`.
-pub(super) fn is_charset_subset(from: &str, to: &str) -> bool {
+pub(crate) fn is_charset_subset(from: &str, to: &str) -> bool {
     let (from, to) = (normalise_charset(from), normalise_charset(to));
     let (from, to) = (from.as_str(), to.as_str());
     from == to

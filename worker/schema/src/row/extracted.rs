@@ -9,9 +9,19 @@ use super::error::WriteError;
 use super::literal::push_value;
 use super::plan::ColumnPlan;
 use crate::charset::{is_wide_charset, max_char_bytes};
-use crate::filter::ExtractedColumn;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::row::capacity::text_fits;
+
+/// A column of the target that the source does not have, with its value for all rows of one source table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExtractedColumn {
+    /// The column's name.
+    pub column: String,
+    /// The concatenated capture groups.
+    pub value: String,
+    /// Whether the name did not match, in which case the value is empty.
+    pub unmatched: bool,
+}
 
 /// The constant of an extracted column, in its binlog representation.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -187,8 +197,8 @@ mod tests {
     #[test]
     fn extracted_values_appear_in_rows_and_conditions() {
         let w = writer("1", "s1");
-        let before = w.extend_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"a"))]);
-        let after = w.extend_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"b"))]);
+        let before = w.convert_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"a"))]);
+        let after = w.convert_image(&[Some(Value::Int(7)), Some(Value::Bytes(b"b"))]);
         let sql = |change| {
             let mut out = Vec::new();
             w.write(&mut out, change).unwrap();
@@ -213,7 +223,7 @@ mod tests {
     #[test]
     fn rows_of_other_shards_do_not_conflict() {
         let tokens = |w: &RowWriter| {
-            let (row, mut out) = (w.extend_image(&[Some(Value::Int(7)), Some(Value::Null)]), Vec::new());
+            let (row, mut out) = (w.convert_image(&[Some(Value::Int(7)), Some(Value::Null)]), Vec::new());
             w.conflict_tokens(RowChange::Insert { after: &row }, &mut out).unwrap();
             out
         };

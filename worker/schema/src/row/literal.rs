@@ -260,7 +260,7 @@ pub(super) fn zero_padded<const N: usize>(bytes: &[u8]) -> [u8; N] {
 /// Formats a UUID from MariaDB's stored form. RFC 4122 versions 1 to 5 are stored with their segments
 /// reversed, so that they sort by time. Other versions and variants are stored unchanged (`sql_type_uuid.h`,
 /// since MariaDB 10.11.5).
-pub(super) fn uuid_text(stored: &[u8; 16]) -> String {
+pub(crate) fn uuid_text(stored: &[u8; 16]) -> String {
     let swapped = stored[6] & 0x80 != 0 && stored[8] & 0x80 == 0;
     let mut memory = *stored;
     if swapped {

@@ -13,10 +13,10 @@ use super::{
     zone_search::ZoneSearch,
 };
 use crate::{
-    filter::ExtractedColumn,
     model::{TableModel, TypeKind},
     name::TableName,
     quote::quote_identifier,
+    row::ExtractedColumn,
 };
 
 /// Turns rows of the text protocol into multi-row INSERT statements.

@@ -12,13 +12,17 @@ pub(super) struct SafeModeKeys {
     pub keys: Option<Vec<usize>>,
     /// A target-only column, which REPLACE would reset to its default.
     pub target_only_column: Option<String>,
+    /// Whether the target-only columns may be those of other shards.
+    pub has_other_shards: bool,
+    /// Whether other tables feed the target, so that a key alone does not identify a row.
+    pub is_merged: bool,
     /// A deliberate fault for tests: partial row images are treated as full.
     #[cfg(feature = "broken")]
     pub partial: bool,
 }
 
 impl SafeModeKeys {
-    pub fn for_table(source: &TableModel, target: &TableModel) -> Self {
+    pub fn for_table(source: &TableModel, target: &TableModel, is_merged: bool) -> Self {
         let columns = |unique: bool| {
             let parts = target.keys.iter().filter(|k| k.unique || !unique).flat_map(|k| &k.parts);
             parts.map(|p| source.column_index(p.column.as_ref()?)).collect::<Option<Vec<_>>>()
@@ -29,6 +33,8 @@ impl SafeModeKeys {
             unique: columns(true),
             keys: columns(false),
             target_only_column: extra.map(|c| c.name.clone()),
+            has_other_shards: false,
+            is_merged,
             #[cfg(feature = "broken")]
             partial: false,
         }

@@ -9,6 +9,33 @@ use super::{
 };
 
 impl RowWriter {
+    /// Returns whether safe mode applies to a change. In a table without an identity key, it needs a value in a unique
+    /// key. Other changes are written as usual.
+    pub fn can_replay(&self, change: RowChange<'_, '_>) -> bool {
+        let (before, after) = match change {
+            RowChange::Insert { after } => (None, Some(after)),
+            RowChange::Update { before, after } => (Some(before), Some(after)),
+            RowChange::Delete { before } => (Some(before), None),
+        };
+        let loses_column = after.is_some() && self.safe.target_only_column.is_some();
+        if !self.is_keyless() {
+            // Any rolling schema change would otherwise stop the shards that are behind.
+            return !(loses_column && self.safe.has_other_shards);
+        }
+        !loses_column
+            && after.is_none_or(|after| self.first_missing_column(after).is_none())
+            && before.into_iter().chain(after).any(|image| self.has_unique_value(image))
+    }
+
+    /// Returns the condition by which safe mode finds a row through a nullable unique key.
+    pub(super) fn nullable_key_condition(
+        &self,
+        before: RowImage<'_, '_>,
+    ) -> Result<Option<Vec<u8>>, WriteError> {
+        let is_exact = self.is_keyless() && !self.safe.is_merged && self.coarse_keys.is_none();
+        Ok(if is_exact { self.key_conditions(before)?.pop() } else { None })
+    }
+
     /// Encodes a change that may already have been applied. An INSERT becomes a REPLACE, which removes any
     /// row with an equal unique key. It is rejected if the row image is not full or the target has additional
     /// columns. An UPDATE or DELETE may match no row.

@@ -98,6 +98,13 @@ impl RowWriter {
         conflicts.filter_map(Result::transpose).collect()
     }
 
+    /// Returns whether a row has no NULL in some index that is unique on both servers.
+    pub(super) fn has_unique_value(&self, image: RowImage<'_, '_>) -> bool {
+        let has_value =
+            |part: &UniquePart| !matches!(image.get(part.column), None | Some(None | Some(Value::Null)));
+        self.unique_keys.iter().any(|key| key.is_unique_on_source && key.parts.iter().all(has_value))
+    }
+
     /// Returns the [`KeyConflict::key_condition`] of each unique index whose columns are all in `image`.
     pub fn key_conditions(&self, image: RowImage<'_, '_>) -> Result<Vec<Vec<u8>>, WriteError> {
         self.check_column_count(image)?;

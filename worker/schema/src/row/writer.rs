@@ -22,11 +22,11 @@ use super::{
     zone_search::ZoneSearch,
 };
 use crate::{
-    filter::ExtractedColumn,
     model::initial_value::equals_default_condition,
     model::{Column, TableModel},
     name::TableName,
     quote::quote_identifier,
+    row::ExtractedColumn,
 };
 
 /// The expected result of a statement on the target.
@@ -79,6 +79,8 @@ pub struct RowWriter {
     pub(super) safe: SafeModeKeys,
     /// The values of the extracted columns, which follow the source's columns.
     pub(super) extracted_values: Vec<ExtractedValue>,
+    /// The position and the labels of each ENUM column that is written as text.
+    pub(super) enum_labels: Vec<(usize, Vec<String>)>,
     /// Conditions that the columns of other shards have their defaults, for a table without a key.
     pub(super) default_conditions: Vec<String>,
     pub(super) auto_datetimes: AutoDatetimes,
@@ -103,7 +105,7 @@ impl RowWriter {
     }
 
     /// Creates a writer that also fills a route's extracted columns. Row images must first pass through
-    /// [`Self::extend_image`].
+    /// [`Self::convert_image`].
     pub fn with_extracted(
         source: &TableModel,
         target: &TableModel,
@@ -142,7 +144,7 @@ impl RowWriter {
             keeps_source_order: false,
             generated_check: GeneratedCheck::for_table(source, target),
             offset: 0,
-            safe: SafeModeKeys::for_table(source, target),
+            safe: SafeModeKeys::for_table(source, target, options.merged),
             name: target.name.clone(),
             shared_name: target.name.quoted().into(),
             table: target.name.quoted().into_bytes(),
@@ -153,6 +155,7 @@ impl RowWriter {
             index,
             key_columns,
             extracted_values,
+            enum_labels: Vec::new(),
             default_conditions: Vec::new(),
             auto_datetimes: AutoDatetimes::for_table(source, target),
         })
@@ -182,6 +185,20 @@ impl RowWriter {
         for (i, plan) in self.columns.iter_mut().enumerate() {
             plan.unreliable =
                 !identity.contains(&i) && columns.iter().any(|c| c.eq_ignore_ascii_case(&plan.name));
+        }
+    }
+
+    /// Lets the shard continue while the target table has the columns and expressions of other shards. Call it after
+    /// [`Self::set_unreliable_columns`].
+    pub fn tolerate_other_shards(&mut self, source: &TableModel, target: &TableModel) {
+        self.safe.has_other_shards = true;
+        // The target gets a new expression with the last shard. The table is outdated from the first on.
+        let is_deferred = |(column, plan): (&Column, &ColumnPlan)| {
+            plan.unreliable
+                && target.column(&column.name).is_some_and(|other| other.has_other_expression(column))
+        };
+        if source.columns.iter().zip(&self.columns).any(is_deferred) {
+            self.generated_check = None;
         }
     }
 
@@ -229,14 +246,17 @@ impl RowWriter {
         narrow.map(|narrow| Arc::make_mut(narrow).distrust_charset()).filter(|found| *found).count() > 0
     }
 
-    /// Returns whether row images must pass through [`Self::extend_image`] before they are written.
-    pub fn has_extracted_columns(&self) -> bool {
-        !self.extracted_values.is_empty()
+    /// Returns whether row images must pass through [`Self::convert_image`] before they are written.
+    pub fn converts_images(&self) -> bool {
+        !self.extracted_values.is_empty() || !self.enum_labels.is_empty()
     }
 
-    /// Returns the image with the values of the extracted columns appended.
-    pub fn extend_image<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
-        image.iter().copied().chain(self.extracted_values.iter().map(|fixed| Some(fixed.value()))).collect()
+    /// Returns the image with the values of the extracted columns appended, and ENUM labels for text columns.
+    pub fn convert_image<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
+        let extracted = self.extracted_values.iter().map(|fixed| Some(fixed.value()));
+        let mut converted: Vec<_> = image.iter().copied().chain(extracted).collect();
+        self.replace_enums(&mut converted);
+        converted
     }
 
     /// Returns the name of the target table.

@@ -98,11 +98,16 @@ impl RowWriter {
         let key_bytes = out.text.len() - begin;
         let extra_condition = out.next_index();
         if let Some(before) = before {
-            self.push_full_row_condition(&mut out.text, before)?;
+            match if is_replay { self.nullable_key_condition(before)? } else { None } {
+                Some(condition) => out.text.extend_from_slice(&condition),
+                None => self.push_full_row_condition(&mut out.text, before)?,
+            }
         }
         out.end_fragment();
         let lookup = out.next_index();
-        let number = self.push_lookup(out, before, after)?;
+        // A scan must find every row.
+        let number =
+            if is_replay && self.is_keyless() { None } else { self.push_lookup(out, before, after)? };
         // An INSERT writes the source's defaults for the columns that its image omits.
         let filled = |i: usize| {
             (kind == RowKind::Insert || resets) && self.columns[i].omitted_value != OmittedValue::Generated

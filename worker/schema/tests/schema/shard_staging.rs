@@ -64,6 +64,7 @@ impl History {
             } else {
                 ShardSourceState::Running
             },
+            ..OtherShard::default()
         }
     }
 

@@ -412,7 +412,7 @@ impl<'a> DdlExecutor<'a> {
     ) -> Result<Vec<DdlStep>, Failure> {
         let statement = self.runner.run(state, |facts| normalise_statement(facts, event.statement)).await?;
         let dialect = self.runner.dialect();
-        let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, dialect)
+        let plan = routing::route_event(&statement, state.catalog(), event.txn, |_| true, None, dialect)
             .map_err(|error| invalid(&error))?;
         if plan.updates_online_change && (plan.is_cutover || plan.steps.is_empty()) {
             return Err(invalid(

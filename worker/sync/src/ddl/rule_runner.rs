@@ -22,7 +22,7 @@ use crate::apply_state::ApplyState;
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A scan reads a whole table, as the ALTER TABLE after it will.
-const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(6 * 3600));
+pub(super) const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(6 * 3600));
 
 /// Evaluates DDL rules, and runs the queries that they request.
 pub struct RuleRunner<'a> {
@@ -88,7 +88,7 @@ impl<'a> RuleRunner<'a> {
                 cache.source_charsets = Some(servers.source.schema_charsets().await?);
             }
             FactRequest::SourceCreateTable(name) => {
-                let text = servers.source.read_definition(&name).await?.map(|definition| definition.create);
+                let text = servers.read_visible_definition(&name).await?.map(|definition| definition.create);
                 cache.source_create_tables.insert(name, text);
             }
             FactRequest::LaterDdl(name) => {

@@ -198,8 +198,8 @@ impl Probes {
                 continue;
             };
             if !table.filter.skips_row(change, &table.source)? {
-                let before = row.before.as_deref().map(|image| table.writer.extend_image(image));
-                let after = row.after.as_deref().map(|image| table.writer.extend_image(image));
+                let before = row.before.as_deref().map(|image| table.writer.convert_image(image));
+                let after = row.after.as_deref().map(|image| table.writer.convert_image(image));
                 self.add_change(table, target, [before.as_deref(), after.as_deref()], resets_omitted)
                     .map_err(|error| row_write_failure(table, error))?;
             }

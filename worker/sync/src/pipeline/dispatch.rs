@@ -78,6 +78,10 @@ impl Pipeline<'_> {
                 decided.map_err(stop)?
             }
         };
+        if self.state.catalog().merges_shards && !Box::pin(self.state.wait_while_paused(&transaction)).await?
+        {
+            return Ok(());
+        }
         self.recent.record(&txn, &start, transaction.end.pos);
         if let Some(prepare_txn) = prepare_txn {
             if replaced {

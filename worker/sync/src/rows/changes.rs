@@ -198,12 +198,12 @@ impl TransactionChanges {
         table: &Arc<ReplicatedTable>,
         cascades: bool,
     ) -> Result<(), WriteError> {
-        if !table.writer.has_extracted_columns() {
+        if !table.writer.converts_images() {
             return change_from_images(before, after)
                 .map_or(Ok(()), |change| self.encode_change(change, table, cascades));
         }
-        let before = before.map(|image| table.writer.extend_image(image));
-        let after = after.map(|image| table.writer.extend_image(image));
+        let before = before.map(|image| table.writer.convert_image(image));
+        let after = after.map(|image| table.writer.convert_image(image));
         change_from_images(before.as_deref(), after.as_deref())
             .map_or(Ok(()), |change| self.encode_change(change, table, cascades))
     }
@@ -237,7 +237,7 @@ impl TransactionChanges {
         self.current_tokens.clear();
         table.writer.conflict_tokens(change, &mut self.current_tokens)?;
         self.rows += 1;
-        if self.replay.is_idempotent_for(table) {
+        if self.replay.rewrites(table, change) {
             return self.encode_idempotent(change, table, cascades);
         }
         let mut encoded = match self.resets_omitted {

@@ -2,6 +2,7 @@
 use std::sync::atomic::Ordering;
 
 use dm_proto::error::Code;
+use dm_schema::RowChange;
 use dm_worker_core::{
     checkpoint::reload_advice::{reload_instructions, reload_table_steps},
     tables::table::ReplicatedTable,
@@ -15,7 +16,7 @@ pub enum ReplayMode {
     /// The changes are new.
     #[default]
     Off,
-    /// The user has requested safe mode. Tables without a key cannot be written idempotently, and are written
+    /// The user has requested safe mode. Rows without a unique value cannot be written idempotently, and are written
     /// as usual.
     Requested,
     /// The changes may have been applied. A table that cannot be written idempotently stops the task.
@@ -25,9 +26,14 @@ pub enum ReplayMode {
 }
 
 impl ReplayMode {
-    /// Returns whether a table's changes are rewritten so that they can be applied twice.
-    pub fn is_idempotent_for(self, table: &ReplicatedTable) -> bool {
-        self != Self::Off && !table.writer.is_keyless()
+    /// Returns whether a change is rewritten so that it can be applied twice. If it cannot be, and this mode requires
+    /// that, encoding it fails.
+    pub fn rewrites(self, table: &ReplicatedTable, change: RowChange<'_, '_>) -> bool {
+        match self {
+            Self::Off => false,
+            Self::Required | Self::AfterLoad => !table.writer.is_keyless(),
+            Self::Requested => table.writer.can_replay(change),
+        }
     }
 
     /// Fails if this mode requires idempotent writes and the table does not allow them.
@@ -49,8 +55,8 @@ impl ReplayMode {
                 }
                 _ => {
                     if !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
-                        warn!(table = %table.source, "safe mode has no effect on a table without a key: rows that were already applied \
-                         are inserted again");
+                        warn!(table = %table.source, "safe mode has no effect on a table without a key, except for rows with a unique value: other rows \
+                         that were already applied are inserted again");
                     }
                     Ok(())
                 }

@@ -19,6 +19,8 @@ use super::{load_snapshots::LoadSnapshots, replay::ReplayMode};
 pub struct SafeMode {
     /// Whether the task file sets `safe-mode`.
     requested: bool,
+    /// The end of the `safe_mode_time_duration` of a start, as a Unix time.
+    requested_until: u64,
     /// The range of transactions that may have been applied before, with its parsed GTID set.
     window: Option<(SafeModeWindow, Option<GtidSet>)>,
     /// Each load, with its first snapshot that contains the current transaction.
@@ -58,6 +60,7 @@ impl SafeMode {
         };
         Ok(Self {
             requested: context.subtask.syncer.safe_mode,
+            requested_until: context.desired.borrow().as_ref().map_or(0, |desired| desired.safe_mode_until),
             window,
             loads,
             current_mode: ReplayMode::Off,
@@ -66,7 +69,7 @@ impl SafeMode {
         })
     }
 
-    /// Chooses the replay mode for a transaction. The mode depends only on its GTID or position, so neither a
+    /// Chooses the replay mode for a transaction. The mode depends only on its GTID, position or time, so neither a
     /// restart nor a different order of transactions changes it.
     pub fn begin_transaction(&mut self, transaction: &Transaction) {
         let replay = match &self.window {
@@ -76,7 +79,9 @@ impl SafeMode {
                     false => ReplayMode::Requested,
                 }
             }
-            _ if self.requested => ReplayMode::Requested,
+            _ if self.requested || u64::from(transaction.timestamp) < self.requested_until => {
+                ReplayMode::Requested
+            }
             _ => ReplayMode::Off,
         };
         let on = replay != ReplayMode::Off;

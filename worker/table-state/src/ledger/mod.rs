@@ -3,6 +3,7 @@
 //! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
 //! clears a later event.
 mod definitions;
+mod events;
 mod healing;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -10,67 +11,24 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dm_schema::TableName;
+use dm_schema::{TableName, quote_identifier};
 use serde::{Deserialize, Serialize};
 
+pub use self::events::{Outcome, TableEvent, TableResult};
 use crate::{fingerprint::DefinitionFingerprint, suspicion::Suspicion};
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
+const SHARD_REASON: &str = "the DDL of a shard has computed values that the binlog does not contain";
 const FAILOVER_REASON: &str = "a server has failed over since the last diff";
 
-/// The result of comparing one table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    Equal,
-    Different,
-    /// The rows are equal, but the definitions are not.
-    OnlyDefinitionDiffers,
-    NotCompared,
-}
-
-/// The result of a diff for one target table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TableResult {
-    pub table: TableName,
-    pub outcome: Outcome,
-    /// The serial from before the table's comparison began.
-    pub serial: u64,
-}
-
-/// The effect of a statement or a binlog operator on target tables.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TableEvent {
-    /// The table, which may be [`ALL_TABLES`], may differ for this reason.
-    Risk(TableName, String),
-    /// The task verifies the table by itself.
-    Suspect(TableName, Suspicion),
-    /// The table may have rows of another origin for this reason, whatever name it gets.
-    HasForeignRows(TableName, String),
-    /// The table's definition deliberately differs from the source's for this reason, whatever name it gets.
-    HasForeignDefinition(TableName, String),
-    /// Rows are removed in the same way as on the source. Only the serial advances.
-    RowsRemoved,
-    Truncated(TableName),
-    /// The table keeps rows that the source has removed, for this reason.
-    RowsKept(TableName, String),
-    /// The table, or every table of the database, is dropped.
-    Dropped(TableName),
-    Renamed {
-        from: TableName,
-        to: TableName,
-    },
-    /// The table receives rows from another table, or from a load if `from` is `None`.
-    RowsReceived {
-        from: Option<TableName>,
-        to: TableName,
-    },
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Risk {
     serial: u64,
     reason: String,
+    /// The columns of [`TableEvent::ColumnRisk`], which `reason` ends with.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    columns: BTreeSet<String>,
     /// Whether the cause is a failover rather than an action of the user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_failover: bool,
@@ -273,14 +231,21 @@ impl Ledger {
 
     pub fn add_risk(&mut self, table: &TableName, reason: &str) {
         let serial = self.next_serial();
-        self.edit(table).risk = Some(Risk { serial, reason: reason.to_owned(), is_failover: false });
+        let record = self.edit(table);
+        let columns = record.risk.take().map(|risk| risk.columns).unwrap_or_default();
+        let reason = match Vec::from_iter(columns.iter().map(|name| quote_identifier(name))).as_slice() {
+            [] => reason.to_owned(),
+            names => format!("{reason}; these columns may differ: {}", names.join(", ")),
+        };
+        record.risk = Some(Risk { serial, reason, columns, is_failover: false });
     }
 
     fn add_failover_risk(&mut self) {
         // A failover must not hide an earlier risk that keeps the task from healing.
         let is_failover = self.general_risk().is_none_or(|risk| risk.is_failover);
         let serial = self.next_serial();
-        self.edit(&ALL_TABLES).risk = Some(Risk { serial, reason: FAILOVER_REASON.to_owned(), is_failover });
+        self.edit(&ALL_TABLES).risk =
+            Some(Risk { serial, reason: FAILOVER_REASON.to_owned(), is_failover, ..Risk::default() });
     }
 
     /// Records the events of a statement that is about to run. This only makes states worse, so the result is
@@ -288,6 +253,9 @@ impl Ledger {
     pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
         for event in events {
             match event {
+                TableEvent::ColumnRisk(table, columns) => {
+                    self.edit(table).risk.get_or_insert_default().columns.extend(columns.iter().cloned())
+                }
                 TableEvent::RowsKept(table, reason) => self.edit(table).kept_rows = Some(reason.clone()),
                 TableEvent::HasForeignRows(table, reason) => {
                     self.edit(table).foreign_rows = Some(reason.clone())
@@ -326,7 +294,7 @@ impl Ledger {
                 record.foreign_definition.take().or_else(|| next.foreign_definition.clone());
             record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
             if let Some(reason) = next.inherited_reason() {
-                record.risk = Some(Risk { serial, reason, is_failover: false });
+                record.risk = Some(Risk { serial, reason, ..Risk::default() });
             }
         }
         pending
@@ -369,6 +337,9 @@ impl Ledger {
             };
             match event {
                 TableEvent::Risk(table, reason) => pending.risks.push((table.clone(), reason.clone())),
+                TableEvent::ColumnRisk(table, _) => {
+                    pending.risks.push((table.clone(), SHARD_REASON.to_owned()))
+                }
                 TableEvent::Suspect(table, suspicion) => {
                     pending.suspicions.push((table.clone(), suspicion.clone()))
                 }

@@ -293,7 +293,7 @@ pub struct StartTaskRequest {
     pub source_name_list: Option<Vec<String>>,
     /// The commit time from which an incremental task starts to replicate.
     pub start_time: Option<String>,
-    /// Ignored. Safe mode lasts as long as necessary.
+    /// Applies the backlog, and the transactions of this much more time, in safe mode. An example is `10s`.
     pub safe_mode_time_duration: Option<String>,
 }
 

@@ -33,7 +33,12 @@ pub fn stop_task(task: &str) -> Body {
 }
 
 pub fn set_stage(task: &str, stage: Stage) -> Body {
-    Body::SetStage(raft::SetStage { task: task.into(), sources: Vec::new(), stage: stage.into() })
+    Body::SetStage(raft::SetStage {
+        task: task.into(),
+        sources: Vec::new(),
+        stage: stage.into(),
+        ..Default::default()
+    })
 }
 
 pub fn start_switch(back: bool, reverse: bool) -> Body {

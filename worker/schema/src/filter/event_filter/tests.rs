@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -21,11 +23,11 @@ fn statement(sql: &str) -> DdlStatement {
     parse(sql, SqlMode::default(), "d").unwrap().remove(0)
 }
 
-/// Returns the event types of a statement on `t`. Commas separate the types of one clause, and `|` separates
-/// clauses.
-fn types(sql: &str) -> String {
-    let create = "CREATE TABLE t (a INT NOT NULL AUTO_INCREMENT, b VARCHAR(20) DEFAULT 'x', c DECIMAL(10,4), e \
-                  ENUM('p','q'), PRIMARY KEY (a), UNIQUE KEY u (b), KEY k (c))";
+/// Returns the event types of each clause of a statement on `t`.
+fn event_types(sql: &str) -> Vec<EventTypes> {
+    let create = "CREATE TABLE t (a INT NOT NULL AUTO_INCREMENT, b VARCHAR(20) DEFAULT 'x', c DECIMAL(10,4), \
+        e ENUM('p','q'), n INT DEFAULT NULL, at DATETIME(3), g INT AS (n * 2), PRIMARY KEY (a), UNIQUE KEY u (b), \
+        KEY k (c), CONSTRAINT f FOREIGN KEY (n) REFERENCES o (id), CONSTRAINT ck CHECK (c > 0)) CHARSET=utf8mb4";
     let before =
         TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
     let part = statement(sql);
@@ -33,59 +35,43 @@ fn types(sql: &str) -> String {
     if sql.starts_with("ALTER TABLE") || sql.contains(" INDEX ") {
         after.apply_alter(part.canonical(), SqlMode::default()).unwrap();
     }
-    let events = EventTypes::for_statement(&part, Some((&before, &after)));
-    let covered = |e: &EventTypes| {
-        let named = |n: &&&str| {
-            e.covered_by(n) == Some(true)
-                && !n.starts_with("all")
-                && !n.contains("schema")
-                && !["alter table", "set default value", "incompatible ddl changes", "multi schema change"]
-                    .contains(n)
-        };
-        let mut names: Vec<&str> = EVENT_NAMES.iter().filter(named).copied().collect();
-        names.sort_unstable();
-        names.join(",")
-    };
-    events.iter().map(covered).collect::<Vec<_>>().join("|")
+    EventTypes::for_statement(&part, Some((&before, &after)))
 }
 
 #[test]
-fn event_types_follow_from_the_clauses() {
-    for (sql, want) in [
-        ("CREATE DATABASE x", "create database"),
-        ("CREATE TABLE t2 (a INT)", "create table"),
-        ("CREATE TABLE t2 LIKE t", "create table"),
-        ("TRUNCATE t", "truncate table"),
-        ("DROP TABLE t", "drop table"),
-        ("RENAME TABLE t TO t9", "rename table"),
-        ("CREATE INDEX i ON t (b)", "create index"),
-        ("DROP INDEX k ON t", "drop index"),
-        ("DROP INDEX u ON t", "drop index,drop unique key"),
-        ("ALTER TABLE t ADD COLUMN z INT, DROP COLUMN b", "add column|drop column"),
-        ("ALTER TABLE t ADD z INT", "add column"),
-        ("ALTER TABLE t ADD INDEX z (c), ADD UNIQUE (c)", "create index|create index"),
-        ("ALTER TABLE t ADD CONSTRAINT fk FOREIGN KEY (a) REFERENCES o (id)", "add foreign key"),
-        ("ALTER TABLE t DROP PRIMARY KEY", "drop primary key"),
-        ("ALTER TABLE t DROP KEY u", "drop index,drop unique key"),
-        ("ALTER TABLE t RENAME COLUMN b TO bb", "rename column"),
-        ("ALTER TABLE t RENAME INDEX k TO kk", "rename index"),
-        ("ALTER TABLE t RENAME TO t9", "rename table"),
-        ("ALTER TABLE t ENGINE=InnoDB", "modify storage engine"),
-        ("ALTER TABLE t MODIFY b VARCHAR(30) DEFAULT 'x'", "modify column"),
-        ("ALTER TABLE t MODIFY b VARCHAR(10) DEFAULT 'x'", "modify column,value range decrease"),
-        ("ALTER TABLE t MODIFY b VARCHAR(20) DEFAULT 'y'", "modify column,modify default value"),
-        ("ALTER TABLE t MODIFY a INT NOT NULL", "modify column,remove auto increment"),
-        ("ALTER TABLE t MODIFY c DECIMAL(10,2)", "modify column,precision decrease"),
-        ("ALTER TABLE t CHANGE e f ENUM('p')", "modify column,rename column,value range decrease"),
-        ("ALTER TABLE t MODIFY e ENUM('p','q') FIRST", "modify column,modify columns order"),
-        ("ALTER TABLE t ALTER COLUMN b SET DEFAULT 'z'", "modify default value"),
-    ] {
-        assert_eq!(types(sql), want, "{sql}");
+fn each_event_name_stops_its_statements_and_no_others() {
+    let mut unused = BTreeSet::from_iter(EVENT_NAMES.iter().copied());
+    let mut wrong = Vec::new();
+    for line in include_str!("event_names.txt").lines().skip(1).filter(|line| !line.is_empty()) {
+        let (sql, names) = line.split_once(" =>").unwrap();
+        let names = names.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let mut expected = BTreeSet::from_iter(
+            names.map(|name| if name == "!" { "incompatible ddl changes" } else { name }),
+        );
+        let is_dml = !sql.contains(' ');
+        expected.extend(["all", if is_dml { "all dml" } else { "all ddl" }]);
+        expected.extend(sql.starts_with("ALTER TABLE").then_some("alter table"));
+        let events = if is_dml { vec![EventTypes::dml(sql)] } else { event_types(sql) };
+        let stops = |name: &&str| {
+            let filter =
+                EventFilter::new(&[rule("d", "t", &[name], &[], FilterAction::Error)], false).unwrap();
+            events.iter().any(|event| filter.decide("d", "t", Some(event), &[]) != FilterDecision::Keep)
+        };
+        let actual = BTreeSet::from_iter(EVENT_NAMES.iter().copied().filter(stops));
+        if actual != expected {
+            wrong.push(format!("{sql}: extra {:?}, missing {:?}", &actual - &expected, &expected - &actual));
+        }
+        unused = &unused - &actual;
     }
-    let alter = EventTypes::for_statement(&statement("ALTER DATABASE d CHARACTER SET utf8mb4"), None);
-    assert_eq!(alter[0].covered_by("modify schema charset and collation"), Some(true));
-    assert_eq!(alter[0].covered_by("alter schema"), Some(true));
-    assert!(NEVER.iter().all(|n| EVENT_NAMES.contains(n)));
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert_eq!(unused, NEVER.into_iter().chain(["none", "none dml", "none ddl"]).collect());
+}
+
+#[test]
+fn each_clause_has_its_own_event_types() {
+    let events = event_types("ALTER TABLE t ADD COLUMN z INT, LOCK = NONE, DROP COLUMN e");
+    let found = events.iter().map(|event| ["add column", "drop column"].map(|name| event.covered_by(name)));
+    assert_eq!(Vec::from_iter(found), [[Some(true), None], [None, Some(true)]]);
 }
 
 #[test]

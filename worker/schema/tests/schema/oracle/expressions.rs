@@ -30,8 +30,8 @@ fn corpus_expressions() -> Vec<String> {
         }
         // LIKE is rejected for columns other than strings.
         let strings = column.literals.iter().all(|l| l.starts_with('\'') || *l == "NULL");
-        let moment = ["da", "dt", "d3", "ti", "dz"].contains(&name);
-        for (n, pattern) in PATTERNS.iter().enumerate().filter(|_| strings && !moment) {
+        let has_own_format = ["DATE", "TIME", "@"].iter().any(|start| column.definition.starts_with(start));
+        for (n, pattern) in PATTERNS.iter().enumerate().filter(|_| strings && !has_own_format) {
             // Characters above ASCII are compared with utf8mb4 and bytes only.
             if ["l1", "lb", "bi"].contains(&name) && !pattern.is_ascii() {
                 continue;
@@ -55,12 +55,28 @@ fn corpus_expressions() -> Vec<String> {
     all
 }
 
-fn substitute_collations(text: &str, flavor: Flavor) -> String {
+fn definition_for(text: &str, flavor: Flavor) -> String {
     let [ci, nopad, cs] = match flavor {
         Flavor::MySql => ["utf8mb4_0900_ai_ci", "utf8mb4_0900_bin", "utf8mb4_0900_as_cs"],
         Flavor::MariaDb => ["utf8mb4_uca1400_ai_ci", "utf8mb4_nopad_bin", "utf8mb4_uca1400_as_cs"],
     };
+    if let Some(mariadb_type) = text.strip_prefix('@') {
+        return if flavor == Flavor::MySql { "VARBINARY(40)" } else { mariadb_type.trim_end_matches('@') }
+            .to_owned();
+    }
     text.replace("@0900@", ci).replace("@nopad_bin@", nopad).replace("@as_cs@", cs)
+}
+
+/// Returns an expression for what the column stores, without a conversion for the session.
+fn stored_value(column: &dm_schema::Column) -> String {
+    use dm_schema::TypeKind::*;
+    let name = &column.name;
+    match (column.ty.kind, column.charset.as_deref()) {
+        (Set, _) => format!("CONCAT({name} + 0)"),
+        (Timestamp, _) => format!("IF({name} = 0, '0.0', UNIX_TIMESTAMP({name}))"),
+        (Uuid | Inet4 | Inet6, _) | (_, Some("latin1")) => format!("CAST({name} AS BINARY)"),
+        _ => name.clone(),
+    }
 }
 
 /// Converts a query result to the value that the binlog decoder would return.
@@ -82,8 +98,15 @@ fn to_binlog_value<'a>(column: &dm_schema::Column, value: &'a Sql) -> Result<Val
                 column.ty.labels.iter().position(|l| l.as_bytes() == b.as_slice()).context("no member")?;
             Value::Enum(at as u16 + 1)
         }
+        (Set, Sql::Bytes(mask)) => Value::Set(std::str::from_utf8(mask)?.parse()?),
+        (Timestamp, Sql::Bytes(text)) => {
+            let (secs, millis) = std::str::from_utf8(text)?.split_once('.').context("no fraction")?;
+            Value::Timestamp { secs: secs.parse()?, micros: millis.parse::<u32>()? * 1000, fsp }
+        }
         // The binlog omits trailing zero bytes.
-        (Binary, Sql::Bytes(b)) => Value::Bytes(&b[..b.iter().rposition(|b| *b != 0).map_or(0, |i| i + 1)]),
+        (Binary | Uuid | Inet4 | Inet6, Sql::Bytes(b)) => {
+            Value::Bytes(&b[..b.iter().rposition(|b| *b != 0).map_or(0, |i| i + 1)])
+        }
         (_, Sql::Bytes(b)) => Value::Bytes(b),
         (Date, Sql::Date(y, m, d, ..)) => Value::Date { y: *y, m: *m, d: *d },
         (_, Sql::Date(y, mo, d, h, mi, s, micros)) => {
@@ -104,17 +127,15 @@ async fn compare_with_server(database: &Database) -> Result<()> {
     let flavor = database.flavor();
     let mut conn = database.conn().await?;
     conn.query_drop("SET NAMES utf8mb4").await?;
-    conn.query_drop("SET sql_mode = ''").await?;
+    conn.query_drop("SET sql_mode = '', time_zone = '+00:00'").await?;
     let maria_11 =
         "SELECT COUNT(*) FROM information_schema.COLLATIONS WHERE COLLATION_NAME LIKE '%uca1400_ai_ci'";
     let uca1400: Option<u64> = conn.query_first(maria_11).await?;
     anyhow::ensure!(flavor == Flavor::MySql || uca1400 > Some(0), "a MariaDB without uca1400");
     conn.query_drop("CREATE DATABASE expressions").await?;
     conn.query_drop("USE expressions").await?;
-    let columns: Vec<String> = COLUMNS
-        .iter()
-        .map(|c| format!("{} {}", c.name, substitute_collations(c.definition, flavor)))
-        .collect();
+    let columns: Vec<String> =
+        COLUMNS.iter().map(|c| format!("{} {}", c.name, definition_for(c.definition, flavor))).collect();
     conn.query_drop(format!("CREATE TABLE t (id INT PRIMARY KEY, {})", columns.join(", "))).await?;
     let rows = COLUMNS.iter().map(|c| c.values.len()).max().unwrap_or(0);
     for row in 0..rows {
@@ -130,15 +151,7 @@ async fn compare_with_server(database: &Database) -> Result<()> {
     let create: String = create.get(1).context("no text")?;
     let model =
         TableModel::parse_create(&create, SqlMode::default(), "expressions", &TableDefaults::default())?;
-    let list: Vec<String> = model
-        .columns
-        .iter()
-        // Read the stored bytes without conversion to the session's character set.
-        .map(|c| match c.charset.as_deref() {
-            Some("latin1") => format!("CAST({} AS BINARY) AS {}", c.name, c.name),
-            _ => c.name.clone(),
-        })
-        .collect();
+    let list: Vec<String> = model.columns.iter().map(stored_value).collect();
     let stored: Vec<Row> = conn.exec(format!("SELECT {} FROM t ORDER BY id", list.join(", ")), ()).await?;
     let (mut answers, mut undecided, mut wrong) = (0, 0, Vec::new());
     let mut expressions = corpus_expressions();

@@ -29,6 +29,7 @@ pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Sta
 fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, RuleError> {
     let rules = &facts.catalog.rules;
     if facts.catalog.get(old).is_some()
+        || facts.source.grants.lacks_select()
         || [old, new].iter().any(|name| rules.online_ddl_role(name) != OnlineDdlRole::Ordinary)
     {
         return Ok(false);

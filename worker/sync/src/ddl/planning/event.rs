@@ -21,7 +21,7 @@ use crate::ddl::{
     plan::{Plan, PlanNote, ResultMismatch, ddl_rejection},
     planning::{
         databases,
-        event_filter::is_skipped_by_filter,
+        event_filter::{is_skipped_by_filter, substitute_definition},
         extracted_columns::check_extract_target_exists,
         online::{OnlineAction, online_actions, two_step::check_two_step_swap},
         other_writers::{
@@ -50,6 +50,8 @@ pub fn plan_event(
     let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
     let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
     let actions = online_actions(&statement.statements, &catalog.rules, catalog.online_ddls())?;
+    let included = |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), end);
+    let substitute = substitute_definition(facts, &statement.statements, included)?;
     let (mut skipped_ordinals, mut removes) = (Vec::new(), Vec::new());
     for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
         check_two_step_swap(facts, part, action)?;
@@ -66,7 +68,7 @@ pub fn plan_event(
             continue;
         }
         let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
-        let before = part.subject().and_then(|subject| catalog.get(subject));
+        let before = substitute.as_ref().or_else(|| catalog.get(part.subject()?));
         if is_skipped_by_filter(part, original, &catalog.rules, before)? {
             if is_database_ddl {
                 let text = "an event filter skips the statement, so the database on the target is unchanged";
@@ -90,8 +92,8 @@ pub fn plan_event(
             removes.push((target.schema, target.table));
         }
     }
-    let included = |table: &StoredTable| table.includes_transaction(transaction.gtid.as_ref(), end);
-    let mut plan = routing::route_event(&statement, catalog, txn, included, facts.dialect)?;
+    let mut plan =
+        routing::route_event(&statement, catalog, txn, included, substitute.as_ref(), facts.dialect)?;
     plan.notes = notes;
     if let Some(OnlineAction::CutOver(real)) = actions.last() {
         plan.swapped = catalog.rules.target_of(real)?;

@@ -1,4 +1,6 @@
 //! Binlog event filters on DDL.
+use std::collections::BTreeSet;
+
 use dm_proto::error::Code;
 use dm_schema::{
     EventTypes, FilterDecision, SqlMode, TableModel,
@@ -6,6 +8,29 @@ use dm_schema::{
 };
 use dm_worker_core::{checkpoint::stored::StoredTable, rules::Rules, transaction::assembler::abbreviate_sql};
 use dm_worker_db::failure::Failure;
+
+use crate::ddl::facts::{Facts, RuleError};
+
+/// Returns the target's definition of the table that a filtered statement alters, unless the task tracks a definition
+/// from before the statement. One that has `included` the statement would show no change.
+pub fn substitute_definition(
+    facts: &Facts<'_>,
+    parts: &[DdlStatement],
+    included: impl Fn(&StoredTable) -> bool,
+) -> Result<Option<StoredTable>, RuleError> {
+    let rules = &facts.catalog.rules;
+    let altered = parts.first().filter(|part| matches!(part.kind, DdlKind::AlterTable | DdlKind::DropIndex));
+    let Some(table) = altered.and_then(DdlStatement::subject) else { return Ok(None) };
+    if !rules.events.can_filter_table(&table.schema, &table.table)
+        || !facts.catalog.get(table).is_none_or(included)
+    {
+        return Ok(None);
+    }
+    let Some(target) = rules.target_of(table)? else { return Ok(None) };
+    Ok(facts
+        .target_create_table(&target, None)?
+        .map(|create| StoredTable::from_create(table, create.to_owned())))
+}
 
 /// Returns whether the binlog event filters skip a statement, and fails if a filter stops the task.
 ///
@@ -51,7 +76,15 @@ pub fn is_skipped_by_filter(
     });
     for verdict in &verdicts {
         match verdict {
-            FilterDecision::Reject(name) => return stop(name, "its action for this statement is Error"),
+            FilterDecision::Reject(name) => {
+                let names = BTreeSet::from_iter(
+                    types.iter().flat_map(|event| rules.events.matching_events(name, event)),
+                );
+                let events = Vec::from_iter(names.iter().map(|event| format!("event {event} on {subject}")));
+                let cause =
+                    if events.is_empty() { "this statement".to_owned() } else { events.join(" and ") };
+                return stop(name, &format!("its action for {cause} is Error"));
+            }
             FilterDecision::Unknown(name) => {
                 return stop(
                     name,

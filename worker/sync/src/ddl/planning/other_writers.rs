@@ -75,6 +75,13 @@ pub fn find_other_writer(
     if subject == target && !rules.routes_to(target) {
         return Ok(None);
     }
+    if facts.source.grants.lacks_select()
+        && (facts.catalog.merges_shards || rules.router.may_merge_into(target))
+    {
+        return Ok(Some(OtherWriter::Sources(vec![
+            "any other table that the source account cannot see".to_owned(),
+        ])));
+    }
     // Include the tables that the source has dropped since, which the catalog still knows.
     let names = facts.source_table_names()?.iter().chain(facts.catalog.names());
     Ok(find_table_routed_to(names, subject, target, rules)?.map(|name| OtherWriter::Table(name.clone())))

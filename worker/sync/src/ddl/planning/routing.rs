@@ -36,11 +36,13 @@ const NO_SEQUENCES_ADVICE: &str = "Exclude the sequence with `ignore-tables` in 
 
 /// Filters, routes and translates each part of a DDL event, and returns the resulting plan. `included`
 /// returns whether a stored definition already includes the event's change.
+/// The event filters use `substitute`, if any, as the definition before the statement.
 pub fn route_event(
     statement: &Statement,
     catalog: &SchemaTracker,
     txn: &TxnId,
     included: impl Fn(&StoredTable) -> bool,
+    substitute: Option<&StoredTable>,
     dialect: &Dialect,
 ) -> Result<Plan, Failure> {
     let mut effects = CatalogChanges::new(catalog);
@@ -140,7 +142,7 @@ pub fn route_event(
             continue;
         }
         let before = part.subject().and_then(|s| effects.definition(s));
-        if is_skipped_by_filter(part, original, &catalog.rules, before.as_ref())? {
+        if is_skipped_by_filter(part, original, &catalog.rules, substitute.or(before.as_ref()))? {
             // The target stays unchanged, but later rows must be decoded with the source's new definition.
             effects.apply_or_invalidate(part, statement.sql_mode, &included);
             continue;

@@ -1,4 +1,4 @@
-//! Reports a shard's DDL statement that only the operator can unblock.
+//! Reports a shard's DDL statement that waits for other shards or for the operator.
 use dm_proto::{
     error::{Code, shell_word},
     worker::{ShardDdl, ShardTurn},
@@ -22,8 +22,8 @@ pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
     Failure::new(Code::ShardConflict, message)
 }
 
-/// Returns how to continue past a statement that adds a dropped column again, which `unlock` refuses.
-pub fn recreated_column_advice(context: &SubtaskContext, transaction: &Transaction) -> String {
+/// Returns the commands that end the wait at a statement.
+pub fn skip_advice(context: &SubtaskContext, transaction: &Transaction) -> String {
     let at = transaction.position();
     let position = format!("{}:{}", at.file, at.pos);
     let [task, source, position] =
@@ -34,34 +34,32 @@ pub fn recreated_column_advice(context: &SubtaskContext, transaction: &Transacti
     )
 }
 
-/// Shows a conflict as the subtask's error until it is dropped. The subtask keeps waiting meanwhile, so that it
-/// continues without `resume-task` once the conflict is resolved.
-pub struct ConflictReport<'a> {
+/// Reports the position of a waiting statement until it is dropped, and shows a conflict as the subtask's error. The
+/// subtask keeps waiting meanwhile, so that it continues without `resume-task` once the conflict is resolved.
+pub struct WaitReport<'a> {
     context: &'a SubtaskContext,
     transaction: &'a Transaction,
 }
 
-impl<'a> ConflictReport<'a> {
+impl<'a> WaitReport<'a> {
     pub fn new(context: &'a SubtaskContext, transaction: &'a Transaction) -> Self {
         Self { context, transaction }
     }
 
-    pub fn show(&self, ddl: &ShardDdl, turn: &ShardTurn) {
+    pub fn show(&self, ddl: &ShardDdl, turn: &ShardTurn, is_conflict: bool) {
         let Self { context, transaction } = self;
         let failure = conflict_error(ddl, turn).context(transaction.location()).workaround(
             "Alter the target table to accept the rows of all shards, or inspect the lock with `dmctl shard-ddl-lock`.",
         );
         let failure = with_stop_point(failure, context, transaction.position(), transaction.gtid.as_ref());
-        context.status.set_shard_conflict(Some(&describe_blocked_ddl(context, transaction, failure)));
-    }
-
-    pub fn clear(&self) {
-        self.context.status.set_shard_conflict(None);
+        context
+            .status
+            .set_shard_wait(Some(&describe_blocked_ddl(context, transaction, failure)), is_conflict);
     }
 }
 
-impl Drop for ConflictReport<'_> {
+impl Drop for WaitReport<'_> {
     fn drop(&mut self) {
-        self.clear();
+        self.context.status.set_shard_wait(None, false);
     }
 }

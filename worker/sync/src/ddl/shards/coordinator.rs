@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use dm_proto::{
     config::ShardMode,
-    error::Code,
+    error::{Code, shell_word},
     worker::{ErrorOperator, ShardTurn, ShardVerdict},
 };
-use dm_schema::{TableName, added_columns, ddl::DdlStatement, recreated_column};
+use dm_schema::{TableName, added_columns, ddl::DdlStatement};
 use dm_target::{DdlStep, TxnId, strip_auto_increment};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -25,7 +25,8 @@ use crate::{
         planning::{catalog_changes::no_catalog_changes, databases::create_database_if_not_exists},
         rule_runner::RuleRunner,
         shards::{
-            conflict::{ConflictReport, conflict_error, recreated_column_advice},
+            column_reset::reset_columns,
+            conflict::{WaitReport, conflict_error, skip_advice},
             decision::{ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl},
             request::{altered_shard, build_request},
         },
@@ -152,6 +153,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         if !matches!(outcome, Ok(Coordination::Ready)) {
             // Release the turn, so that other shards can continue.
             request.report.waits = true;
+            request.report.pause_round = 0;
             self.state.publish_shards(Some(request.report))?;
         }
         outcome
@@ -167,7 +169,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         let mut desired = self.context.desired.clone();
-        let conflict = ConflictReport::new(self.context, transaction);
+        let wait = WaitReport::new(self.context, transaction);
         let (mut blocked, mut resume_serial): (Option<Blocked>, _) = (None, None);
         self.state.publish_shards(Some(request.report.clone()))?;
         loop {
@@ -180,6 +182,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             };
             let is_resumed = std::mem::replace(&mut resume_serial, serial) != serial;
             self.check_for_new_operator(transaction)?;
+            self.state.follow_pauses().await?;
             let turn =
                 turn.filter(|t| t.ddl.as_ref().is_some_and(|d| d.transaction == request.report.transaction));
             if let Some(turn) = &turn {
@@ -196,8 +199,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     blocked = self.take_turn(request, plan, turn, transaction).await?;
                     match &blocked {
                         None => return Ok(Coordination::Ready),
-                        Some(blocked) if blocked.is_conflict => conflict.show(&request.report, turn),
-                        Some(_) => conflict.clear(),
+                        Some(blocked) => wait.show(&request.report, turn, blocked.is_conflict),
                     }
                 }
             }
@@ -210,10 +212,10 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     // A deadlock counts only if it lasts, because a waiting source may be about to request a turn.
                     match (unchanged, &turn) {
                         (None, _) => self.request_new_turn(request)?,
-                        (Some(blocked), Some(turn)) if blocked.is_conflict || turn.deadlocked => {
-                            conflict.show(&request.report, turn);
+                        (Some(blocked), Some(turn)) => {
+                            wait.show(&request.report, turn, blocked.is_conflict || turn.deadlocked);
                         }
-                        (Some(_), _) => conflict.clear(),
+                        (Some(_), None) => {}
                     }
                 }
             }
@@ -260,6 +262,28 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         Ok(create.map(|create| strip_auto_increment(&create)))
     }
 
+    /// Decides the statement, and resets the columns that the decision relies on.
+    async fn decide(
+        &mut self,
+        request: &mut ShardDdlRequest,
+        plan: &Plan,
+        turn: &ShardTurn,
+        transaction: &Transaction,
+    ) -> Result<TurnOutcome, Failure> {
+        loop {
+            let outcome = self
+                .runner
+                .run(self.state, |facts| decide_shard_ddl(facts, request, &plan.steps, turn))
+                .await?;
+            let TurnOutcome::Execute(decision) = &outcome else { return Ok(outcome) };
+            if reset_columns(self.context, self.state, request, &decision.resets, (plan, transaction)).await?
+            {
+                return Ok(outcome);
+            }
+            request.allows_resets = false;
+        }
+    }
+
     /// Decides the statement during its turn, in which no other source changes the target table or the shard
     /// definitions. Returns `None` after updating the plan, unless the statement must wait for other shards or the
     /// operator. In strict optimistic mode, fails instead of waiting.
@@ -278,29 +302,43 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             verification::begin_events(self.context, &[TableEvent::Risk(request.target.clone(), reason)])
                 .await?;
         }
-        let (mut reason, is_conflict) = match self
-            .runner
-            .run(self.state, |facts| decide_shard_ddl(facts, request, &plan.steps, turn))
-            .await?
-        {
+        let outcome = Box::pin(self.decide(request, plan, turn, transaction)).await?;
+        let is_conflict = matches!(outcome, TurnOutcome::Conflict(_));
+        match outcome {
             TurnOutcome::Execute(decision) => {
+                if !decision.doubtful_columns.is_empty() {
+                    let risk =
+                        TableEvent::ColumnRisk(request.target.clone(), decision.doubtful_columns.clone());
+                    verification::begin_events(self.context, &[risk]).await?;
+                }
                 decision.apply_to_plan(plan, request, self.state.catalog())?;
                 let now = plan.joined_sql();
                 info!(shard = %request.shard, %ddl, %now, "shard DDL is ready to execute");
                 return Ok(None);
             }
-            TurnOutcome::Wait(reason) => (reason, false),
-            TurnOutcome::Conflict(reason) => (reason, true),
-        };
-        if recreated_column(&request.report.shape, &ddl).is_some() {
-            reason += &format!("; {}", recreated_column_advice(self.context, transaction));
+            TurnOutcome::Pause(sources) => {
+                let report = &mut request.report;
+                if report.pause_round == 0 {
+                    report.pause_round = report.round;
+                }
+                report.reason = format!(
+                    "waiting until source {} suspends its writes to the table, which it does once it replicates; \
+                     if it has stopped, run `dmctl resume-task {}`",
+                    Vec::from_iter(sources).join(" and source "),
+                    shell_word(&self.context.task)
+                );
+                info!(shard = %request.shard, %ddl, "shard DDL needs the other sources to suspend their writes");
+            }
+            TurnOutcome::Wait(reason) | TurnOutcome::Conflict(reason) => {
+                request.report.pause_round = 0;
+                request.report.reason = format!("{reason}; {}", skip_advice(self.context, transaction));
+                let error = conflict_error(&request.report, turn);
+                if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
+                    return Err(error);
+                }
+                warn!(message = %error.error.message, is_conflict, "shard DDL is waiting for other shards");
+            }
         }
-        request.report.reason = reason;
-        let error = conflict_error(&request.report, turn);
-        if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
-            return Err(error);
-        }
-        warn!(message = %error.error.message, is_conflict, "shard DDL is waiting for other shards");
         // The definition is read during the turn, so that the change of the next source is noticed.
         let target_definition = self.read_target_definition(request).await?;
         request.report.waits = true;

@@ -1,4 +1,6 @@
 //! Decides what the target executes for a shard's DDL statement during its turn.
+use std::collections::BTreeSet;
+
 use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
 use dm_schema::{
     MergeTurn, OtherShard, ShardMerge, ShardMergeState, ShardSourceState, SqlMode, TableDefaults, TableModel,
@@ -22,6 +24,8 @@ use crate::{
 pub struct ShardDdlRequest {
     pub shard: TableName,
     pub target: TableName,
+    /// The shard's definition before the statement, unless it is unknown or newer than the stream.
+    pub before: Option<StoredTable>,
     /// The shard's definition after the statement, if known.
     pub after: Option<StoredTable>,
     /// The SET statement for the time zone in which the statement's TIMESTAMP defaults are written.
@@ -34,11 +38,15 @@ pub struct ShardDdlRequest {
     pub has_user_steps: bool,
     /// The columns that a replaced event adds. The replacement may give existing rows other values.
     pub replaced_columns: Vec<String>,
+    /// Cleared once the old values of a column that is added again have proved impossible to reset.
+    pub allows_resets: bool,
 }
 
 /// The result of one turn.
 pub enum TurnOutcome {
-    Execute(ShardDecision),
+    Execute(Box<ShardDecision>),
+    /// The statement can run once these sources have paused their writes to the table.
+    Pause(BTreeSet<String>),
     /// The statement must wait for other shards, for this reason.
     Wait(String),
     /// The statement cannot run for this reason, and the other shards cannot change that by reaching it.
@@ -46,6 +54,7 @@ pub enum TurnOutcome {
 }
 
 /// The SQL to execute on the target, and the merge state to store.
+#[derive(Default)]
 pub struct ShardDecision {
     /// The new SQL of each step, or `None` for a skipped step. Without the list, all steps run unchanged.
     step_sql: Option<Vec<Option<String>>>,
@@ -53,6 +62,10 @@ pub struct ShardDecision {
     notes: ShardMergeState,
     /// The old and new names of the columns that are renamed on the target.
     renames: Vec<(String, String)>,
+    /// The columns whose values may differ between the shard and the target afterwards.
+    pub doubtful_columns: BTreeSet<String>,
+    /// The columns that must first get their default in the shard's rows.
+    pub resets: Vec<String>,
 }
 
 /// Decides whether a shard's DDL can run, and in which form, from the other shards and any request of the
@@ -69,7 +82,11 @@ pub fn decide_shard_ddl(
         // The first shard creates the target table.
         let step_sql = (verdict == ShardVerdict::ShardSkip).then(Vec::new);
         let notes = stored_merge_state(request.after.as_ref());
-        return Ok(TurnOutcome::Execute(ShardDecision { step_sql, notes, renames: Vec::new() }));
+        return Ok(TurnOutcome::Execute(Box::new(ShardDecision {
+            step_sql,
+            notes,
+            ..ShardDecision::default()
+        })));
     };
     Ok(merge_with_other_shards(
         facts.catalog,
@@ -106,27 +123,81 @@ fn merge_with_other_shards(
         notes.renamed.clone_from(&new_shard.merge.renamed);
     }
     let after = after.as_ref().map(StoredTable::model_with_target_names).transpose()?;
+    let before = request.before.as_ref().map(StoredTable::model).transpose()?;
     let numbers = MergeTurn { arrival: turn.since, latest: turn.seen, created_columns: turn.made.clone() };
     let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
         let merge = ShardMerge::new(target.clone(), create, others, extracted.clone(), notes.clone());
-        let mut merge = merge.with_turn(numbers.clone()).with_staging(turn.allows_staging);
+        let mut merge = merge
+            .with_turn(numbers.clone())
+            .with_staging(turn.allows_staging)
+            .with_resets(request.allows_resets && verdict == ShardVerdict::ShardOpen)
+            .with_definition(before.clone());
         if steps.is_empty() {
             merge.skip_alter(&request.report.ddl);
         }
         let run = steps.iter().map(|step| merge_step(&mut merge, step, verdict, after.as_ref()));
         let step_sql = Some(run.collect::<Result<_, _>>()?);
-        Ok(ShardDecision { step_sql, renames: merge.renames().to_vec(), notes: merge.into_state() })
+        Ok(ShardDecision {
+            step_sql,
+            renames: merge.renames().to_vec(),
+            doubtful_columns: merge.doubtful_columns().clone(),
+            resets: merge.resets().to_vec(),
+            notes: merge.into_state(),
+        })
     };
     let own = &catalog.rules.source_id;
-    let others = turn.others.iter().map(|group| other_shard_from_group(group, &turn.others, own));
-    let reason = match try_merge(others.clone().collect()) {
-        Ok(decision) => return Ok(TurnOutcome::Execute(decision)),
-        Err(reason) => reason,
+    let others = |paused: &BTreeSet<String>| {
+        let convert = |group: &ShardGroup| {
+            other_shard_from_group(
+                group,
+                &turn.others,
+                own,
+                group.paused || paused.contains(&group.source_id),
+            )
+        };
+        Vec::from_iter(turn.others.iter().map(convert))
     };
-    Ok(match try_merge(others.filter(|other| !may_catch_up(other, &request.report)).collect()) {
+    let pausable = sources_to_pause(turn, request, own)?;
+    let reason = match (try_merge(others(&BTreeSet::new())), try_merge(others(&pausable))) {
+        (Ok(now), Ok(paused)) if now.step_sql != paused.step_sql => return Ok(TurnOutcome::Pause(pausable)),
+        (Ok(now), _) => return Ok(TurnOutcome::Execute(Box::new(now))),
+        (Err(_), Ok(_)) => return Ok(TurnOutcome::Pause(pausable)),
+        (Err(_), Err(reason)) => reason,
+    };
+    let mut remaining = others(&pausable);
+    remaining.retain(|other| !may_catch_up(other, &request.report, &notes));
+    Ok(match try_merge(remaining) {
         Ok(_) => TurnOutcome::Wait(reason),
         Err(reason) => TurnOutcome::Conflict(reason),
     })
+}
+
+/// Returns the sources that write to the table, and are not about to stop at the same statement. A source with a shard
+/// that still has this shard's previous definition is awaited instead, so that the target converts its rows at the
+/// same point as the source does.
+fn sources_to_pause(
+    turn: &ShardTurn,
+    request: &ShardDdlRequest,
+    own: &str,
+) -> Result<BTreeSet<String>, Failure> {
+    let before = request.before.as_ref().map(StoredTable::model_with_target_names).transpose()?;
+    let after = parse_shape(&request.report.shape);
+    let is_behind = |group: &&ShardGroup| match parse_shape(&group.shape) {
+        Some(shape) => {
+            [&before, &after].map(|own| own.as_ref().is_some_and(|own| shape.has_same_shape(own)))
+                == [true, false]
+        }
+        None => true,
+    };
+    let awaited = BTreeSet::from_iter(turn.others.iter().filter(is_behind).map(|group| &group.source_id));
+    let writing =
+        turn.others.iter().filter(|group| !group.stopped && !group.paused).map(|group| &group.source_id);
+    Ok(writing.filter(|id| *id != own && !awaited.contains(id)).cloned().collect())
+}
+
+fn parse_shape(shape: &str) -> Option<TableModel> {
+    let shape = Some(shape).filter(|shape| !shape.is_empty())?;
+    TableModel::parse_create(shape, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
 /// Returns the SQL to run for one step, if any. `after` is the shard's definition after the statement. The error is the
@@ -155,11 +226,20 @@ fn merge_step(
 
 /// Returns whether waiting gives another shard the chance to make the same change. That is not so for a shard of the
 /// same source, whose DDL comes later in the blocked binlog, or for a shard that has already added the new columns.
-fn may_catch_up(other: &OtherShard, ddl: &ShardDdl) -> bool {
+fn may_catch_up(other: &OtherShard, ddl: &ShardDdl, own: &ShardMergeState) -> bool {
     let added = added_columns(&ddl.ddl);
-    let has_added = !added.is_empty()
-        && recreated_column(&ddl.shape, &ddl.ddl).is_none()
-        && other.shape.as_ref().is_some_and(|shape| added.iter().all(|name| shape.column(name).is_some()));
+    let has_added = match recreated_column(&ddl.shape, &ddl.ddl) {
+        Some(column) => {
+            other.has_added_again(&column, own.drop_counts.get(&column.to_lowercase()).copied().unwrap_or(0))
+        }
+        None => {
+            !added.is_empty()
+                && other
+                    .shape
+                    .as_ref()
+                    .is_some_and(|shape| added.iter().all(|name| shape.column(name).is_some()))
+        }
+    };
     other.source != ShardSourceState::Same && !has_added
 }
 
@@ -170,11 +250,12 @@ pub fn creates_table(sql: &str) -> bool {
 }
 
 /// Converts a group of shards from the leader's report to the input of the merge.
-fn other_shard_from_group(group: &ShardGroup, all: &[ShardGroup], own_source_id: &str) -> OtherShard {
-    let parse = |shape: &str| {
-        let shape = Some(shape).filter(|shape| !shape.is_empty())?;
-        TableModel::parse_create(shape, SqlMode::default(), "", &TableDefaults::default()).ok()
-    };
+fn other_shard_from_group(
+    group: &ShardGroup,
+    all: &[ShardGroup],
+    own_source_id: &str,
+    is_paused: bool,
+) -> OtherShard {
     let ours = group.source_id == own_source_id;
     let blocked = all.iter().find(|other| other.at_ddl && other.source_id == group.source_id);
     OtherShard {
@@ -182,12 +263,15 @@ fn other_shard_from_group(group: &ShardGroup, all: &[ShardGroup], own_source_id:
             [] => format!("source {} (which has not reported its shards yet)", group.source_id),
             tables => format!("{} of source {}", tables.join(", "), group.source_id),
         },
-        shape: parse(&group.shape),
+        shape: parse_shape(&group.shape),
+        added_columns: (!group.ddl.is_empty()).then(|| added_columns(&group.ddl)),
+        drop_counts: group.drops.clone(),
         is_waiting: group.at_ddl,
-        writer_is_informed: ours || group.stopped,
-        source: match blocked.and_then(|blocked| parse(&blocked.shape)) {
+        writer_is_informed: ours || group.stopped || is_paused,
+        source: match blocked.and_then(|blocked| parse_shape(&blocked.shape)) {
             _ if ours => ShardSourceState::Same,
             Some(after) => ShardSourceState::Waiting(after),
+            None if is_paused && !group.stopped => ShardSourceState::Paused,
             None => ShardSourceState::Running,
         },
     }
@@ -202,6 +286,7 @@ pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
     ShardMergeState {
         unreliable_columns: merge.loose,
         dropped_columns,
+        drop_counts: merge.drops,
         created_columns: merge.made,
         renamed: merge.renamed,
     }
@@ -211,6 +296,7 @@ fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
     let merge = &mut table.merge;
     merge.left = state.dropped_columns.keys().cloned().collect();
     (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
+    merge.drops = state.drop_counts;
     (merge.made, merge.renamed) = (state.created_columns, state.renamed);
 }
 

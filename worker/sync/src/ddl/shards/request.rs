@@ -66,9 +66,9 @@ pub async fn build_request(
             after.merge.unchecked = true;
         }
     }
-    if let (Some(after), Some(before)) = (&mut after, before) {
+    if let (Some(after), Some(before)) = (&mut after, &before) {
         // Keep the merge state even if an online schema change has recreated the table.
-        after.merge = before.merge;
+        after.merge.clone_from(&before.merge);
     }
     let (_, applied) = context.status.sync.positions();
     let executed = state.target().executed();
@@ -90,14 +90,15 @@ pub async fn build_request(
         target_table: target.table.clone(),
         ddl,
         shape,
-        waits: false,
-        reason: String::new(),
+        ..ShardDdl::default()
     };
     let zone = plan.steps.iter().find_map(|step| SessionVariable::TimeZone.find_statement(&step.session));
     Ok(ShardDdlRequest {
         shard,
         target,
+        before: before.filter(|before| !is_ahead_of_stream(before, &applied, &executed)),
         after,
+        allows_resets: true,
         set_time_zone: zone.map(str::to_owned),
         report,
         verdict: None,

@@ -1,0 +1,63 @@
+//! The state of a subtask's merged tables, and its wait at a shard's DDL.
+use dm_proto::worker::{ShardDdl, ShardReport, Stage, SubtaskReport};
+use dm_worker_db::failure::Failure;
+
+use super::{STAGING_COLUMNS, State, SubtaskStatus};
+
+impl State {
+    /// Reports where the unit waits for other shards. A conflict is shown as the error of a paused subtask.
+    pub(super) fn add_shard_wait(&self, report: &mut SubtaskReport) {
+        let Some((conflict, stop)) = self.shard_wait.clone().filter(|_| self.stage == Stage::Running) else {
+            return;
+        };
+        report.stopped_at = stop;
+        if let Some(error) = conflict {
+            report.set_stage(Stage::Paused);
+            report.errors = vec![error];
+        }
+    }
+}
+
+impl SubtaskStatus {
+    /// Replaces the report of the merged tables and the DDL statement that the subtask has reached.
+    pub fn set_shards(&self, shards: ShardReport) {
+        if self.lock().shards.as_ref() != Some(&shards) {
+            self.update_and_notify(|s| s.shards = Some(shards));
+        }
+    }
+
+    /// Sets or clears the wait at a shard DDL statement. The subtask is reported as paused while the wait `is_conflict`.
+    pub fn set_shard_wait(&self, failure: Option<&Failure>, is_conflict: bool) {
+        let wait = failure.map(|failure| {
+            (
+                is_conflict.then(|| self.to_process_error(&failure.error)),
+                failure.stop_point.as_deref().cloned(),
+            )
+        });
+        if self.lock().shard_wait != wait {
+            self.update_and_notify(|s| s.shard_wait = wait);
+        }
+    }
+
+    /// Replaces the findings about staging columns of merged tables. The subtask is not synced while it has any.
+    pub fn set_staging_columns(&self, findings: &[Failure]) {
+        self.set_findings(STAGING_COLUMNS, findings);
+    }
+
+    /// Returns the shard DDL statement that the subtask last reported.
+    pub fn shard_ddl(&self) -> Option<ShardDdl> {
+        self.lock().shards.as_ref().and_then(|shards| shards.ddl.clone())
+    }
+
+    /// Reports the subtask's current shard DDL as waiting because of `reason`, so that other shards can run
+    /// their DDL first until the operator intervenes. Their writes resume too.
+    pub fn yield_shard_ddl_turn(&self, reason: &str) {
+        self.update_and_notify(|s| {
+            let Some(ddl) = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut()) else { return };
+            ddl.pause_round = 0;
+            if !ddl.waits {
+                (ddl.waits, ddl.reason) = (true, reason.to_owned());
+            }
+        });
+    }
+}

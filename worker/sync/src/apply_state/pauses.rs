@@ -1,0 +1,70 @@
+//! Suspends the writes to a merged table while another source alters it. The SQL of a row depends on the target's
+//! character sets, ENUM members and keys, so a writer must not outlive a change of those.
+use dm_proto::worker::ShardPause;
+use dm_schema::TableName;
+use dm_worker_core::{checkpoint::stored::PendingDdl, tables::names::table_number, transaction::Transaction};
+use dm_worker_db::failure::Failure;
+
+use super::ApplyState;
+
+impl ApplyState<'_> {
+    /// Obeys the pauses that the leader requests, and ends the others. A pause is confirmed once the table's earlier
+    /// changes are applied.
+    pub async fn follow_pauses(&mut self) -> Result<(), Failure> {
+        if !self.catalog().merges_shards || self.is_loading {
+            return Ok(());
+        }
+        let order = self.context.desired.borrow().as_ref().and_then(|desired| desired.shards.clone());
+        // A withdrawn assignment stops the subtask. The pauses last until then.
+        let Some(order) = order.filter(|order| order.pauses != self.shards.pauses) else { return Ok(()) };
+        let tables = Vec::from_iter(self.shards.pauses.iter().chain(&order.pauses).map(paused_table));
+        for table in &tables {
+            self.drain_table(table_number(table)).await?;
+        }
+        self.tables.apply_ddl_to_tables(&tables, PendingDdl::default());
+        self.shards.pauses.clone_from(&order.pauses);
+        self.publish_shards(self.context.status.shard_ddl())
+    }
+
+    /// Waits while a transaction has rows for a paused table. Returns false if the subtask stops first.
+    pub async fn wait_while_paused(&mut self, transaction: &Transaction) -> Result<bool, Failure> {
+        self.follow_pauses().await?;
+        if self.blocking_statement(transaction)?.is_none() {
+            return Ok(true);
+        }
+        // The other source may in turn be paused for a statement of this one.
+        self.wait_for_concurrent_ddl().await?;
+        self.flush().await?;
+        let mut desired = self.context.desired.clone();
+        let has_ended = loop {
+            desired.mark_unchanged();
+            self.follow_pauses().await?;
+            let Some(ddl) = self.blocking_statement(transaction)? else { break true };
+            self.context.status.sync.set_blocking_ddl(ddl);
+            if !matches!(self.context.drain.run_until_cancelled(desired.changed()).await, Some(Ok(()))) {
+                self.context.drain.cancelled().await;
+                break false;
+            }
+        };
+        self.context.status.sync.set_blocking_ddl("");
+        Ok(has_ended)
+    }
+
+    /// Returns the statement of another source for which the rows of a transaction must wait.
+    fn blocking_statement(&self, transaction: &Transaction) -> Result<Option<&str>, Failure> {
+        for pause in &self.shards.pauses {
+            for map in transaction.events.table_maps() {
+                let target =
+                    self.catalog().rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
+                if target.is_some_and(|target| target.folded() == paused_table(pause)) {
+                    return Ok(Some(&pause.ddl));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn paused_table(pause: &ShardPause) -> TableName {
+    TableName::new(&pause.target_schema, &pause.target_table).folded()
+}
