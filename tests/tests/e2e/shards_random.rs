@@ -19,6 +19,8 @@ use crate::shards::{SOURCES, ShardCluster};
 
 const STATEMENTS: usize = 12;
 const SHARDS: usize = 2;
+/// A change between two of these may widen the column, narrow it, or need a third type in the meantime.
+const TYPES: [&str; 5] = ["BIGINT", "INT", "INT UNSIGNED", "BIGINT UNSIGNED", "DECIMAL(20,2)"];
 
 /// Returns random ALTER TABLE clauses for every shard to run, and the added columns that remain afterwards.
 fn random_ddl_script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
@@ -44,7 +46,7 @@ fn random_ddl_script(random: &mut StdRng) -> (Vec<String>, Vec<String>) {
                 format!("ADD INDEX k{n} (v)")
             }
             (3, _) if !keys.is_empty() => format!("DROP INDEX k{}", keys.remove(0)),
-            (4, _) => "MODIFY v BIGINT".to_owned(),
+            (4 | 5, _) => format!("MODIFY v {}", TYPES[random.random_range(0..TYPES.len())]),
             _ => {
                 columns.push(format!("c{n}"));
                 add

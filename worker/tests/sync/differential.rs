@@ -20,6 +20,7 @@ mod grammar;
 mod healing;
 mod implicit_values;
 mod known_differences;
+mod merge;
 mod needless_stops;
 mod oracle;
 mod outcome;
@@ -81,25 +82,26 @@ fn setup_for_seed(seed: u64) -> Setup {
 
 /// Returns the cases that the environment variables select, or else the fixed seeds.
 fn inputs() -> Result<Vec<(Setup, Input)>> {
-    if let Some(path) = std::env::var_os("RAFT_DM_DIFFERENTIAL_SCRIPTS") {
-        let parse = |case: &str| {
-            let (header, script) = case.split_once('\n').context("a case has no steps")?;
-            let [source, target, gtid] = header.split_whitespace().collect::<Vec<_>>()[..] else {
-                bail!("expected `servers SOURCE TARGET gtid=BOOLEAN`: {header}")
-            };
-            Ok((((source.parse()?, target.parse()?), gtid == "gtid=true"), Input::Script(script.to_owned())))
-        };
-        return format!("\n{}", std::fs::read_to_string(path)?)
-            .split("\nservers ")
-            .skip(1)
-            .map(parse)
-            .collect();
+    if let Some(scripts) = selected_scripts()? {
+        return Ok(scripts.into_iter().map(|(setup, script)| (setup, Input::Script(script))).collect());
     }
     let is_during_load = std::env::var_os("RAFT_DM_DIFFERENTIAL_LOAD").is_some();
     Ok(inputs_for_seeds(
         selected_seeds(&FIXED_SEEDS)?,
         if is_during_load { Input::DuringLoad } else { Input::Seed },
     ))
+}
+
+fn selected_scripts() -> Result<Option<Vec<(Setup, String)>>> {
+    let Some(path) = std::env::var_os("RAFT_DM_DIFFERENTIAL_SCRIPTS") else { return Ok(None) };
+    let parse = |case: &str| {
+        let (header, script) = case.split_once('\n').context("a case has no steps")?;
+        let [source, target, gtid] = header.split_whitespace().collect::<Vec<_>>()[..] else {
+            bail!("expected `servers SOURCE TARGET gtid=BOOLEAN`: {header}")
+        };
+        Ok(Some((((source.parse()?, target.parse()?), gtid == "gtid=true"), script.to_owned())))
+    };
+    format!("\n{}", std::fs::read_to_string(path)?).split("\nservers ").skip(1).map(parse).collect()
 }
 
 fn selected_seeds(fixed: &[u64]) -> Result<Vec<u64>> {
@@ -250,12 +252,38 @@ struct CaseResult {
     has_failed: bool,
 }
 
-/// Runs the cases one after the other, and prints their scripts.
-async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseResult>> {
-    let grammar = match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
+impl CaseResult {
+    /// Prints a case in the form in which it can be replayed, and classifies its outcome.
+    fn print(
+        name: String,
+        ((source, target), gtid): Setup,
+        script: &[String],
+        outcome: &Result<Outcome>,
+        heals: bool,
+    ) -> Self {
+        println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));
+        let (label, details) = match outcome {
+            Ok(outcome @ Outcome::Stopped(error)) if heals && healing::is_unstorable(error, script) => {
+                (format!("unstorable {}", error.code), format!("unstorable, {outcome}"))
+            }
+            Ok(outcome) => (outcome.label(), outcome.to_string()),
+            Err(error) => ("INCOMPLETE".to_owned(), format!("INCOMPLETE: {error:#}")),
+        };
+        println!("-- {name}, {source} to {target}: {}\n", details.replace('\n', "\n-- "));
+        Self { name, label, has_failed: matches!(outcome, Ok(Outcome::Different(_)) | Err(_)) }
+    }
+}
+
+fn read_grammar() -> Result<String> {
+    Ok(match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
         Some(path) => std::fs::read_to_string(path)?,
         None => include_str!("differential/grammar.txt").to_owned(),
-    };
+    })
+}
+
+/// Runs the cases one after the other, and prints their scripts.
+async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseResult>> {
+    let grammar = read_grammar()?;
     let mut running: Option<(Setup, Servers)> = None;
     let mut results = Vec::new();
     for (number, (setup, input)) in inputs.iter().enumerate() {
@@ -270,20 +298,7 @@ async fn run_cases(inputs: &[(Setup, Input)], heals: bool) -> Result<Vec<CaseRes
             Input::Seed(seed) | Input::DuringLoad(seed) | Input::SharedTarget(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
-        println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));
-        let (label, details) = match &outcome {
-            Ok(outcome @ Outcome::Stopped(error)) if heals && healing::is_unstorable(error, &script) => {
-                (format!("unstorable {}", error.code), format!("unstorable, {outcome}"))
-            }
-            Ok(outcome) => (outcome.label(), outcome.to_string()),
-            Err(error) => ("INCOMPLETE".to_owned(), format!("INCOMPLETE: {error:#}")),
-        };
-        println!("-- {name}, {source} to {target}: {}\n", details.replace('\n', "\n-- "));
-        results.push(CaseResult {
-            name,
-            label,
-            has_failed: matches!(outcome, Ok(Outcome::Different(_)) | Err(_)),
-        });
+        results.push(CaseResult::print(name, *setup, &script, &outcome, heals));
         // An incomplete case has not restored its servers.
         running = outcome.is_ok().then_some((*setup, servers));
     }

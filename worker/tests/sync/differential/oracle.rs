@@ -1,9 +1,10 @@
 //! Decides whether the target equals the source, apart from the translations that `docs/reference/servers.md` lists.
 use std::collections::BTreeSet;
 
+use anyhow::Result;
 use dm_tests::{Flavor, Pair, Server};
 
-use super::snapshot::{Definition, Property, Snapshot, Table};
+use super::snapshot::{Definition, Observer, Property, Snapshot, Table};
 
 pub struct Oracle {
     pub pair: Pair,
@@ -11,6 +12,12 @@ pub struct Oracle {
 }
 
 impl Oracle {
+    pub async fn new(pair: Pair, target: &mut Observer) -> Result<Self> {
+        let collations =
+            "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
+        Ok(Self { pair, target_collations: target.column(collations).await?.into_iter().collect() })
+    }
+
     /// Describes every difference between a source and a target that has caught up.
     pub fn differences(&self, source: &Snapshot, target: &Snapshot) -> Vec<String> {
         let mut found = Vec::new();
@@ -88,7 +95,7 @@ impl Oracle {
         foreign.collect()
     }
 
-    fn definition_differences(&self, source: &Definition, target: &Definition) -> Vec<String> {
+    pub fn definition_differences(&self, source: &Definition, target: &Definition) -> Vec<String> {
         let keys: BTreeSet<_> = source.properties.keys().chain(target.properties.keys()).collect();
         let differences = keys.into_iter().filter_map(|key| {
             let (object, property) = key;
@@ -136,7 +143,7 @@ impl Oracle {
     }
 }
 
-fn row_difference(source: &[String], target: &[String]) -> Option<String> {
+pub fn row_difference(source: &[String], target: &[String]) -> Option<String> {
     if source == target {
         return None;
     }

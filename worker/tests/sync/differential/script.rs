@@ -484,7 +484,7 @@ impl<'a> Case<'a> {
 }
 
 /// Appends a YAML line unless its key is already there.
-fn add_line(lines: &mut String, indent: &str, line: &str) {
+pub fn add_line(lines: &mut String, indent: &str, line: &str) {
     let key = line.split(':').next();
     if !lines.lines().any(|other| other.trim().split(':').next() == key) {
         lines.push_str(&format!("{indent}{line}\n"));

@@ -36,10 +36,7 @@ impl Servers {
         let mut target = Observer::open(&fixture.target, pair.0.flavor()).await?;
         source.run(NAMED_ZONE).await?;
         target.run(NAMED_ZONE).await?;
-        let collations =
-            "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
-        let oracle =
-            Oracle { pair, target_collations: target.column(collations).await?.into_iter().collect() };
+        let oracle = Oracle::new(pair, &mut target).await?;
         let leader = fixture.leader(1).await?;
         Ok(Self { fixture, leader, source, target, oracle, epoch: 0, log_offset: 0 })
     }

@@ -1,0 +1,317 @@
+//! Runs the script of one merge. The shards `d1.t_1`, `d1.t_2` and so on are routed to `d2.t`. The first source's other
+//! tables in `d1` are copied as they are.
+//!
+//! | line | effect |
+//! |---|---|
+//! | `shards 0 0 1` | the source of each shard |
+//! | `task-file LINE`, `syncer LINE`, `session LINE` | adds a line to that part of the task file |
+//! | `filter KEYS`, `expression-filter KEY` | adds a filter for the shards, or for the first shard |
+//! | `incremental`, `replication-account` | the task has no load; its source accounts have no SELECT |
+//! | `start` | starts the task, and compares |
+//! | `on N SQL`, `on all SQL` | runs statements, separated by `;;`. `{t}` is the shard's name, and `{n}` its number |
+//! | `on-target SQL` | changes the target behind the task's back |
+//! | `settle` | waits until each source has caught up, or has named why it cannot |
+//! | `compare` | waits likewise, and compares. A column that a finding names may differ until the advised repair |
+//! | `kill` | kills and restarts the worker |
+//! | `dmctl ARGUMENTS => TEXT` | runs a command whose output must contain the text. `{file}` is the task file |
+//! | `status TEXT` | waits until the status contains the text |
+//! | `follow VERB` | runs the first `dmctl VERB` command in the status |
+//! | `target-has QUERY` | waits until the query has a row on the target |
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use dm_proto::worker::ProcessError;
+use dm_tests::wait_until;
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{
+    cluster::{FINAL_WAIT, MergeCluster, Subtask, TASK, TIMEOUT},
+    oracle::{definition_differences, row_differences},
+};
+use crate::differential::{
+    outcome::Outcome,
+    script::add_line,
+    snapshot::{Snapshot, Table},
+};
+
+const CREATE_DATABASES: &str = "CREATE DATABASE d1 CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; \
+    CREATE DATABASE d2 CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
+
+#[derive(Default)]
+struct Settings {
+    task_lines: String,
+    syncer_lines: String,
+    session_lines: String,
+    filter: Option<String>,
+    expression_filter: Option<String>,
+    is_incremental: bool,
+    lacks_select: bool,
+}
+
+/// One merge. Steps after its outcome is known do nothing.
+pub struct MergeCase<'a> {
+    pub cluster: &'a mut MergeCluster,
+    /// The steps so far, with what happened as comments.
+    pub script: Vec<String>,
+    /// The source of each shard.
+    pub shards: Vec<usize>,
+    pub outcome: Option<Outcome>,
+    sessions: Vec<Conn>,
+    settings: Settings,
+}
+
+impl<'a> MergeCase<'a> {
+    pub async fn new(cluster: &'a mut MergeCluster) -> Result<Self> {
+        let mut sessions = Vec::new();
+        for server in cluster.fixture.sources() {
+            let mut session = server.conn().await?;
+            // In strict mode, the rows of each shard would decide whether it accepts a statement.
+            session.query_drop("SET NAMES utf8mb4, sql_mode = ''").await?;
+            sessions.push(session);
+        }
+        for server in cluster.sources.iter_mut().chain([&mut cluster.target]) {
+            server.run(CREATE_DATABASES).await?;
+        }
+        Ok(Self {
+            cluster,
+            script: Vec::new(),
+            shards: Vec::new(),
+            outcome: None,
+            sessions,
+            settings: Settings::default(),
+        })
+    }
+
+    pub fn is_incremental(&self) -> bool {
+        self.settings.is_incremental
+    }
+
+    pub async fn run_steps(&mut self, script: &str) -> Result<()> {
+        for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
+            if self.outcome.is_none() {
+                self.script.push(line.to_owned());
+                Box::pin(self.run_step(line)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_step(&mut self, line: &str) -> Result<()> {
+        let (word, argument) = line.split_once(' ').unwrap_or((line, ""));
+        let settings = &mut self.settings;
+        match word {
+            "shards" => self.shards = argument.split(' ').map(str::parse).collect::<Result<_, _>>()?,
+            "task-file" => add_line(&mut settings.task_lines, "", argument),
+            "syncer" => add_line(&mut settings.syncer_lines, "    ", argument),
+            "session" => add_line(&mut settings.session_lines, "    ", argument),
+            "filter" => settings.filter = Some(argument.to_owned()),
+            "expression-filter" => settings.expression_filter = Some(argument.to_owned()),
+            "incremental" => settings.is_incremental = true,
+            "replication-account" => settings.lacks_select = true,
+            "start" => self.start().await?,
+            "on" => self.execute(argument).await?,
+            "on-target" => self.cluster.target.run(argument).await?,
+            "settle" => drop(self.cluster.settle(Duration::ZERO).await?),
+            "compare" => self.compare().await?,
+            "kill" => {
+                self.cluster.fixture.cluster.kill9("w1")?;
+                self.cluster.fixture.cluster.restart("w1")?;
+            }
+            "dmctl" => {
+                let (command, expected) = argument.split_once(" => ").context("no expected output")?;
+                let file = self.cluster.fixture.cluster.dir().join("task.yaml");
+                let output = self.cluster.dmctl(&command.replace("{file}", &file.to_string_lossy())).await?;
+                ensure!(output.contains(expected), "{output}");
+            }
+            "status" => {
+                let has_text = async || {
+                    let status = self.status().await?;
+                    ensure!(status.contains(argument), "{status}");
+                    Ok(true)
+                };
+                wait_until(TIMEOUT, line, has_text).await?;
+            }
+            "follow" => self.follow(&self.status().await?, argument).await?,
+            "target-has" => {
+                let target = &self.cluster.fixture.target;
+                let has_row = async || Ok(!crate::fixture::query_rows(target, argument).await?.is_empty());
+                wait_until(TIMEOUT, line, has_row).await?;
+            }
+            _ => bail!("unknown step: {line}"),
+        }
+        Ok(())
+    }
+
+    /// Returns the status of all subtasks, each of which may name only one location.
+    async fn status(&self) -> Result<String> {
+        let texts =
+            Vec::from_iter(self.cluster.subtasks().await?.iter().map(|subtask| subtask.0.to_string()));
+        ensure!(texts.iter().all(|text| text.matches("startLocation").count() <= 1), "{texts:?}");
+        Ok(texts.concat())
+    }
+
+    async fn follow(&self, advice: &str, verb: &str) -> Result<()> {
+        let mut commands = advice.split('`').filter_map(|part| part.strip_prefix("dmctl "));
+        let command = commands
+            .find(|command| command.starts_with(verb))
+            .with_context(|| format!("no {verb}: {advice}"))?;
+        let output = self.cluster.dmctl(command).await?;
+        ensure!(output.contains("\"result\": true") && !output.contains("\"result\": false"), "{output}");
+        Ok(())
+    }
+
+    async fn execute(&mut self, argument: &str) -> Result<()> {
+        let (which, statements) = argument.split_once(' ').context("no statement")?;
+        let numbers =
+            if which == "all" { Vec::from_iter(1..=self.shards.len()) } else { vec![which.parse()?] };
+        for number in numbers {
+            for sql in statements.split(";;") {
+                let sql = sql.replace("{t}", "d1.t_{n}").replace("{n}", &number.to_string());
+                if let Some(error) = self.try_on_source(self.shards[number - 1], &sql).await? {
+                    self.script.push(format!("-- rejected: {}", error.replace('\n', " ")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a statement, and returns the server's error, if any.
+    pub async fn try_on_source(&mut self, source: usize, sql: &str) -> Result<Option<String>> {
+        match tokio::time::timeout(TIMEOUT, self.sessions[source].query_drop(sql))
+            .await
+            .context("no response")?
+        {
+            Ok(()) => Ok(None),
+            Err(mysql_async::Error::Server(error)) => Ok(Some(error.to_string())),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    fn task_file(&self) -> String {
+        let Settings { task_lines, syncer_lines, session_lines, .. } = &self.settings;
+        let mut task = self.cluster.fixture.task_file(TASK, "", &["d1"]);
+        let prefix = if self.settings.lacks_select { 'r' } else { 's' };
+        task.sources =
+            (0..2).filter(|source| self.shards.contains(source)).map(|n| format!("{prefix}{n}")).collect();
+        if self.settings.is_incremental {
+            task.mode = "incremental".to_owned();
+        }
+        let shards = "schema-pattern: d1, table-pattern: t_*";
+        task.instance.extend(["route-rules: [case]", "syncer-config-name: case"].map(str::to_owned));
+        task.extra.push(format!(
+            "routes: {{case: {{{shards}, target-schema: d2, target-table: t}}}}\n\
+             syncers:\n  case:\n    worker-count: 2\n{syncer_lines}{task_lines}"
+        ));
+        if let Some(keys) = &self.settings.filter {
+            task.instance.push("filter-rules: [case]".to_owned());
+            task.extra.push(format!("filters: {{case: {{{shards}, {keys}}}}}"));
+        }
+        if let Some(key) = &self.settings.expression_filter {
+            task.instance.push("expression-filters: [case]".to_owned());
+            task.extra.push(format!("expression-filter: {{case: {{schema: d1, table: t_1, {key}}}}}"));
+        }
+        task.yaml().replace("mysql-instances:", &format!("  session:\n{session_lines}mysql-instances:"))
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let file = self.cluster.fixture.cluster.write("task.yaml", &self.task_file())?;
+        let output = self.cluster.dmctl(&format!("start-task {}", file.display())).await?;
+        if self.cluster.subtasks().await?.is_empty() {
+            self.outcome =
+                Some(Outcome::Refused(ProcessError { message: output, ..ProcessError::default() }));
+            return Ok(());
+        }
+        self.compare().await
+    }
+
+    /// Returns the current state of a source's table.
+    pub async fn table(&mut self, source: usize, (database, name): (&str, &str)) -> Result<Option<Table>> {
+        Ok(self.cluster.sources[source]
+            .snapshot("d1")
+            .await?
+            .tables
+            .remove(&(database.to_owned(), name.to_owned())))
+    }
+
+    async fn compare(&mut self) -> Result<()> {
+        let subtasks = self.cluster.settle(FINAL_WAIT).await?;
+        if !subtasks.iter().all(Subtask::is_synced) {
+            self.outcome = Some(Outcome::Stopped(self.explain_stop(&subtasks).await?));
+            return Ok(());
+        }
+        let findings: String = subtasks.iter().map(Subtask::findings).collect();
+        let (mut unnamed, named) = self.differences(&findings).await?;
+        if unnamed.is_empty() && !named.is_empty() {
+            self.script.push(format!("-- named: {}", named.join("; ").replace('\n', " ")));
+            let output = self.cluster.dmctl(&format!("diff {TASK} --repair --yes")).await?;
+            let findings: String = self.cluster.subtasks().await?.iter().map(Subtask::findings).collect();
+            (unnamed, _) = self.differences("").await?;
+            // A repair does not narrow a column, and it cannot make all rows equal while the definitions differ.
+            let are_rows_equal = !unnamed.iter().any(|text| text.starts_with("rows:"));
+            if !unnamed.is_empty() && (are_rows_equal || findings.contains("`d2`.`t`")) {
+                let message = format!("named: {}; {output}", unnamed[0]);
+                self.outcome = Some(Outcome::Stopped(ProcessError { message, ..ProcessError::default() }));
+                return Ok(());
+            }
+        }
+        if !unnamed.is_empty() {
+            unnamed.push(format!("findings: {findings}"));
+            self.outcome = Some(Outcome::Different(unnamed));
+        }
+        Ok(())
+    }
+
+    /// Returns the first error, or else the first wait. A wait at a statement must end with the command that it names.
+    async fn explain_stop(&self, subtasks: &[Subtask]) -> Result<ProcessError> {
+        if let Some(error) = subtasks.iter().find_map(Subtask::error) {
+            let message = format!("{} {}", error["Message"], error["RawCause"]);
+            let code = error["ErrCode"].as_i64().context("no code")?.try_into()?;
+            return Ok(ProcessError { code, message, ..ProcessError::default() });
+        }
+        let wait = subtasks.iter().find_map(Subtask::wait).context("no wait")?;
+        ensure!(wait.contains("`dmctl "), "the wait names no command: {wait}");
+        if !wait.contains("51140") {
+            self.follow(&wait, "binlog skip").await?;
+            let has_ended =
+                async || Ok(self.cluster.subtasks().await?.iter().all(|s| s.wait().as_ref() != Some(&wait)));
+            wait_until(TIMEOUT, "the end of the wait", has_ended).await?;
+        }
+        Ok(ProcessError { message: format!("waits: {wait}"), ..ProcessError::default() })
+    }
+
+    /// Returns the differences that `findings` do not name, and those that they name.
+    async fn differences(&mut self, findings: &str) -> Result<(Vec<String>, Vec<String>)> {
+        let mut shards = Vec::new();
+        let mut plain = Snapshot::default();
+        for source in &mut self.cluster.sources {
+            for (name, table) in
+                source.snapshot("d1").await?.tables.into_iter().filter(|(name, _)| name.0 == "d1")
+            {
+                if name.1.starts_with("t_") {
+                    shards.push(table)
+                } else {
+                    plain.tables.extend([(name, table)])
+                }
+            }
+        }
+        let mut target = self.cluster.target.snapshot("d1").await?;
+        target.databases.clear();
+        let merged = target.tables.remove(&("d2".to_owned(), "t".to_owned()));
+        let mut unnamed = self.cluster.oracle.differences(&plain, &target);
+        let Some(merged) = merged else {
+            unnamed.extend(shards.first().map(|_| "the merged table is missing".to_owned()));
+            return Ok((unnamed, Vec::new()));
+        };
+        // A table that the user has prepared keeps its definition.
+        let is_prepared = self.script.iter().any(|line| line.starts_with("on-target CREATE"));
+        let differences_except = |findings| {
+            let mut found = row_differences(&shards, &merged, findings);
+            if !is_prepared {
+                found.extend(definition_differences(&self.cluster.oracle, &shards, &merged, findings));
+            }
+            found
+        };
+        unnamed.extend(differences_except(findings));
+        Ok((unnamed, differences_except("")))
+    }
+}
