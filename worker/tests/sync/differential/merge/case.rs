@@ -86,6 +86,10 @@ impl<'a> MergeCase<'a> {
         self.settings.is_incremental
     }
 
+    pub fn is_in_safe_mode(&self) -> bool {
+        self.settings.syncer_lines.contains("safe-mode: true")
+    }
+
     pub async fn run_steps(&mut self, script: &str) -> Result<()> {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
             if self.outcome.is_none() {

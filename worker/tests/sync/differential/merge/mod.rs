@@ -52,6 +52,14 @@ async fn draw(
     Ok(lines.iter().map(|line| line.replace("d2.`shard`", "{t}").replace("d2.shard", "{t}")).collect())
 }
 
+/// Returns whether two shards may get the same value in a unique key after a statement. No table can hold their union
+/// then, and safe mode overwrites a row instead of stopping.
+fn may_collide(statement: &str) -> bool {
+    let has_any = |words: &[&str]| words.iter().any(|word| statement.contains(word));
+    (has_any(&["UNIQUE", "ADD PRIMARY", "SERIAL"]) && !has_any(&["CREATE TABLE", "(id,", ", id)"]))
+        || (statement.contains("uid") && has_any(&["MODIFY", "CHANGE", "RENAME COLUMN", "SET DEFAULT"]))
+}
+
 /// Returns statements of a rule that the model has accepted.
 async fn draw_ddl(
     case: &mut MergeCase<'_>,
@@ -63,6 +71,7 @@ async fn draw_ddl(
         for line in draw(case, generator, rule, (0, MODEL), &["id"]).await? {
             let usual = line.split(" <or> ").next().context("no statement")?.replace("{t}", "d2.shard");
             if EXCLUDED.iter().any(|words| line.contains(words))
+                || (case.is_in_safe_mode() && may_collide(&line))
                 || case.try_on_source(0, &usual).await?.is_some()
             {
                 break;
