@@ -7,7 +7,7 @@ use dm_proto::{
     },
 };
 
-use crate::{cluster::Cluster, fake_worker::FakeWorker};
+use crate::{cluster::Cluster, fake_worker::FakeWorker, files};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn configurations_are_shown_without_their_secrets() {
@@ -101,4 +101,24 @@ async fn an_evicted_leader_is_not_re_elected() {
     cluster.masters[second].restart();
     cluster.masters[second].wait_healthy().await;
     operate_leader(&cluster, evicted, LeaderOp::CancelEvictLeaderOp).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rpc_timeout_and_the_log_level_take_effect() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "rpc-timeout = \"5s\"\n").unwrap();
+    let mut cluster = Cluster::start_with(1, &["--config", file.path().to_str().unwrap()]).await;
+    let worker = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    worker.with(|s| s.holds_checks = true);
+    let response = format!("{:?}", cluster.start_task(files::task("t2", &["s1"]), &[]).await);
+    assert!(response.contains("did not respond within 5 s"), "{response}");
+
+    let master = &mut cluster.masters[0];
+    master.kill9();
+    let before = master.log_text();
+    master.replace_arg("debug", "warn");
+    master.restart();
+    master.wait_healthy().await;
+    assert!(before.contains("[INFO]") && !master.log_text()[before.len()..].contains("[INFO]"));
 }

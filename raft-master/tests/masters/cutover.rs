@@ -5,6 +5,7 @@ use dm_proto::{
     metadata::REQUEST_ID,
     pb::{CutoverOp::*, CutoverStage::*, *},
 };
+use serde_json::json;
 
 use crate::{
     balance::wait_for_pings,
@@ -216,4 +217,32 @@ async fn stalls_and_foreign_writes_are_critical_until_they_are_resolved() {
     );
     cluster.run_cutover(OperateCutoverRequest { force: true, ..request(Finish) }, CutoverFinished).await;
     assert!(wait_for_findings(&cluster, &[]).await.cutovers.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_http_api_waits_for_events_and_passes_the_options_of_a_finish() {
+    const WAIT_MS: u128 = 300;
+    let cluster = Cluster::start_with(1, &["--openapi"]).await;
+    let mut worker = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    worker.with(|s| s.cutover.holds_at = CutoverSealing);
+    let events = cluster.run_cutover(request(Start), CutoverSealing).await.cutover.unwrap().timeline.len();
+    let started = std::time::Instant::now();
+    let path = format!("/tasks/t1/cutover?wait_ms={WAIT_MS}&known_events={events}");
+    assert_eq!(cluster.masters[0].api("GET", &path, json!(null)).await.0, 200);
+    assert!(started.elapsed().as_millis() >= WAIT_MS);
+
+    let write = Some(ForeignWrite { tables: vec!["shop.orders".into()], ..Default::default() });
+    worker.with(|s| (s.cutover.holds_at, s.cutover.foreign_write) = (CutoverNone, write));
+    wait_for_findings(&cluster, &[FindingKind::ForeignWrite, FindingKind::Cutover]).await;
+    worker.kill();
+    cluster.wait_stage("w1", "offline").await;
+    for (body, status, stage) in [
+        (json!({}), 400, CutoverSwitched),
+        (json!({"allow": ["foreign-writes"]}), 202, CutoverFinishing),
+        (json!({"force": true}), 202, CutoverFinished),
+    ] {
+        assert_eq!(cluster.masters[0].api("POST", "/tasks/t1/cutover/finish", body).await.0, status);
+        cluster.wait_cutover(stage).await;
+    }
 }

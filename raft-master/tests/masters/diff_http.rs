@@ -26,7 +26,10 @@ async fn a_diff_is_started_read_and_stopped_over_http() {
     assert_eq!(get(200, "/diff").await["state"], "not-compared");
     get(400, "/diff?wait_ms=-1").await;
     send(400, "POST", "/diff/repair", json!({ "tables": [""] })).await;
+    send(400, "POST", "/diff", json!({ "tables": [""] })).await;
     send(404, "POST", "/diff", json!({ "source_name_list": ["s9"] })).await;
+    send(404, "POST", "/diff/repair", json!({ "source_name_list": ["s9"] })).await;
+    get(404, "/diff?source_name_list=s9").await;
 
     let started = send(202, "POST", "/diff", json!({ "fix_sql": true })).await;
     let script = format!("/diff/{}/sql/s2", started["id"]);

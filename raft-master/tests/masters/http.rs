@@ -142,6 +142,8 @@ async fn sources_over_http() {
     assert_eq!((stage().await, &client.get("/sources/s1").await["enable"]), (json!("Running"), &json!(true)));
     assert_eq!(client.get("/sources/s1").await["task_name_list"], json!(["t1"]));
 
+    check_optional_fields(&client).await;
+
     let other = FakeWorker::join(&cluster, "w2", 102).await;
     client.expect_status(404, "POST", "/sources/s1/transfer", json!({ "worker_name": "w9" })).await;
     client.expect_status(200, "POST", "/sources/s1/transfer", json!({ "worker_name": "w2" })).await;
@@ -155,9 +157,13 @@ async fn sources_over_http() {
     let (source, status) = (&kept["data"][0], &kept["data"][0]["status_list"][0]["relay_status"]);
     assert!(source["relay_config"]["enable_relay"] == true && status["stage"] == "Running", "{kept}");
     client.expect_status(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
-    let begin = json!({ "relay_binlog_name": "b.000002" });
+    let begin =
+        json!({ "relay_binlog_name": "b.000002", "relay_binlog_gtid": "0-1-2", "relay_dir": "elsewhere" });
     client.expect_status(200, "POST", "/sources/s1/relay/enable", begin).await;
-    assert_eq!(client.get("/sources/s1").await["relay_config"]["relay_binlog_name"], "b.000002");
+    let stored = client.get("/sources/s1").await;
+    let relay =
+        ["relay_binlog_name", "relay_binlog_gtid", "relay_dir"].map(|key| &stored["relay_config"][key]);
+    assert_eq!(relay, ["b.000002", "0-1-2", "elsewhere"]);
     client.expect_status(200, "POST", "/sources/s1/relay/disable", Value::Null).await;
     assert_eq!(client.get("/sources?enable_relay=true").await["total"], 0);
     assert_eq!(client.expect_status(409, "DELETE", "/sources/s1", Value::Null).await["error_code"], 46010);
@@ -165,6 +171,30 @@ async fn sources_over_http() {
     client.expect_status(404, "DELETE", "/sources/s1", Value::Null).await;
     assert_eq!(client.get("/sources").await, json!({ "total": 0, "data": [] }));
     assert!(!cluster.logs().contains("hunter2"), "no password in any log");
+}
+
+/// Needs the source `s1` with the running task `t1`.
+async fn check_optional_fields(client: &AlternatingClient<'_>) {
+    for (enable, stage) in [(false, "Paused"), (true, "Running")] {
+        let mut changed = client.get("/sources/s1").await;
+        changed["enable"] = json!(enable);
+        client.expect_status(200, "PUT", "/sources/s1", json!({ "source": changed })).await;
+        assert_eq!(client.get("/tasks/t1/status").await["data"][0]["stage"], stage);
+    }
+    for path in ["/sources/s1", "/tasks/t1"] {
+        assert!(client.get(path).await["status_list"].is_null());
+        assert!(client.get(&format!("{path}?with_status=True")).await["status_list"].is_array());
+    }
+    client.expect_status(404, "POST", "/sources", json!({"source": source("s2"), "worker_name": "w9"})).await;
+    client.expect_status(404, "POST", "/tasks/t1/stop", json!({"source_name_list": ["s9"]})).await;
+    for path in ["/sources/s1/relay/enable", "/sources/s1/relay/disable"] {
+        client.expect_status(404, "POST", path, json!({"worker_name_list": ["w9"]})).await;
+    }
+    for (body, list) in [(Value::Null, "success_task_list"), (json!({}), "failed_task_list")] {
+        let import = client.expect_status(202, "POST", "/tasks/templates/import", body).await;
+        assert_eq!(import[list].as_array().unwrap().len(), 1, "{import}");
+    }
+    client.expect_status(200, "PUT", "/cluster/info", Value::Null).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,6 +26,37 @@ async fn wait_for_ids(target: &Database, ids: &[u32]) -> Result<()> {
     .await
 }
 
+/// Inserts rows that the target has already, within `safe_mode_time_duration` and after it. The task stops at the latter.
+async fn check_temporary_safe_mode(cluster: &Cluster, source: &Database, target: &Database) -> Result<()> {
+    call_api_ok(cluster, "POST", "/tasks/t/stop", Value::Null).await?;
+    target.run(&["INSERT INTO copy.t VALUES (5), (7)"]).await?;
+    source.run(&["INSERT INTO shop.t VALUES (5), (6)"]).await?;
+    let invalid = json!({ "safe_mode_time_duration": "soon" });
+    ensure!(call_api(&cluster.master_addrs(), "POST", "/tasks/t/start", &invalid).await?.0 == 400);
+    call_api_ok(cluster, "POST", "/tasks/t/start", json!({ "safe_mode_time_duration": "1m" })).await?;
+    wait_for_ids(target, &[2, 3, 4, 5, 6, 7]).await?;
+    source.run(&["SET timestamp = UNIX_TIMESTAMP() + 3600", "INSERT INTO shop.t VALUES (7)"]).await?;
+    wait_until(TIMEOUT, "the duplicate key", async || {
+        Ok(call_api_ok(cluster, "GET", "/tasks/t/status", Value::Null)
+            .await?
+            .to_string()
+            .contains("Duplicate entry '7'"))
+    })
+    .await?;
+    source.run(&["DELETE FROM shop.t WHERE id > 4"]).await
+}
+
+async fn check_schema_updates(cluster: &Cluster) -> Result<()> {
+    let path = "/tasks/t/sources/s/schemas/shop/t";
+    let written = json!({ "sql_content": "CREATE TABLE t (id INT PRIMARY KEY, extra INT)" });
+    for (body, has_extra) in [(written, true), (json!({ "schema_source": "upstream" }), false)] {
+        call_api_ok(cluster, "PUT", path, body).await?;
+        let stored = call_api_ok(cluster, "GET", path, Value::Null).await?;
+        ensure!(stored.to_string().contains("extra") == has_extra, "{stored}");
+    }
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 
@@ -109,6 +140,8 @@ mod smoke {
         target.run(&["DELETE FROM copy.t WHERE id = 1"]).await?;
         call_api_ok(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
         wait_for_ids(&target, &[2, 3, 4]).await?;
+        check_temporary_safe_mode(&cluster, &source, &target).await?;
+        check_schema_updates(&cluster).await?;
 
         // A task that is deleted and created again starts from scratch, including the load.
         call_api_ok(&cluster, "DELETE", "/tasks/t?force=true", Value::Null).await?;

@@ -68,6 +68,8 @@ async fn a_damaged_table_is_copied_again_while_the_others_replicate() -> Result<
     fixture.wait_synced(TIMEOUT, "t", "s").await?;
     assert_eq!(fixture.cluster.dmctl(&["diff", "t"]).await?.code, 0);
 
+    check_requests_without_a_reload(&fixture).await?;
+
     // The API reloads a table that the target has lost altogether.
     fixture.target.run(&["DROP TABLE shop.users"]).await?;
     let response = call_api(
@@ -164,4 +166,23 @@ async fn a_table_that_may_hold_rows_from_elsewhere_is_refused() -> Result<()> {
         assert_eq!(status, expected, "{body}");
     }
     fixture.target.wait_for_row("SELECT 1 FROM shop.users WHERE id = -1").await
+}
+
+/// Sends a dry run, a request for another source, and a confirmation of another table.
+async fn check_requests_without_a_reload(fixture: &Fixture) -> Result<()> {
+    let address = fixture.cluster.master_addrs();
+    let reload = async |body| call_api(&address, "POST", "/tasks/t/reload", &body).await;
+    let audit = fixture.cluster.dmctl(&["audit"]).await?.stdout;
+    assert_eq!(reload(json!({"tables": ["shop.users"], "dry_run": true})).await?.0, 202);
+    assert_eq!(fixture.cluster.dmctl(&["audit"]).await?.stdout, audit);
+    assert_eq!(reload(json!({"tables": ["shop.users"], "source_name_list": ["x"]})).await?.0, 404);
+    let request = dm_proto::pb::ReloadRequest {
+        task: "t".into(),
+        tables: vec!["shop.users".into()],
+        confirmed_tables: vec!["shop.other".into()],
+        ..Default::default()
+    };
+    let mut client = dm_proto::pb::master_client::MasterClient::connect(format!("http://{address}")).await?;
+    assert!(!client.reload(request).await?.into_inner().result);
+    Ok(())
 }

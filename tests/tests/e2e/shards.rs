@@ -327,6 +327,7 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let (lock, _) =
         system.wait_for_lock("the conflict", |_, msg| msg.contains("has a different default")).await?;
     let id = lock["ID"].as_str().context("the lock has no ID")?;
+    ensure!(system.cluster.dmctl(&["shard-ddl-lock", "-s", "other"]).await?.json()?["locks"][0].is_null());
     let nobody = system.cluster.dmctl(&["shard-ddl-lock", "unlock", id, "-s", SOURCES[0]]).await?.json()?;
     ensure!(
         nobody["result"] == false && nobody["msg"].as_str().is_some_and(|m| m.contains("code=51072")),

@@ -60,6 +60,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     let validator = &found["validators"][0];
     ensure!(validator["mode"] == "full" && validator["stage"] == "Running", "{found}");
     ensure!(found["tableStatuses"][0]["srcTable"] == "`shop`.`t`", "{found}");
+    check_selectors(cluster).await?;
     let errors = cluster.dmctl(&["validation", "show-error", TASK]).await?.success()?;
     let error = &errors["error"][0];
     ensure!(error["errorType"] == "Expected rows not exist" && error["status"] == "NewErr", "{errors}");
@@ -202,4 +203,22 @@ async fn resolve_error_resolves_only_rows_that_are_equal() -> Result<()> {
             "INSERT INTO shop.t SELECT -CAST(seq AS SIGNED), 'é'';', 0x00FF5C, -0.5, NOW(3), 'x', 5, 0 FROM shop.seq_1_to_3",
     ]).await?;
     cluster.attach_logs(resolve_scenario(&cluster, &source, &target).await)
+}
+
+/// Checks that each flag that selects tables, sources or members does so, or warns that it is ignored.
+async fn check_selectors(cluster: &Cluster) -> Result<()> {
+    let stopped =
+        cluster.dmctl(&["validation", "status", TASK, "--table-stage", "stopped"]).await?.success()?;
+    ensure!(stopped["tableStatuses"][0].is_null(), "{stopped}");
+    for command in
+        ["validation start", "validation stop", "validation update --cutover-binlog-gtid=0-1-1", "limit-load"]
+    {
+        let arguments = Vec::from_iter(command.split(' ').chain([TASK, "-s", "other"]));
+        ensure!(cluster.dmctl(&arguments).await?.json()?["result"] == false, "{command}");
+    }
+    let ignored = cluster.dmctl(&["validation", "status", TASK, "-s", "other"]).await?;
+    ensure!(ignored.stderr.contains("`--source` is ignored"), "{}", ignored.stderr);
+    let members = cluster.dmctl(&["list-member", "-n", "m1"]).await?.stdout;
+    ensure!(members.contains("\"m1\"") && !members.contains("\"w1\""), "{members}");
+    Ok(())
 }

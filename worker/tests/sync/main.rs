@@ -90,6 +90,7 @@ mod source_switchover;
 mod start_time;
 mod target_automation;
 mod tls;
+mod tuning;
 mod unavailable_servers;
 mod unclassified_errors;
 mod validation;

@@ -409,6 +409,35 @@ async fn the_relay_log_starts_at_the_configured_file() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_file_sets_the_directory_the_first_gtid_and_the_purges() -> Result<()> {
+    let fixture = relay_fixture(Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE a", "FLUSH BINARY LOGS", "CREATE DATABASE b"]).await?;
+    let gtids = fixture.gtids().await?;
+    fixture.source.run(&["CREATE DATABASE c", "FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
+    let dir = fixture.scratch.path().join("elsewhere");
+    let leader = fixture.leader(1).await?;
+    let configure = async |purge: &str| {
+        let mut sources = fixture.bound_sources(1, MetaStage::MetaNone);
+        sources[0].subtasks.clear();
+        let lines = format!(
+            "enable-gtid: true\nrelay-binlog-gtid: {gtids}\nrelay-dir: {}\npurge: {purge}\n",
+            dir.display()
+        );
+        sources[0].config.push_str(&lines);
+        leader.assign(sources).await
+    };
+    configure("{interval: 1, expires: 1, remain-space: 0}").await?;
+    let folder = dir.join("w1/s1").join(wait_for_relay_caught_up(&fixture, &leader).await?.folder);
+    let file = |number: u32| folder.join(format!("binlog.{number:06}"));
+    let existing = || Vec::from_iter((1..=4).filter(|number| file(*number).exists()));
+    assert_eq!(existing(), [2, 3, 4]);
+    std::fs::File::open(file(2))?.set_modified(std::time::SystemTime::now() - Duration::from_secs(7200))?;
+    wait_until(CATCH_UP_TIMEOUT, "the expiry", async || Ok(existing() == [3, 4])).await?;
+    configure("{remain-space: 1000000}").await?;
+    wait_until(CATCH_UP_TIMEOUT, "the purge for space", async || Ok(existing() == [4])).await
+}
+
 mod smoke {
     use super::*;
 

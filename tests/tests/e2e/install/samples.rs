@@ -5,7 +5,10 @@ use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile, with_tl
 use regex::Regex;
 use schemars::{JsonSchema, schema_for};
 
-use super::workspace_dir;
+use super::{
+    command::{assert_contains_all, run_shell},
+    workspace_dir,
+};
 
 /// Returns `sample` unchanged, and with its settings uncommented. A setting follows its `#` directly, and
 /// prose follows a space.
@@ -44,6 +47,25 @@ mod smoke {
         assert!(plain.tls.is_none() && full.tls.is_some());
         assert_eq!(plain.spool_limit_bytes, full.spool_limit_bytes);
         assert_shows_every_key::<WorkerFile>(WorkerFile::SAMPLE);
+    }
+
+    #[tokio::test]
+    async fn programs_print_their_samples_and_settings() -> anyhow::Result<()> {
+        let dir = dm_tests::bin_dir()?;
+        for (program, sample) in [("dm-master", MasterFile::SAMPLE), ("dm-worker", WorkerFile::SAMPLE)] {
+            assert_eq!(
+                run_shell(&dir, &format!("./{program} --print-sample-config")).await?.trim(),
+                sample.trim()
+            );
+        }
+        let settings = run_shell(
+            &dir,
+            "./dm-worker --print-config --worker-addr 127.0.0.1:2 --join 127.0.0.1:1 --log-level warn",
+        )
+        .await?;
+        assert_contains_all(&settings, &["127.0.0.1:1", "warn"]);
+        SourceConfig::parse(&run_shell(&dir, "./dmctl operate-source --print-sample-config").await?)?;
+        Ok(())
     }
 
     #[test]

@@ -103,6 +103,16 @@ async fn a_private_run_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
     user.migrate(&["--print-config"])?
         .expect(0, &["# source.yaml", "******", "# task.yaml", "do-dbs"])
         .await?;
+    let limits = [
+        "max-bytes-per-second: 5MiB",
+        "max-target-latency: 6s",
+        "max-history-length: 7",
+        "max-source-threads-running: 8",
+        "max-replica-lag: 9s",
+    ];
+    let flags = limits.map(|line| format!("--{}", line.replace(": ", "=")));
+    let flags = flags.iter().map(String::as_str).chain(["--target-replicas=127.0.0.1:1", "--print-config"]);
+    user.migrate(&Vec::from_iter(flags))?.expect(0, &[&limits[..], &["127.0.0.1:1"]].concat()).await?;
     let output =
         user.migrate(&["--print-config", &files])?.expect(0, &["operate-source", "start-task"]).await?;
     assert_eq!(Path::new(&files).join("task.yaml").metadata()?.permissions().mode() & 0o77, 0);

@@ -1,9 +1,12 @@
 //! The pre-check compares the shards of all sources.
 
 use anyhow::{Result, ensure};
-use dm_tests::Server::{MariaDb, MySql57, MySql80};
+use dm_tests::{
+    Server::{MariaDb, MySql57, MySql80},
+    wait_until,
+};
 
-use super::merge::{Merge, rows};
+use super::merge::{Merge, TASK, TIMEOUT, Table, rows};
 
 async fn submit(merge: &Merge, command: &str, yaml: &str) -> Result<String> {
     let file = merge.f.cluster.write("task.yaml", yaml)?;
@@ -47,5 +50,57 @@ async fn shards_whose_columns_cannot_be_merged_fail_the_pre_check() -> Result<()
     merge.f.cluster.start_task(&merge.task).await?;
     merge.wait_synced().await?;
     ensure!(rows(&merge.f.target, "SELECT id FROM shop.t").await?.len() == 6);
+    Ok(())
+}
+
+#[tokio::test]
+async fn colliding_counters_and_different_expressions_get_a_warning() -> Result<()> {
+    const COLLISION: &str = "may generate the same value";
+    let table: Table = ("t", &[1, 11]);
+    let merge = Merge::prepare([MariaDb; 3], "optimistic", &[table]).await?;
+    let yaml = merge.task.yaml();
+    let warns = async |yaml: &str, text: &str| {
+        let output = submit(&merge, "check-task", yaml).await?;
+        ensure!(output.contains("pre-check is passed"), "{output}");
+        Ok(output.contains(text))
+    };
+    ensure!(!warns(&yaml, COLLISION).await?);
+    merge.run(table, &["ALTER TABLE $t ADD calc INT AS (v * $n)"]).await?;
+    ensure!(warns(&yaml, "the target can compute only one").await?);
+    merge
+        .run(
+            table,
+            &["ALTER TABLE $t DROP calc, MODIFY id INT AUTO_INCREMENT", "INSERT INTO $t (id) VALUES (1)"],
+        )
+        .await?;
+    ensure!(warns(&yaml, COLLISION).await? && warns(&yaml, "extract-table").await?);
+    ensure!(!warns(&format!("{yaml}\nignore-checking-items: [auto_increment_ID]"), COLLISION).await?);
+    merge
+        .run(table, &["SET GLOBAL auto_increment_increment = 20, GLOBAL auto_increment_offset = $n"])
+        .await?;
+    ensure!(!warns(&yaml, COLLISION).await?);
+    merge.run(table, &["SET GLOBAL auto_increment_offset = 1"]).await?;
+    ensure!(warns(&yaml, COLLISION).await?);
+
+    // The advice of the stopped load keeps every row.
+    submit(&merge, "start-task", &yaml).await?;
+    wait_until(TIMEOUT, "the duplicate key", async || {
+        let status = merge.f.cluster.dmctl(&["query-status", TASK]).await?.stdout;
+        ensure!(status.contains("extract-table") && !status.contains("on-duplicate"), "{status}");
+        Ok(true)
+    })
+    .await?;
+    merge.f.cluster.dmctl(&["stop-task", TASK]).await?.success()?;
+    let create = "CREATE TABLE shop.t (id INT, v INT, x VARCHAR(9), shard INT, PRIMARY KEY (shard, id))";
+    merge.f.target.run(&["DROP TABLE shop.t", create]).await?;
+    let yaml = yaml.replace(
+        "target-table: t",
+        "target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}",
+    );
+    ensure!(!warns(&yaml, COLLISION).await?);
+    let file = merge.f.cluster.write("task.yaml", &yaml)?.display().to_string();
+    merge.f.cluster.dmctl(&["start-task", &file, "--remove-meta"]).await?.success()?;
+    merge.wait_synced().await?;
+    ensure!(rows(&merge.f.target, "SELECT shard FROM shop.t WHERE id = 1").await?.len() == 2);
     Ok(())
 }

@@ -116,3 +116,22 @@ fn links_and_paths_are_extracted() {
     assert!(path_exists("c.rs", "docs", &files) && path_exists("src", "tests", &files));
     assert!(path_exists("tests/src/*.rs", "", &files) && !path_exists("tests/c", "", &files));
 }
+
+#[test]
+fn every_accepted_check_name_has_a_check_or_is_listed_as_ignored() {
+    let read = |file: &str| fs::read_to_string(workspace().join(file)).expect("a file");
+    let is_server = |file: &&String| {
+        (file.starts_with("worker/") || file.starts_with("raft-master/"))
+            && file.ends_with(".rs")
+            && !file.contains("tests")
+    };
+    let code: String = repository_files().iter().filter(is_server).map(|file| read(file)).collect();
+    let names_in = |page: &str| {
+        let text = read(page);
+        let row = text.lines().find(|line| line.starts_with("| `ignore-checking-items` |")).expect("a row");
+        Vec::from_iter(row.split('`').skip(3).step_by(2).map(str::to_owned))
+    };
+    let mut unused = names_in("docs/reference/configuration.md");
+    unused.retain(|name| !code.contains(&format!("\"{name}\"")));
+    assert_eq!(unused, names_in("docs/reference/differences-from-dm.md"));
+}
