@@ -73,13 +73,13 @@ async fn a_full_validator_waits_for_replication_and_compares_in_batches() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_validator_compares_when_its_rows_reach_the_size_limit() -> Result<()> {
+async fn the_validator_compares_at_its_size_limit_and_skips_no_row() -> Result<()> {
     const ROWS: u64 = 20_000;
     let (fixture, leader) = start_slow_validator("max-pending-row-size: 1m").await?;
     fixture.source.run(&[&format!("INSERT INTO shop.t SELECT seq, 0 FROM shop.seq_1_to_{ROWS}")]).await?;
     let has_compared = |s: &SubtaskReport| {
-        validation_report(s).processed.is_some_and(|rows| rows.inserted == ROWS)
-            && pending_inserts(s) < ROWS / 2
+        let compared = validation_report(s).processed.unwrap_or_default().inserted;
+        compared > 0 && compared + pending_inserts(s) == ROWS
     };
     leader.wait_for_subtask("a comparison", TIMEOUT, has_compared).await.map(drop)
 }

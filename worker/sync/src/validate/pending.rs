@@ -307,6 +307,11 @@ impl PendingRows {
         self.unchecked.len()
     }
 
+    /// Returns whether some rows await their first comparison or are in it, so that the set may shrink soon.
+    pub fn awaits_first_results(&self) -> bool {
+        !self.unchecked.is_empty() || self.rows.len() > self.suspects.len()
+    }
+
     /// Returns the numbers of pending changes and of processed changes.
     pub fn counts(&self) -> (RowCounts, RowCounts) {
         (self.waiting, self.processed)

@@ -193,7 +193,7 @@ impl<'a> ValidationStream<'a> {
     /// and then skips the changes of rows that are not pending yet.
     async fn record_changes(&self, changes: Vec<RowChanged>, end: &BinlogPosition) {
         for batch in changes.chunks(RECORD_BATCH_SIZE) {
-            while self.validator.is_full() && self.validator.pending().unchecked_count() > 0 {
+            while self.validator.is_full() && self.validator.pending().awaits_first_results() {
                 tokio::time::sleep(CAPACITY_POLL_INTERVAL).await;
             }
             let full = self.validator.is_full();
