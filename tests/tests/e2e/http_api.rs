@@ -26,7 +26,8 @@ async fn wait_for_ids(target: &Database, ids: &[u32]) -> Result<()> {
     .await
 }
 
-/// Inserts rows that the target has already, within `safe_mode_time_duration` and after it. The task stops at the latter.
+/// Inserts rows that the target has already, within `safe_mode_time_duration` and after it. The task stops at
+/// the latter.
 async fn check_temporary_safe_mode(cluster: &Cluster, source: &Database, target: &Database) -> Result<()> {
     call_api_ok(cluster, "POST", "/tasks/t/stop", Value::Null).await?;
     target.run(&["INSERT INTO copy.t VALUES (5), (7)"]).await?;

@@ -189,6 +189,10 @@ impl<'a> ApplyState<'a> {
         if let Some(events) = self.table_events.take() {
             verification::finish_events(&self.context.status, events);
         }
+        if self.tables.servers.lacks_select {
+            // Such a task lists the target's tables, which show the statement only now.
+            verification::request_table_list(&self.context.status);
+        }
         self.finish_alteration().await?;
         self.stage_changed_definitions().await;
         self.publish_shards(None)

@@ -62,7 +62,8 @@ impl ExpressionRules {
 
     /// Returns SQL conditions that limit the load to the rows whose INSERT no expression filter would skip.
     ///
-    /// `NOW()` and the literals for TIMESTAMP columns are in `zone`, or in the source's global time zone if `zone` is `None`.
+    /// `NOW()` and the literals for TIMESTAMP columns are in `zone`, or in the source's global time zone if
+    /// `zone` is `None`.
     pub fn load_conditions(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
         let skipped = self.conditions(model, RowImageKind::Insert, zone)?;
         Ok(skipped.iter().map(|condition| format!("({condition} IS NOT TRUE)")).collect())

@@ -91,7 +91,7 @@ pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -
     let now_ms = unix_time_ms();
     if !context.status.is_starting_or_syncing() {
         // No stream reports the tables that the source has created or dropped.
-        context.status.verification.listing_requests.notify_one();
+        request_table_list(&context.status);
     }
     update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result, now_ms)))
         .await
@@ -144,8 +144,13 @@ pub fn refresh_table_list(status: &SubtaskStatus, rules: &Rules, statements: &[D
         .flat_map(|part| &part.tables)
         .any(|name| rules.migrates(name))
     {
-        status.verification.listing_requests.notify_one();
+        request_table_list(status);
     }
+}
+
+/// Has the migrated tables listed again in the background.
+pub fn request_table_list(status: &SubtaskStatus) {
+    status.verification.listing_requests.notify_one();
 }
 
 /// Stores the unsaved risks at once. After a failure, which is logged, the background task keeps trying.
