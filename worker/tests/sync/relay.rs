@@ -428,8 +428,8 @@ async fn the_source_file_sets_the_directory_the_first_gtid_and_the_purges() -> R
         leader.assign(sources).await
     };
     configure("{interval: 1, expires: 1, remain-space: 0}").await?;
-    let folder = dir.join("w1/s1").join(wait_for_relay_caught_up(&fixture, &leader).await?.folder);
-    let file = |number: u32| folder.join(format!("binlog.{number:06}"));
+    let subdir = dir.join("w1/s1").join(wait_for_relay_caught_up(&fixture, &leader).await?.folder);
+    let file = |number: u32| subdir.join(format!("binlog.{number:06}"));
     let existing = || Vec::from_iter((1..=4).filter(|number| file(*number).exists()));
     assert_eq!(existing(), [2, 3, 4]);
     std::fs::File::open(file(2))?.set_modified(std::time::SystemTime::now() - Duration::from_secs(7200))?;

@@ -21,7 +21,7 @@ use crate::{
     },
 };
 
-/// With more rows, the operator decides. The keys must fit into one statement.
+/// The most rows that a reset examines, because their keys must fit into one statement. Above that, the task stops.
 const MAX_ROWS: usize = 10_000;
 const MAX_KEY_BYTES: usize = 512 << 10;
 /// A longer list of keys could make the source scan the table.

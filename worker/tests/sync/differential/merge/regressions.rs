@@ -5,7 +5,7 @@ use dm_tests::{Pair, pairs};
 use super::{Input, cluster::MergeCluster, run_case};
 use crate::differential::outcome::Outcome;
 
-/// What the word `usual` stands for in a script.
+/// The steps that replace the line `usual` in a script.
 const USUAL: &str = "task-file shard-mode: optimistic
     on all CREATE TABLE {t} (id INT PRIMARY KEY, v INT, d DECIMAL(20,2), s VARCHAR(9) NOT NULL DEFAULT 'a', u INT UNIQUE)
     on all INSERT INTO {t} VALUES ({n}1, 1, 1.75, 'a', {n}1), ({n}2, 2, 2.25, 'b', {n}2)";
