@@ -39,7 +39,7 @@ out=${out:-$(jq -r .target_directory "$work/metadata.json")/dist}
 mkdir -p "$out"
 name=raft-dm-$version-linux-$(uname -m)
 glibc=$(dpkg-query --show --showformat '${source:Version}' "libc6:$(dpkg --print-architecture)")
-programs=(dm-master dm-worker dmctl)
+programs=(dm-master dm-worker dmctl dm-chaos)
 packages=("${programs[@]/#/--package=}")
 # Files get the commit's timestamp. Exporting the variable would make cargo rebuild all C code and its dependents.
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}

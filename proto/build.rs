@@ -1,7 +1,8 @@
 //! Compiles the `.proto` files without a system `protoc`.
 use std::{env, error::Error, fs, path::PathBuf};
 
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
+    "dm/cluster.proto",
     "dm/cutover.proto",
     "dm/diff.proto",
     "dm/dmmaster.proto",

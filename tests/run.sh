@@ -133,6 +133,7 @@ if [ -n "$install" ]; then
         ./deploy/server-root.sh
         ./deploy/earlier-build.sh 9d37e4f
         ./deploy/earlier-build.sh 91dfd19
+        ./deploy/earlier-build.sh f0aa9b84
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
     fi

@@ -6,6 +6,8 @@ pub mod cutover;
 pub mod demo;
 pub mod deployment;
 pub mod diff;
+pub mod health;
+pub mod incidents;
 pub mod load;
 pub mod probe;
 pub mod run;

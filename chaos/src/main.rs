@@ -1,8 +1,9 @@
 //! The `dm-chaos` command: fault injection, the demo and the benchmarks, on real servers and processes.
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use dm_chaos::{
+    attack::{self, AttackOutcome},
     bench,
     run::{Options, Scenario, Sources, Target},
 };
@@ -70,7 +71,7 @@ enum Command {
     },
     /// Injects faults into your own cluster with your own commands, while writing test tables (the ledger) on
     /// the sources. Then checks the ledger on the target. `--help` shows a sample file.
-    #[command(after_help = SAMPLE_ATTACK_FILE)]
+    #[command(after_help = format!("Sample file:\n\n{}", attack::SAMPLE_FILE))]
     Attack {
         /// The TOML file that lists the masters, the databases and the commands.
         file: PathBuf,
@@ -200,27 +201,18 @@ enum Command {
     BenchSync(bench::sync::Options),
     /// Measures catch-up speed on the workloads of typical applications, compared with a native replica with 4 threads.
     BenchWorkloads(bench::applications::Options),
+    /// Completion and manual pages.
+    #[command(flatten)]
+    Manual(dm_process::Manual),
 }
-
-/// The sample file in the help of `dm-chaos attack`.
-const SAMPLE_ATTACK_FILE: &str = r#"Sample file:
-
-  masters = "10.0.0.1:8261,10.0.0.2:8261,10.0.0.3:8261"
-  task = "migration"                                # a running task that migrates the schemas below without renaming them
-  target = "mysql://chaos:PASSWORD@10.0.1.1:4000"   # used only to read
-  [[sources]]
-  id = "mysql-replica-01"
-  url = "mysql://chaos:PASSWORD@10.0.2.1:3306"      # used to create the schema and write to it
-  schema = "dm_chaos"                               # must contain no other tables
-  [faults]
-  kill-worker = "ssh w1 systemctl kill -s KILL dm-worker"
-  freeze-leader = "ssh m1 systemctl kill -s STOP dm-master"
-  [heal]                                            # for faults that do not end by themselves
-  freeze-leader = "ssh m1 systemctl kill -s CONT dm-master""#;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let done = match Args::parse().command {
+        Command::Manual(manual) => match manual.write(Args::command()) {
+            Ok(()) => return ExitCode::SUCCESS,
+            Err(error) => Err(error.into()),
+        },
         Command::Demo { rows, keep } => dm_chaos::demo::run(rows, keep).await,
         Command::Run {
             scenario,
@@ -260,15 +252,24 @@ async fn main() -> ExitCode {
             match Duration::try_from_secs_f64(minutes * 60.0) {
                 Ok(time) => {
                     let recovery_timeout = Duration::from_secs(recovery_timeout.into());
-                    dm_chaos::attack::run(dm_chaos::attack::Options {
+                    match Box::pin(attack::run(attack::Options {
                         file,
                         seed,
                         time,
                         tps,
                         recovery_timeout,
                         out,
-                    })
+                    }))
                     .await
+                    {
+                        Ok(AttackOutcome::PartlyUnconfirmed) => {
+                            println!(
+                                "UNCONFIRMED: nothing failed, but some faults were not tested; see above"
+                            );
+                            return ExitCode::SUCCESS;
+                        }
+                        outcome => outcome.map(|outcome| outcome == AttackOutcome::Passed),
+                    }
                 }
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }

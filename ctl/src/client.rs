@@ -1,7 +1,8 @@
 //! Connects to the first responsive master, and retries requests on the others.
 
 use crate::failure::Failure;
-use dm_net::Security;
+use crate::output::write_stderr;
+use dm_net::{MasterSurvey, Security};
 use dm_proto::error::Code as ErrorCode;
 use dm_proto::error_text::has_code;
 use dm_proto::metadata::{ADOPT_META, REPEATED, REQUEST_ID, WITH_PASSWORDS};
@@ -9,23 +10,11 @@ use dm_proto::pb::master_client::MasterClient;
 use futures::future::BoxFuture;
 use std::error::Error as _;
 use std::time::Duration;
-use tokio::task::JoinSet;
-use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataValue;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-/// How long to wait for one address before dialling the next one concurrently.
-const NEXT_DIAL_DELAY: Duration = Duration::from_millis(250);
-/// Timeout for connecting to one address and probing it. DM uses the same value.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval of the pings during a request, which keep dmctl from waiting indefinitely for a frozen master.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
-const PING_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_RESPONSE_BYTES: usize = 256 << 20;
-/// A method that does not exist. A master rejects it without forwarding, which proves that the process is
-/// responsive.
-const PROBE_METHOD: &str = "/raftdm.Probe/Answer";
 
 /// Options that are sent as gRPC metadata.
 #[derive(Clone, Copy, Debug, Default)]
@@ -43,27 +32,29 @@ pub struct CallOptions {
 pub struct ClusterClient {
     security: Security,
     addresses: Vec<String>,
+    /// The id of the chosen cluster, once a master has reported it. A retry never goes to another cluster.
+    cluster: Option<String>,
     /// The address to which `client` is connected.
     address: String,
     client: MasterClient<Channel>,
 }
 
-/// A connection to a master, or the reason why there is none.
-enum DialOutcome {
-    Connected(Channel),
-    Failed(String),
-}
-
 impl ClusterClient {
-    /// Connects to the first address that responds.
+    /// Connects to the first listed master that responds. Fails if the addresses belong to several clusters in service.
     pub async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
-        let (address, client) = connect_to_any(&security, &addresses).await?;
-        Ok(Self { security, addresses, address, client })
+        let mut cluster = None;
+        let (address, client) = connect_to_any(&security, &addresses, &mut cluster).await?;
+        Ok(Self { security, addresses, cluster, address, client })
     }
 
     /// Returns the addresses of all known masters.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
+    }
+
+    /// Returns the credentials with which this client connects.
+    pub fn security(&self) -> &Security {
+        &self.security
     }
 
     /// Returns the base URL of the connected master.
@@ -99,7 +90,8 @@ impl ClusterClient {
         let mut result =
             send(self.client.clone(), build_request(message.clone(), options, &request_id)).await;
         if result.as_ref().is_err_and(is_retryable) {
-            (self.address, self.client) = connect_to_any(&self.security, &self.addresses).await?;
+            (self.address, self.client) =
+                connect_to_any(&self.security, &self.addresses, &mut self.cluster).await?;
             result =
                 send(self.client.clone(), build_retry_request(message.clone(), options, &request_id)).await;
         }
@@ -110,7 +102,7 @@ impl ClusterClient {
             if untried.is_empty() {
                 break;
             }
-            let Ok(next) = connect_to_any(&self.security, &untried).await else { break };
+            let Ok(next) = connect_to_any(&self.security, &untried, &mut self.cluster).await else { break };
             (self.address, self.client) = next;
             result =
                 send(self.client.clone(), build_retry_request(message.clone(), options, &request_id)).await;
@@ -165,87 +157,33 @@ fn should_try_other_address(status: &Status) -> bool {
     status.code() == Code::Unimplemented || has_code(status.message(), ErrorCode::NotLeader)
 }
 
-/// Dials the addresses concurrently, with staggered starts, and returns the first that responds with its
-/// client.
+/// Returns the first of `addresses` at which a master of `cluster` responds, with its client. Chooses the cluster if
+/// there is none yet.
 fn connect_to_any<'a>(
     security: &'a Security,
     addresses: &'a [String],
+    cluster: &'a mut Option<String>,
 ) -> BoxFuture<'a, Result<(String, MasterClient<Channel>), Failure>> {
     Box::pin(async move {
-        let client = |channel| MasterClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES);
-        let mut causes = Vec::new();
-        let mut dials = JoinSet::new();
-        let mut undialled = addresses.iter();
-        loop {
-            if let Some(address) = undialled.next() {
-                dials.spawn(dial_with_timeout(security.clone(), address.clone()));
-            }
-            let tried = match undialled.as_slice() {
-                [] => dials.join_next().await,
-                _ => match tokio::time::timeout(NEXT_DIAL_DELAY, dials.join_next()).await {
-                    Ok(tried) => tried,
-                    Err(_) => continue,
-                },
-            };
-            match tried {
-                Some(Ok(Ok((address, channel)))) => return Ok((address, client(channel))),
-                Some(Ok(Err(cause))) => causes.push(cause),
-                Some(Err(error)) => causes.push(error.to_string()),
-                None => break,
+        let survey = MasterSurvey::run(security, addresses, &|status| !status.retired).await;
+        if cluster.is_none() {
+            *cluster = survey.choose_cluster()?;
+            if let (Some(error), Some(id)) = (survey.several_clusters_error(), &cluster) {
+                write_stderr(&format!("warning: {}. Using cluster {id}\n", error.message));
             }
         }
+        if let Some(master) = survey.masters_of(cluster.as_deref()).first() {
+            let client =
+                MasterClient::new(master.channel.clone()).max_decoding_message_size(MAX_RESPONSE_BYTES);
+            return Ok((master.address.clone(), client));
+        }
+        let failures = survey.failures.iter().map(|(address, cause)| format!("{address}: {cause}"));
+        let foreign =
+            survey.masters.iter().map(|master| format!("{}: belongs to another cluster", master.address));
+        let causes: Vec<String> = failures.chain(foreign).collect();
         let error = ErrorCode::CtlConnect.error(format!("can't connect to {}", addresses.join(",")));
         Err(error.with_cause(format!("context deadline exceeded ({})", causes.join("; "))).into())
     })
-}
-
-/// Connects to and probes one master, and returns its address with the channel. The error has the address and
-/// the cause.
-async fn dial_with_timeout(security: Security, address: String) -> Result<(String, Channel), String> {
-    match tokio::time::timeout(CONNECT_TIMEOUT, dial(&security, &address)).await {
-        Ok(DialOutcome::Connected(channel)) => Ok((address, channel)),
-        Ok(DialOutcome::Failed(cause)) => Err(format!("{address}: {cause}")),
-        Err(_) => Err(format!("{address}: timed out")),
-    }
-}
-
-/// Connects to `address` and probes whether the master responds and accepts this client.
-async fn dial(security: &Security, address: &str) -> DialOutcome {
-    let bare = address.trim_start_matches("http://").trim_start_matches("https://");
-    let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
-    let endpoint = match Endpoint::from_shared(format!("http://{host}{bare}")) {
-        Ok(endpoint) => endpoint,
-        Err(error) => return DialOutcome::Failed(error.to_string()),
-    };
-    let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
-    let channel = match security.connect(endpoint).await {
-        Ok(channel) => channel,
-        Err(error) => return DialOutcome::Failed(root_cause_message(&error)),
-    };
-    // The kernel also accepts connections for a frozen process, so only a response proves that the master
-    // works.
-    let mut probe = tonic::client::Grpc::new(channel.clone());
-    if let Err(error) = probe.ready().await {
-        return DialOutcome::Failed(root_cause_message(&error));
-    }
-    let codec = tonic_prost::ProstCodec::<(), ()>::default();
-    match probe.unary(Request::new(()), PathAndQuery::from_static(PROBE_METHOD), codec).await {
-        // The connection broke, for example because the master rejected the certificate.
-        Err(status) if status.source().is_some() => DialOutcome::Failed(root_cause_message(&status)),
-        // The master is responsive but rejects this client.
-        Err(status) if matches!(status.code(), Code::Unavailable | Code::Unauthenticated) => {
-            DialOutcome::Failed(status.message().to_owned())
-        }
-        Ok(_) | Err(_) => DialOutcome::Connected(channel),
-    }
-}
-
-fn root_cause_message(error: &dyn std::error::Error) -> String {
-    let mut error = error;
-    while let Some(source) = error.source() {
-        error = source;
-    }
-    error.to_string()
 }
 
 /// Splits a comma-separated list of addresses. Fails if the list is empty or an address has no port.
@@ -276,14 +214,13 @@ mod tests {
     async fn unresponsive_masters_are_dialled_concurrently() {
         let frozen = [(); 4].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
         let addresses = frozen.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
+        let security = Security::for_client(None).unwrap();
         let started = tokio::time::Instant::now();
-        assert!(connect_to_any(&Security::for_client(None).unwrap(), &addresses).await.is_err());
-        // The clock is simulated. The last dial has started before the first one timed out.
-        assert!(
-            (CONNECT_TIMEOUT..2 * CONNECT_TIMEOUT).contains(&started.elapsed()),
-            "{:?}",
-            started.elapsed()
-        );
+        assert!(connect_to_any(&security, &addresses[..1], &mut None).await.is_err());
+        let timeout = started.elapsed();
+        assert!(connect_to_any(&security, &addresses, &mut None).await.is_err());
+        // The clock is simulated. Four addresses take as long as one.
+        assert!((2 * timeout..3 * timeout).contains(&started.elapsed()), "{:?}", started.elapsed());
     }
 
     #[test]

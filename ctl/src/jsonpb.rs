@@ -9,8 +9,12 @@ use crate::failure::Failure;
 
 const INDENT: &str = "    ";
 /// DM has no such fields. They are omitted when empty, so the status of a healthy task matches DM's output.
-const ADDED_FIELDS: [&str; 3] =
-    ["pb.SubTaskStatus.findings", "pb.SyncStatus.slowTables", "pb.SyncStatus.unsyncedReason"];
+const ADDED_FIELDS: [&str; 4] = [
+    "pb.ListTaskConfigsResponse.stages",
+    "pb.SubTaskStatus.findings",
+    "pb.SyncStatus.slowTables",
+    "pb.SyncStatus.unsyncedReason",
+];
 
 /// Returns `message`, whose protobuf type is `pb.<name>`, as JSON in DM's format.
 pub fn format_message(message: &impl Message, name: &str) -> Result<String, Failure> {

@@ -69,7 +69,7 @@ spec:
           ports:
             - {name: worker, containerPort: 8262}
           readinessProbe:
-            httpGet: {path: /health, port: worker}
+            httpGet: {path: /ready, port: worker}
             periodSeconds: 2
           livenessProbe:
             httpGet: {path: /health, port: worker}

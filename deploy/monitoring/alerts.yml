@@ -36,6 +36,89 @@ groups:
             Workers stop their tasks after master-loss-grace (10 minutes). Start a majority of the masters. If
             `dmctl list-member` works, only Prometheus cannot reach them.
 
+      - alert: DM_master_no_spare
+        expr: max without (instance) (dm_master_failure_tolerance and dm_master_voters > 2 and dm_master_is_leader == 1) == 0
+        for: 5m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: One more master failure would cost the quorum
+          description: >-
+            `dmctl cluster status` shows which master is offline or behind. Repair or replace it.
+
+      - alert: DM_master_cut_off
+        expr: dm_master_has_leader == 0 and on (cluster) dm_master_is_leader == 1
+        for: 2m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} is running, but the leader does not reach it
+          description: >-
+            Check its advertise-peer-urls and the firewall, until `dmctl cluster status` shows it as a follower.
+
+      - alert: DM_master_behind
+        expr: max without (instance) (dm_master_peer_lag_entries > 0 and dm_master_peer_up == 1)
+        for: 5m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Master {{ $labels.peer }} is {{ $value }} log entries behind
+          description: >-
+            It responds, but does not keep up with the leader. Run `dmctl doctor`, and check its log and disk.
+
+      - alert: DM_master_cannot_lead
+        expr: dm_master_evicted + dm_master_secret_key_missing > 0
+        for: 30m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} is evicted, or lacks the secret key
+          description: >-
+            It does not take over when the leader fails. `dmctl doctor` names the cause and the remedy.
+
+      - alert: DM_master_disk_low
+        expr: dm_master_disk_free_bytes < dm_master_disk_bytes / 10 < 10 * 1024 ^ 3
+        for: 5m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Master {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left
+          description: >-
+            A master exits when it cannot write its log. Free some space, and check it with `dmctl cluster status`.
+
+      - alert: DM_master_history_lost
+        expr: max without (instance) (dm_master_history_lost) == 1
+        for: 1m
+        labels: {severity: critical, level: critical}
+        annotations:
+          summary: The masters have lost acknowledged changes
+          description: >-
+            A disk was restored from an earlier copy. Tasks keep running, but cannot fail over. `dmctl doctor` shows the
+            ways out.
+
+      - alert: DM_master_state_mismatch
+        expr: max without (instance) (dm_master_state_mismatch) == 1
+        for: 1m
+        labels: {severity: critical, level: critical}
+        annotations:
+          summary: The masters have different states
+          description: >-
+            The minority does not lead, but it may be right. Run `dmctl doctor` before you wipe any master.
+
+      - alert: DM_cluster_retired
+        expr: max without (instance) (dm_master_cluster_retired) == 1
+        for: 1m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: The masters of a replaced cluster are running
+          description: >-
+            Stop them, wipe their data directories, and join them to the new cluster. `dmctl cluster status` on one of
+            them shows why it has retired.
+
+      - alert: DM_worker_storage_failed
+        expr: dm_worker_storage_failed == 1
+        for: 5m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: Worker {{ $labels.instance }} cannot write its data directory
+          description: >-
+            The worker continues from memory. `dmctl doctor` shows the error.
+
       - alert: DM_worker_offline
         expr: max without (instance) (dm_master_worker_state) == 0
         for: 5m
@@ -43,8 +126,8 @@ groups:
         annotations:
           summary: Worker {{ $labels.worker }} is offline
           description: >-
-            Its sources have moved to other workers, if there are any. Restart the worker. If it is permanently gone,
-            run `dmctl offline-member --worker --name '{{ $labels.worker }}'`.
+            Its sources have moved to other workers, if there are any. `dmctl doctor` names the cause. If the worker is
+            permanently gone, run `dmctl offline-member --worker --name '{{ $labels.worker }}'`.
 
       - alert: DM_worker_not_scraped
         expr: max without (instance) (dm_master_worker_state) == 2 unless on (cluster, worker) dm_worker_info

@@ -50,7 +50,7 @@ make_debian_package() {
     maintainer=${RAFT_DM_MAINTAINER:-raft-dm maintainers <raft-dm@example.invalid>}
     mkdir -p "$root"/{DEBIAN,etc/raft-dm,var/lib/raft-dm}
     cp -rl "$work/$name" "$root/usr"
-    cp "$root"/usr/share/raft-dm/samples/*.toml "$root/etc/raft-dm"
+    cp "$root"/usr/share/raft-dm/samples/dm-{master,worker}.toml "$root/etc/raft-dm"
     install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
     install -m 644 deploy/debian/conffiles "$root/DEBIAN"
     sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@GLIBC@|$glibc|; s|@MAINTAINER@|$maintainer|" \
@@ -70,6 +70,8 @@ make_image() {
     local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
     mkdir -p "$work/image/data"
     cp -rl "$work/bin" "$work/copyright" "$work/image"
+    # `dm-chaos attack` runs shell commands, and the image has no shell.
+    rm -f "$work/image/bin/dm-chaos"
     "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "localhost/raft-dm:$version" \
         --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
     # The archive has the format of `docker save`. Older versions of buildah cannot read it compressed.

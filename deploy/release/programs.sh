@@ -11,6 +11,8 @@ make_static_programs() {
             --message-format json-render-diagnostics >"$work/build.json"
         directory=$(jq -r '.executable // "" | select(endswith("/dmctl")) | rtrimstr("/dmctl")' "$work/build.json")
     fi
+    # With --programs or --from-build, the release may consist of the other three programs.
+    [ -e "$directory/dm-chaos" ] || programs=(dm-master dm-worker dmctl)
     for program in "${programs[@]}"; do
         cp "$directory/$program" "$work/bin"
     done

@@ -101,6 +101,18 @@ wire_enum! {
 }
 
 wire_enum! {
+    /// The role of a master in the Raft group.
+    MasterRole {
+        /// The master leads.
+        Leader = "leader",
+        /// The master votes.
+        Follower = "follower",
+        /// The master is joining, and only receives the log.
+        Learner = "learner",
+    }
+}
+
+wire_enum! {
     /// The role of a cluster member.
     MemberKind {
         /// A `dm-master` process.
@@ -151,7 +163,21 @@ wire_enum! {
         WorkerOffline = "worker-offline",
         /// A master is offline.
         MasterOffline = "master-offline",
-        /// A worker is low on disk space.
+        /// A master responds, but does not apply the leader's entries.
+        MasterBehind = "master-behind",
+        /// A master is evicted from leadership.
+        MasterEvicted = "master-evicted",
+        /// A master's secret key is missing, or differs from the leader's.
+        SecretKeyDiffers = "secret-key-differs",
+        /// A follower cannot forward requests to the leader.
+        LeaderUnreachable = "leader-unreachable",
+        /// Masters have different states.
+        StateMismatch = "state-mismatch",
+        /// The masters lack a log entry that a worker has seen.
+        HistoryLost = "history-lost",
+        /// A worker cannot write its data directory.
+        WorkerStorage = "worker-storage",
+        /// A master or a worker is low on disk space.
         DiskLow = "disk-low",
         /// `dmctl doctor` could not check a member or a database.
         NotExamined = "not-examined",

@@ -49,6 +49,7 @@ pub mod error_text;
 pub mod finding;
 mod kinds;
 mod lock_wait;
+mod log_history;
 pub mod metadata;
 pub mod status;
 pub mod validation_status;
@@ -58,7 +59,10 @@ impl Eq for worker::Validation {}
 
 pub use config_cache::SessionConfigCache;
 pub use ddl_text::normalise_ddl;
-pub use kinds::{CheckState, FindingKind, MemberKind, RuleKind, UnitKind, WorkerStage};
+pub use kinds::{CheckState, FindingKind, MasterRole, MemberKind, RuleKind, UnitKind, WorkerStage};
+
+/// The kind of the documents with which `dm-chaos attack` checks the masters' responses. Nothing else reads them.
+pub const CHAOS_DOCUMENT_KIND: &str = "dm-chaos probe";
 
 /// All `.proto` files as an encoded `FileDescriptorSet`, for printing messages by reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
@@ -67,3 +71,5 @@ pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descrip
 impl Eq for worker::ShardReport {}
 impl Eq for worker::ShardOrder {}
 impl Eq for worker::ShardTurn {}
+impl Eq for worker::LogHistory {}
+impl Eq for raft::WitnessedEntry {}

@@ -15,6 +15,8 @@ pub const WITH_PASSWORDS: &str = "raftdm-with-passwords";
 pub const REQUEST_ID: &str = "raftdm-request";
 /// `true` marks a retry whose earlier attempt may have taken effect.
 pub const REPEATED: &str = "raftdm-repeated";
+/// The cluster of the master that has forwarded the request. A master of another cluster rejects it.
+pub const FORWARDING_CLUSTER: &str = "raftdm-forwarding-cluster";
 /// Number of masters that have forwarded the request.
 pub const HOPS: &str = "raftdm-hops";
 /// Name of the caller for whom a master forwards the request.

@@ -116,6 +116,8 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
             };
             format!("validation {} {} {which}", validation_subcommand(verdict.kind()), c.task)
         }
+        // A test would push the operators' commands out of the audit log within minutes.
+        Body::PutDocument(c) if c.kind == dm_proto::CHAOS_DOCUMENT_KIND => return None,
         Body::PutDocument(c) if c.text.is_empty() => format!("remove {} {}", c.kind, c.name),
         Body::PutDocument(c) => format!("keep {} {}", c.kind, c.name),
         Body::SetOperator(c) => {
@@ -129,7 +131,11 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::RemoveOperator(c) => {
             format!("binlog revert {} on {} at {}:{}", c.task, c.source_id, c.file, c.pos)
         }
+        Body::AcceptHistory(_) => "cluster accept-history".to_owned(),
+        Body::SetRetired(c) if c.reason.is_empty() => "cluster retire --cancel".to_owned(),
+        Body::SetRetired(_) => "cluster retire".to_owned(),
         Body::InitCluster(_)
+        | Body::ReportLostEntry(_)
         | Body::RegisterWorker(_)
         | Body::SetWorkerFormat(_)
         | Body::Unbind(_)

@@ -1,19 +1,31 @@
 //! Adapts the replicated state machine to the byte-oriented interface of the consensus layer.
 use dm_consensus::{Incompatible, Machine, RestoreError};
-use dm_proto::raft::Command;
-use dm_state::State;
+use dm_proto::{
+    peer::StateDigest,
+    raft::{Command, StateImage},
+};
+use dm_state::{State, state_digest};
 use prost::Message;
+
+/// Busy masters are rarely at the same index, so each also hashes its state at the multiples of this index.
+const DIGEST_INTERVAL_ENTRIES: u64 = 1000;
 
 /// [`dm_state::State`] behind the interface of consensus.
 #[derive(Default)]
 pub struct ClusterMachine {
     state: State,
+    periodic_digest: Option<StateDigest>,
 }
 
 impl ClusterMachine {
     /// Creates a state machine that starts with `state`.
     pub fn from_state(state: State) -> Self {
-        Self { state }
+        Self { state, periodic_digest: None }
+    }
+
+    /// Returns the last periodic digest, and that of the current state at `index`.
+    pub fn digests(&self, index: u64) -> Vec<StateDigest> {
+        self.periodic_digest.into_iter().chain(state_digest(&self.state, index)).collect()
     }
 
     /// Returns the applied state.
@@ -27,9 +39,24 @@ impl Machine for ClusterMachine {
         let command = Command::decode(command)
             .map_err(|e| dm_state::Incompatible::Undecodable(e.to_string()))
             .map_err(|e| Incompatible::new(e.to_string()))?;
+        #[cfg(feature = "test-switches")]
+        let command = crate::test_switches::skip_if_requested(command);
         let outcome =
             dm_state::apply(&mut self.state, &command).map_err(|e| Incompatible::new(e.to_string()))?;
         Ok(outcome.encode_to_vec())
+    }
+
+    fn record_entry(&mut self, term: u64, index: u64, command: Option<&[u8]>) {
+        self.state.record_entry(term, index, command);
+        if index.is_multiple_of(DIGEST_INTERVAL_ENTRIES) {
+            self.periodic_digest = state_digest(&self.state, index);
+        }
+    }
+
+    fn conflicts_with(&self, snapshot: &[u8]) -> bool {
+        // `restore` reports a snapshot that cannot be decoded.
+        let history = StateImage::decode(snapshot).ok().and_then(|image| image.history);
+        history.is_some_and(|history| history.conflicts_with(&self.state.history))
     }
 
     fn version(&self) -> u64 {

@@ -9,8 +9,10 @@ use parking_lot::Mutex;
 use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
 use crate::{
+    alarms::active_alarm,
     leader::{LeaderState, cutover_stall},
-    node::now_ms,
+    node::{Node, now_ms},
+    raft_metrics::RaftMetrics,
 };
 
 /// The metrics of this process. They have DM's names where DM has an equivalent.
@@ -19,6 +21,7 @@ pub struct Metrics {
     pub start_leader: IntCounter,
     pub bindings: IntCounter,
     is_leader: IntGauge,
+    raft: RaftMetrics,
     worker_state: GaugeVec,
     worker_lease: GaugeVec,
     ddl_waits: GaugeVec,
@@ -99,10 +102,11 @@ impl Metrics {
                 ),
                 &["task"],
             )?)?,
+            raft: RaftMetrics::new(&mut registry)?,
             scrape_lock: Mutex::default(),
             certificate_expires: registry.add(IntGauge::new(
                 "dm_master_certificate_expires",
-                "Expiry of the TLS certificate in use, as a Unix time in seconds; 0 without TLS",
+                "First expiry in the chain of the TLS certificate in use, as a Unix time in seconds; 0 without TLS",
             )?)?,
             certificate_stale: registry.add(IntGauge::new(
                 "dm_master_certificate_stale",
@@ -150,11 +154,13 @@ impl Metrics {
         let subtasks = state.tasks.values().flat_map(|task| &task.subtasks);
         let with_running_tasks: BTreeSet<_> =
             subtasks.filter(|(_, s)| s.desired == Stage::Running).map(|(id, _)| id).collect();
+        // During an alarm, another worker would get no source.
+        let has_alarm = active_alarm(state).is_some();
         for (id, source) in &state.sources {
             let served = source.binding.as_ref().is_some_and(|binding| !offline(&binding.worker));
             self.without_worker
                 .with_label_values(&[id])
-                .set(u8::from(with_running_tasks.contains(id) && !served).into());
+                .set(u8::from(with_running_tasks.contains(id) && !served && !has_alarm).into());
         }
         let unbound = state.sources.values().filter(|s| s.binding.is_none()).count();
         self.unbound.set(i64::try_from(unbound).unwrap_or(i64::MAX));
@@ -176,18 +182,16 @@ impl Metrics {
         }
     }
 
-    /// Renders the current metrics in the Prometheus text format. `leads` is true if a quorum confirms this
-    /// master as the leader.
-    pub fn render(
-        &self,
-        leads: bool,
-        leader: Option<&LeaderState>,
-        state: &State,
-    ) -> Result<Vec<u8>, MetricsError> {
+    /// Renders the current metrics in the Prometheus text format.
+    pub fn render(&self, node: &Node) -> Result<Vec<u8>, MetricsError> {
         let _guard = self.scrape_lock.lock();
-        self.is_leader.set(leads.into());
-        self.refresh_leader_gauges(leader, state);
-        self.refresh_cutover_gauges(leader, state);
+        self.is_leader.set(node.leads().into());
+        self.raft.refresh(node);
+        let leader = node.leader();
+        node.state(|state, _| {
+            self.refresh_leader_gauges(leader.as_deref(), state);
+            self.refresh_cutover_gauges(leader.as_deref(), state);
+        });
         if let Some(health) = self.security.certificate_status() {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());

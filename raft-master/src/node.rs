@@ -2,28 +2,34 @@
 use std::{
     ops::Deref,
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use dm_consensus::{Consensus, Member};
 use dm_proto::raft::{self, command::Body, outcome};
 use dm_state::State;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
+    alarms::{active_alarm, is_allowed_during_alarm},
     audit,
     cutover_advice::with_stage_advice,
     handler_error::{HandlerError, rejection_error},
     history::History,
     leader::LeaderState,
     machine::ClusterMachine,
+    masters::ObservedMasters,
     metrics::Metrics,
     settings::Settings,
 };
+
+/// A follower has no leader if it has had no contact with one for this long.
+const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One master. The leader duties, the gRPC service and the HTTP endpoints share it.
 pub struct Node {
@@ -38,6 +44,8 @@ pub struct Node {
     pub leader: watch::Sender<Option<Arc<LeaderState>>>,
     /// The recent history of the cluster.
     pub history: History,
+    /// The last known conditions of all masters.
+    pub masters: Mutex<ObservedMasters>,
     /// Cancelled when the process starts to shut down.
     pub stopping: CancellationToken,
 }
@@ -119,6 +127,11 @@ impl Node {
     /// Replicates a command and decodes its outcome. A rejection by the state machine becomes an error.
     fn commit(&self, command: raft::Command) -> BoxFuture<'_, Result<Committed, HandlerError>> {
         Box::pin(async move {
+            if !command.body.as_ref().is_some_and(is_allowed_during_alarm)
+                && let Some(error) = self.state(|state, _| active_alarm(state))
+            {
+                return Err(error.into());
+            }
             let proposed = self.consensus.propose(command.encode_to_vec()).await?;
             let outcome = raft::Outcome::decode(&proposed.response[..]).map_err(|e| {
                 HandlerError::Unknown(format!("cannot decode the outcome of the Raft command: {e}"))
@@ -155,6 +168,11 @@ impl Node {
     pub fn known_leader(&self) -> Option<Member> {
         let leadership = self.consensus.leadership().borrow().clone();
         leadership.leader.filter(|_| !leadership.is_leader || self.consensus.quorum_fresh())
+    }
+
+    /// Returns whether this master is the leader or is in contact with it.
+    pub fn has_leader(&self) -> bool {
+        self.known_leader().is_some() && self.consensus.has_leader_contact(LEADER_CONTACT_TIMEOUT)
     }
 
     /// Returns the state of the current leader term, if this master leads.

@@ -50,14 +50,14 @@ impl Options {
 /// The subcommands of dm-master.
 #[derive(Subcommand, Debug)]
 pub enum Action {
-    /// Inspect the data directory of a failed master, or create a new cluster from it
+    /// Inspect the data directory of a failed master or a snapshot file, or create a new cluster from it
     ///
     /// Use this command if a majority of the masters is permanently lost. Inspect every surviving data
     /// directory, and choose the one with the highest term, or with the highest index if the terms are equal.
     /// All flags of `dm-master` are accepted and configure the new master.
     Recover {
-        /// Data directory of a stopped master; it is not modified
-        #[arg(long, value_name = "DIR")]
+        /// Data directory of a stopped master, or a file of `dmctl snapshot save`; it is not modified
+        #[arg(long, value_name = "PATH")]
         from: PathBuf,
         /// Create the data directory of the new master from the recovered state
         #[arg(long)]

@@ -156,12 +156,14 @@ async fn log_endpoints(settings: &Settings, protection: Protection<'_>) {
     info!(url = %format!("{}://{}/dashboard/", settings.security.scheme(), settings.advertise), "web page");
 }
 
-/// Builds the log filter: `level` for this project's crates, and at most warnings from libraries.
+/// Builds the log filter: `level` for this project's crates, and at most warnings from libraries. openraft logs
+/// every failed request, whereas `dm_consensus` logs when a peer begins to fail, and any error that stops the engine.
 fn log_filter(level: &str) -> String {
+    let engine = if level == "debug" { "warn" } else { "off" };
     match level {
-        "error" => "error".to_owned(),
+        "error" => "error,openraft=off".to_owned(),
         _ => format!(
-            "warn,dm_master={level},dm_consensus={level},dm_state={level},dm_net={level},dm_process={level}"
+            "warn,openraft={engine},dm_master={level},dm_consensus={level},dm_state={level},dm_net={level},dm_process={level}"
         ),
     }
 }

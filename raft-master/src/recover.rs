@@ -1,4 +1,4 @@
-//! `dm-master recover`: inspects the data directory of a lost cluster, and creates a new cluster from it.
+//! `dm-master recover`: inspects a data directory or a snapshot file of a lost cluster, and creates a new cluster from it.
 use std::{fmt::Write, path::Path};
 
 use dm_consensus::{StartError, SurvivingState, create_recovered};
@@ -6,6 +6,8 @@ use dm_proto::config::MasterConfig;
 use dm_state::{State, recovered};
 
 use crate::{machine::ClusterMachine, settings::Settings};
+
+const LISTED_COMMANDS: usize = 5;
 
 /// Why the recovery failed.
 #[derive(Debug, thiserror::Error)]
@@ -24,11 +26,15 @@ pub enum RecoverError {
     NoState(String),
 }
 
-/// Returns a description of the state in the data directory `from`. If the configuration of a `new` master is
-/// given, also creates its data directory from that state.
+/// Returns a description of the state in the data directory or snapshot file `from`. If the configuration of
+/// a `new` master is given, also creates its data directory from that state.
 pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
-    let scratch = tempfile::tempdir().map_err(RecoverError::TempDir)?;
-    let surviving = SurvivingState::read(from, scratch.path(), ClusterMachine::default())?;
+    let surviving = if from.is_file() {
+        SurvivingState::read_file(from, ClusterMachine::default())?
+    } else {
+        let scratch = tempfile::tempdir().map_err(RecoverError::TempDir)?;
+        SurvivingState::read(from, scratch.path(), ClusterMachine::default())?
+    };
     let mut text = describe(&surviving);
     let Some(config) = new else {
         text.push_str(
@@ -54,7 +60,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     write!(
         text,
         "\nMaster {} has a new data directory, {}, and is the only member of cluster {cluster_id}. Start \
-         it. Workers reconnect automatically if their `join` setting lists it. Then empty the data \
+         it. Workers follow it if they know its address and the previous cluster has no leader. Then empty the data \
          directories of the other masters, and start them with --join {}.\n",
         config.name,
         config.data_dir.display(),
@@ -68,13 +74,19 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
 fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
     let state = surviving.machine.state();
     let mut text = format!(
-        "master {} of cluster {}: term {}, index {}\n{}",
-        surviving.member,
+        "{} of cluster {}: term {}, index {}\n{}",
+        surviving.member.as_ref().map_or("snapshot".to_owned(), |name| format!("master {name}")),
         surviving.cluster_id,
         surviving.term,
         surviving.index,
         format_contents(state)
     );
+    // The last commands show which of two histories has the changes that the operator remembers.
+    for entry in state.audit.iter().rev().take(LISTED_COMMANDS).rev() {
+        let at = chrono::DateTime::from_timestamp_millis(entry.at_ms as i64).unwrap_or_default();
+        let what = entry.action.as_ref().map_or("", |action| &action.what);
+        text.push_str(&format!("command at {}: {}\n", at.format("%F %T UTC"), what.escape_debug()));
+    }
     for problem in &surviving.problems {
         text.push_str(&format!("damaged: {problem}\n"));
     }

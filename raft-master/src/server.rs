@@ -20,6 +20,7 @@ use crate::{
     history::History,
     history_recorder, http,
     machine::ClusterMachine,
+    master_monitor::monitor_masters,
     metrics::{Metrics, MetricsError},
     node::Node,
     settings::{LivenessTimeouts, Settings, Timing},
@@ -143,6 +144,7 @@ impl Server {
             consensus: Box::new(Box::new(consensus)),
             leader: watch::Sender::new(None),
             history: History::default(),
+            masters: Default::default(),
             stopping: CancellationToken::new(),
         });
         let close_port = CancellationToken::new();
@@ -180,6 +182,7 @@ impl Server {
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
             never = self.node.settings.security.watch_certificates() => match never {},
+            never = Box::pin(monitor_masters(&self.node)) => match never {},
             // The simulation checks nothing that depends on the history.
             never = history_recorder::maintain_history(&self.node), if !dm_net::is_simulated() => match never {},
             ended = &mut self.port => {

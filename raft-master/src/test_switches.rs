@@ -4,9 +4,12 @@
 //!   See [`dm_failpoints::arm_from_directory`].
 //! - `RAFT_DM_SNAPSHOT_EVERY=N` takes a snapshot every N log entries and keeps a third of them in the log.
 //! - `RAFT_DM_NEXT_VERSION=1` makes the master act as the next version, which has one additional command.
+//! - `RAFT_DM_SKIP_DOCUMENTS=1` makes the master apply no documents, so that its state differs from the others'.
+
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
+use dm_proto::raft::{Command, Note, command::Body};
 use tracing::warn;
 
 use crate::{node::Node, settings::Settings};
@@ -42,5 +45,15 @@ pub async fn propose_next_version_command(node: &Node) {
     match node.consensus.propose(NEXT_VERSION_COMMAND.to_vec()).await {
         Ok(_) => warn!("committed a command of the next version"),
         Err(error) => warn!(%error, "cannot commit a command of the next version"),
+    }
+}
+
+/// Replaces a command that this master must skip by one without an effect.
+pub fn skip_if_requested(command: Command) -> Command {
+    match command.body {
+        Some(Body::PutDocument(_)) if std::env::var_os("RAFT_DM_SKIP_DOCUMENTS").is_some() => {
+            Command { body: Some(Body::Note(Note {})), ..command }
+        }
+        _ => command,
     }
 }

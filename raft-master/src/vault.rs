@@ -31,6 +31,11 @@ impl Vault {
         self.key.is_some()
     }
 
+    /// Returns a number that is equal for equal keys, or 0 without a key.
+    pub fn key_fingerprint(&self) -> u32 {
+        self.key.as_ref().map_or(0, |key| crc32fast::hash(key.encrypt("fingerprint").as_bytes()).max(1))
+    }
+
     /// Prepares a submitted configuration file: inlines the certificate files that dmctl could not read, and
     /// decrypts its passwords.
     pub fn resolve_config(&self, file: &str) -> Result<String, Error> {
@@ -83,8 +88,7 @@ impl Vault {
     /// Checks this master's key against one encrypted configuration in the state, if there is any. Also fails
     /// if a configuration has a later format. A master that fails this check must not lead.
     pub fn check_key(&self, state: &State) -> Result<(), Error> {
-        let subtasks = state.tasks.values().flat_map(|t| t.subtasks.values()).map(|s| &s.config);
-        let mut configs = state.sources.values().map(|s| &s.config).chain(subtasks);
+        let mut configs = stored_configs(state);
         let later = configs.clone().find(|config| later_format(config).is_some());
         match later.or_else(|| configs.find(|config| config.starts_with(SEALED_PREFIX))) {
             Some(config) => self.open(config).map(drop),
@@ -114,6 +118,17 @@ impl Vault {
             )
         })
     }
+}
+
+/// Returns whether the state has a configuration that was stored without a key.
+pub fn has_plaintext_configs(state: &State) -> bool {
+    stored_configs(state).any(|config| !config.starts_with(SEALED_PREFIX))
+}
+
+fn stored_configs(state: &State) -> impl Iterator<Item = &str> + Clone {
+    let subtasks =
+        state.tasks.values().flat_map(|task| task.subtasks.values()).map(|subtask| &*subtask.config);
+    state.sources.values().map(|source| &*source.config).chain(subtasks)
 }
 
 /// Returns the encryption format of a stored configuration if it is newer than format 1.

@@ -42,6 +42,16 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pem })
     }
 
+    /// Creates an intermediate authority that expires after this many days.
+    pub fn intermediate(&self, name: &str, days: u32) -> Result<Self> {
+        let mut params = params_with_common_name(name)?;
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.not_after = (SystemTime::now() + days * DAY).into();
+        let key = KeyPair::generate()?;
+        let pem = params.signed_by(&key, &self.issuer)?.pem();
+        Ok(Self { issuer: Issuer::new(params, key), pem })
+    }
+
     /// Issues a certificate with the common name `name` and no host name, as is usual for database servers.
     pub fn issue(&self, name: &str) -> Result<Certificate> {
         self.sign(params_with_common_name(name)?)

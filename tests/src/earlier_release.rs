@@ -17,6 +17,11 @@ pub fn previous_programs() -> Result<PathBuf> {
     programs_of("91dfd19")
 }
 
+/// Returns the directory with the programs of 0.3.0.
+pub fn latest_release_programs() -> Result<PathBuf> {
+    programs_of("f0aa9b84")
+}
+
 fn programs_of(commit: &str) -> Result<PathBuf> {
     let dir = cache_dir().join(format!("build-{commit}"));
     ensure!(dir.is_dir(), "directory {} does not exist: run deploy/earlier-build.sh {commit}", dir.display());

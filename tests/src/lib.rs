@@ -28,7 +28,8 @@ mod writers;
 pub use api::{call_api, call_http, send_http};
 pub use certificates::{Authority, Certificate, replace_file};
 pub use cluster::{
-    Cluster, ClusterOptions, DmctlOutput, Hold, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
+    Cluster, ClusterOptions, DmctlOutput, Hold, Member, SourceFile, SpareHost, TaskFile, bin_dir,
+    clocks_can_move,
 };
 pub use compare::{Diff, TableDiff, compare, compare_databases};
 pub use database::{
@@ -36,7 +37,7 @@ pub use database::{
     SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER, copy_tree,
 };
 pub use disk::Disk;
-pub use earlier_release::{InstalledPrograms, earliest_programs, previous_programs};
+pub use earlier_release::{InstalledPrograms, earliest_programs, latest_release_programs, previous_programs};
 pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
 pub use migration::Migration;
 pub use network::{HOST, Link, Network};

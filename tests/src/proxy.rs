@@ -1,8 +1,8 @@
 //! A TCP proxy that injects network faults.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -64,7 +64,7 @@ pub struct Proxy {
     faults: watch::Sender<Faults>,
     acceptor: JoinHandle<()>,
     round_trips: Arc<AtomicU64>,
-    to_port: Arc<AtomicU16>,
+    destination: Arc<Mutex<SocketAddr>>,
 }
 
 impl Proxy {
@@ -81,8 +81,8 @@ impl Proxy {
 
     /// Starts a proxy that forwards from `port` to `to_port`, both on the local address `ip`.
     pub async fn start_at(ip: Ipv4Addr, port: u16, to_port: u16) -> Result<Self> {
-        let to_port = Arc::new(AtomicU16::new(to_port));
-        let current_port = Arc::clone(&to_port);
+        let destination = Arc::new(Mutex::new(SocketAddr::from((ip, to_port))));
+        let current_destination = Arc::clone(&destination);
         let listener = TcpListener::bind((ip, port)).await?;
         let addr = listener.local_addr()?;
         let (faults, watched) = watch::channel(Faults::default());
@@ -95,7 +95,7 @@ impl Proxy {
                 tokio::select! {
                     accepted = listener.accept() => match accepted {
                         Ok((client, _)) => {
-                            let to = SocketAddr::new(IpAddr::V4(ip), current_port.load(Ordering::Relaxed));
+                            let to = *current_destination.lock();
                             connections.spawn(serve(client, to, watched.clone(), Arc::clone(&counted)));
                         }
                         Err(e) => eprintln!("the proxy cannot accept a connection: {e}"),
@@ -104,7 +104,7 @@ impl Proxy {
                 }
             }
         });
-        Ok(Self { addr, faults, acceptor, round_trips, to_port })
+        Ok(Self { addr, faults, acceptor, round_trips, destination })
     }
 
     /// Returns the port on which the proxy listens.
@@ -114,7 +114,12 @@ impl Proxy {
 
     /// Forwards new connections to another port, as a changed DNS name does. Existing connections stay where they are.
     pub fn redirect(&self, to_port: u16) {
-        self.to_port.store(to_port, Ordering::Relaxed);
+        self.destination.lock().set_port(to_port);
+    }
+
+    /// Forwards new connections to another host, like a name whose DNS record has changed.
+    pub fn redirect_to(&self, address: SocketAddr) {
+        *self.destination.lock() = address;
     }
 
     /// Resets (RST) every connection on both sides and every new one, until [`Self::heal`].

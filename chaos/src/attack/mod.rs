@@ -1,25 +1,34 @@
 //! `dm-chaos attack` injects faults into the user's cluster with the user's commands, while it writes and
 //! checks a set of test tables (the ledger).
+mod faults;
+mod observer;
 mod plan;
 
 use std::{
     path::PathBuf,
-    process::Stdio,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, bail, ensure};
-use dm_proto::pb::QueryStatusListRequest;
+use anyhow::{Result, bail};
+use dm_proto::{
+    CHAOS_DOCUMENT_KIND,
+    pb::{DocumentOp, OperateDocumentRequest},
+};
 use dm_tests::{Workload, WorkloadOptions, compare, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use self::plan::{Plan, Source};
+use self::{
+    faults::{Attacker, wait_healthy},
+    observer::Observer,
+    plan::{Plan, Source},
+};
 use crate::{
     probe::{Probe, create_table},
     run::{
         checks::{self, Summary},
+        history::{OperatorGate, Operators, Register},
         masters, members,
         nemesis::Injected,
         page::page,
@@ -31,8 +40,8 @@ use crate::{
 
 /// The timeout for a shell command or a database query.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(180);
-const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
-const FAULT_INTERVAL_MS: std::ops::Range<u64> = 500..3000;
+/// A sample of the file.
+pub const SAMPLE_FILE: &str = include_str!("../../../deploy/samples/chaos-systemd.toml");
 const LEDGER_TABLES: [&str; 5] = ["accounts", "ledger", "items", "heap", "failover_probe"];
 
 /// The options of `dm-chaos attack`.
@@ -51,6 +60,15 @@ pub struct Options {
     pub out: PathBuf,
 }
 
+/// The result of an attack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AttackOutcome {
+    Passed,
+    /// Nothing has failed, but some commands have had no visible effect.
+    PartlyUnconfirmed,
+    Failed,
+}
+
 /// The writers and the failover probe of one source.
 struct Ledger<'a> {
     source: &'a Source,
@@ -58,9 +76,8 @@ struct Ledger<'a> {
     probe: Probe,
 }
 
-/// Injects faults, checks the ledger and writes the report. Returns true if there are no findings. After
-/// Ctrl-C, the active fault is healed first.
-pub async fn run(options: Options) -> Result<bool> {
+/// Injects faults, checks the ledger and writes the report. After Ctrl-C, the active fault is healed first.
+pub async fn run(options: Options) -> Result<AttackOutcome> {
     let plan = Plan::read(&options.file)?;
     let command = format!(
         "dm-chaos attack {} --seed {} --minutes {} --tps {} --patience {}",
@@ -76,7 +93,8 @@ pub async fn run(options: Options) -> Result<bool> {
     }
     let target = within(OPERATION_TIMEOUT, "connect to the target", Conn::new(plan.target()?)).await?;
     within(OPERATION_TIMEOUT, "close a connection", target.disconnect()).await?;
-    wait_task_running(&plan, options.recovery_timeout).await?;
+    let observer = Observer::new(&plan)?;
+    let overview = wait_healthy(&observer, &Default::default(), options.recovery_timeout).await?;
 
     let timeline = Timeline::start();
     let mut ledgers = Vec::new();
@@ -112,13 +130,32 @@ pub async fn run(options: Options) -> Result<bool> {
 
     let mut injected = Vec::new();
     let mut findings = Vec::new();
-    if let Err(error) = inject_faults(&plan, &ledgers, &options, &timeline, &stop, &mut injected).await {
+    let mut summary = Summary::default();
+    let mut random = StdRng::seed_from_u64(options.seed);
+    let operators = start_operators(&plan, overview.failure_tolerance.is_some(), &mut random).await?;
+    let attacker = Attacker {
+        plan: &plan,
+        options: &options,
+        ledgers: &ledgers,
+        observer: &observer,
+        timeline: &timeline,
+        stop: &stop,
+    };
+    if let Err(error) = Box::pin(attacker.run(&mut random, &mut injected, &mut summary.health_checks)).await {
         findings.push(format!("{error:#}"));
     }
     watched.cancel();
     let samples = within(OPERATION_TIMEOUT, "stop the sampler", samples).await?;
     within(OPERATION_TIMEOUT, "stop the member monitor", members).await??;
-    let mut summary = Summary::default();
+    if let Some(operators) = operators {
+        match operators.stop().await {
+            Ok(history) => {
+                summary.operations = history.counts();
+                findings.extend(history.findings());
+            }
+            Err(error) => findings.push(format!("cannot check the masters' responses: {error:#}")),
+        }
+    }
     timeline.record("stopping the writers".to_owned());
     let stopped = Instant::now();
     for ledger in ledgers {
@@ -131,12 +168,24 @@ pub async fn run(options: Options) -> Result<bool> {
     }
     summary.converged = stopped.elapsed().as_secs_f64();
     findings.append(&mut summary.findings);
+    if !injected.is_empty() && injected.iter().all(|fault| fault.effect.is_none()) {
+        findings
+            .push("no command in [faults] has had a visible effect, so no failover was tested".to_owned());
+    }
+    let unconfirmed = describe_unconfirmed(&plan, &injected);
     let title = RunIdentity { command, scenario: "attack".to_owned(), seed: options.seed };
     let report = Report::new(title, &timeline, injected, samples, summary, findings);
     report.print();
+    for line in &unconfirmed {
+        println!("UNCONFIRMED: {line}");
+    }
     println!("==> {}", report.write(&options.out, &page(&report))?.display());
     println!("==> the ledger tables were kept; to remove them, drop their schema on each source");
-    Ok(report.findings.is_empty())
+    Ok(match (report.findings.is_empty(), unconfirmed.is_empty()) {
+        (false, _) => AttackOutcome::Failed,
+        (true, false) => AttackOutcome::PartlyUnconfirmed,
+        (true, true) => AttackOutcome::Passed,
+    })
 }
 
 /// Fails if the source's schema contains a table that is not part of the ledger, to avoid writing into real
@@ -161,101 +210,53 @@ async fn check_schema_is_dedicated(source: &Source) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a master reports the task as running on every source.
-async fn wait_task_running(plan: &Plan, timeout: Duration) -> Result<()> {
-    let masters = masters::clients(&plan.security()?, &plan.masters, Duration::from_secs(10))?;
-    wait_until(timeout, &format!("task {} to run on every source", plan.task), async || {
-        let mut last = anyhow::anyhow!("`masters` contains no address");
-        for mut master in masters.clone() {
-            let request = QueryStatusListRequest { name: plan.task.clone(), ..Default::default() };
-            match master.query_status(request).await {
-                Ok(response) => {
-                    let response = response.into_inner();
-                    for source in &plan.sources {
-                        let source_response = response.sources.iter().find(|s| {
-                            s.source_status.as_ref().is_some_and(|status| status.source == source.id)
-                        });
-                        let stages: Vec<_> = source_response
-                            .iter()
-                            .flat_map(|s| &s.sub_task_status)
-                            .map(|s| s.stage().as_str_name())
-                            .collect();
-                        ensure!(stages == ["Running"], "{}: {stages:?} {}", source.id, response.msg);
-                    }
-                    return Ok(true);
-                }
-                Err(error) => last = error.into(),
+/// Starts the clients that check the masters' responses, unless the user's role or the masters' version prevents it.
+async fn start_operators(plan: &Plan, is_supported: bool, random: &mut StdRng) -> Result<Option<Operators>> {
+    if !is_supported {
+        println!(
+            "==> NOT TESTED: the masters' responses, because the requests would fill the audit log of this version"
+        );
+        return Ok(None);
+    }
+    let security = plan.security()?;
+    // The documents of an interrupted or concurrent attack must not look like this one's.
+    let prefix = format!("{:08x}", rand::random::<u32>());
+    let request = OperateDocumentRequest {
+        op: DocumentOp::RemoveDocument.into(),
+        kind: CHAOS_DOCUMENT_KIND.to_owned(),
+        name: prefix.clone(),
+        ..Default::default()
+    };
+    let mut rejection = String::new();
+    for mut master in masters::clients(&security, &plan.masters, OPERATION_TIMEOUT)? {
+        match master.operate_document(request.clone()).await {
+            Ok(_) => {
+                return Operators::start(
+                    &security,
+                    &plan.masters,
+                    &Register::Document(prefix),
+                    &OperatorGate::default(),
+                    random,
+                )
+                .map(Some);
             }
+            Err(status) => status.message().clone_into(&mut rejection),
         }
-        Err(last)
-    })
-    .await
-}
-
-/// Injects and heals one fault at a time, until the time is up or `stop` is cancelled.
-async fn inject_faults(
-    plan: &Plan,
-    ledgers: &[Ledger<'_>],
-    options: &Options,
-    timeline: &Timeline,
-    stop: &CancellationToken,
-    injected: &mut Vec<Injected>,
-) -> Result<()> {
-    let mut random = StdRng::seed_from_u64(options.seed);
-    wait_for_replication(ledgers, Instant::now(), options.recovery_timeout).await.context(
-        "no rows reached the target before the first fault; check that the task migrates the schemas \
-         listed in [[sources]]",
-    )?;
-    let end = Instant::now() + options.time;
-    while Instant::now() < end && !stop.is_cancelled() {
-        let (fault, command) =
-            plan.faults.iter().choose(&mut random).context("the [faults] section is empty")?;
-        let hold = Duration::from_millis(random.random_range(FAULT_DURATION_MS));
-        let rest = Duration::from_millis(random.random_range(FAULT_INTERVAL_MS));
-        timeline.record(fault.clone());
-        let begun = Instant::now();
-        let broken = run_shell_command(fault, command).await;
-        if broken.is_ok() {
-            stop.run_until_cancelled(tokio::time::sleep(hold)).await;
-        }
-        // Heal even if the command failed, because it may have taken partial effect.
-        if let Some(command) = plan.heal.get(fault) {
-            run_shell_command(&format!("heal {fault}"), command).await?;
-        }
-        broken?;
-        let healed = Instant::now();
-        timeline.record(format!("healed: {fault}"));
-        let mut entry = Injected::from_command(fault, timeline.seconds(begun), timeline.seconds(healed));
-        let first_row = wait_for_replication(ledgers, healed, options.recovery_timeout).await;
-        entry.first_row = first_row.as_ref().ok().map(Duration::as_secs_f64);
-        injected.push(entry);
-        first_row.with_context(|| format!("after {fault}"))?;
-        wait_task_running(plan, options.recovery_timeout).await.with_context(|| format!("after {fault}"))?;
-        timeline.record("recovered".to_owned());
-        stop.run_until_cancelled(tokio::time::sleep(rest)).await;
     }
-    Ok(())
+    println!("==> NOT TESTED: the masters' responses, because they reject changes: {rejection}");
+    Ok(None)
 }
 
-/// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
-/// delay.
-async fn wait_for_replication(ledgers: &[Ledger<'_>], from: Instant, timeout: Duration) -> Result<Duration> {
-    let mut longest = Duration::ZERO;
-    for ledger in ledgers {
-        let time = ledger.probe.measure_failover(from, timeout).await;
-        longest = longest.max(time.with_context(|| ledger.source.id.clone())?);
-    }
-    Ok(longest)
-}
-
-/// Runs one of the user's commands in `sh`, with its output on the terminal.
-async fn run_shell_command(name: &str, command: &str) -> Result<()> {
-    let mut shell = tokio::process::Command::new("sh");
-    // Use a separate process group, so that Ctrl-C does not kill a command that is healing a fault.
-    shell.args(["-c", command]).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
-    let status = within(OPERATION_TIMEOUT, format!("the command of `{name}`"), shell.status()).await?;
-    ensure!(status.success(), "the command for `{name}` failed with {status}");
-    Ok(())
+/// Returns a line for each fault that has sometimes had no effect.
+fn describe_unconfirmed(plan: &Plan, injected: &[Injected]) -> Vec<String> {
+    let describe = |name: &String| {
+        let attempts = injected.iter().filter(|entry| entry.fault == *name);
+        let unconfirmed = attempts.clone().filter(|entry| entry.effect.is_none()).count();
+        (unconfirmed > 0).then(|| {
+            format!("{name} has had no visible effect in {unconfirmed} of {} attempts", attempts.count())
+        })
+    };
+    plan.faults.keys().filter_map(describe).collect()
 }
 
 /// Stops a source's writers, then checks that its ledger is complete and identical on the source and the

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_net::Security;
-use dm_proto::config::{TlsConfig, TlsKeys};
+use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys};
 use mysql_async::Opts;
 use serde::Deserialize;
 
@@ -17,6 +17,8 @@ pub struct Plan {
     ssl_ca: Option<String>,
     ssl_cert: Option<String>,
     ssl_key: Option<String>,
+    /// The file with the join token, as in `dmctl`.
+    join_token_path: Option<String>,
     /// The running task that migrates the ledger's schemas.
     pub task: String,
     /// `mysql://user:password@host:port` of the target.
@@ -79,11 +81,13 @@ impl Plan {
         Ok(plan)
     }
 
-    /// Returns the TLS settings for connections to the masters.
+    /// Returns the credentials for connections to the masters.
     pub fn security(&self) -> Result<Security> {
         let (ca, cert, key) = (self.ssl_ca.clone(), self.ssl_cert.clone(), self.ssl_key.clone());
         let config = TlsConfig::from_keys(TlsKeys { ca, cert, key, ..TlsKeys::default() })?;
-        Ok(Security::for_client(config.as_ref())?)
+        let token =
+            self.join_token_path.as_ref().map(|path| JoinTokenConfig { path: path.into(), optional: true });
+        Ok(Security::for_client(config.as_ref())?.with_join_token(token.as_ref())?)
     }
 
     pub fn target(&self) -> Result<Opts> {
@@ -107,6 +111,12 @@ fn parse_url(url: &str, server: &str) -> Result<Opts> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_sample_for_systemd_is_valid() {
+        let plan = Plan::parse(crate::attack::SAMPLE_FILE).unwrap();
+        assert!(plan.faults.keys().eq(plan.heal.keys()));
+    }
 
     const GOOD: &str = "masters = 'a:8261'\ntask = 't'\ntarget = 'mysql://u:secret@t:4000'\n[[sources]]\nid = 's'\n\
                         url = 'mysql://u:secret@s:3306'\nschema = 'ledger'\n[faults]\nkill = 'ssh w1 reboot'\n";

@@ -16,6 +16,17 @@ use super::{
     timeouts::HEALTHY_TIMEOUT,
 };
 
+/// How often each check of the cluster's health has passed, during or after a fault.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct HealthChecks {
+    pub members_returned: u64,
+    pub states_equal: u64,
+    pub no_false_alarm: u64,
+    pub doctor_named_fault: u64,
+    pub doctor_quiet: u64,
+    pub incidents_survived: u64,
+}
+
 /// What the checks counted and found.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
@@ -38,6 +49,9 @@ pub struct Summary {
     /// The results of `dmctl diff`, if the run used it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diffs: Option<DiffSummary>,
+    pub health_checks: HealthChecks,
+    /// How many times the tasks were stopped and checked for leaks.
+    pub leak_checks: u64,
     pub findings: Vec<String>,
 }
 
@@ -153,6 +167,7 @@ impl Checks<'_> {
             self.system.cluster.dmctl(&["stop-task", task]).await?.success().context("stop-task")?;
         }
         summary.findings.extend(leaks::find_after_stop_task(self.system).await?);
+        summary.leak_checks += 1;
         Ok(())
     }
 }

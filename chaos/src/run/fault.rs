@@ -3,7 +3,10 @@ use std::str::FromStr;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
+use dm_proto::FindingKind;
 use serde::Serialize;
+
+use crate::incidents::Incident;
 
 /// A kind of fault. Its duration is chosen at random when it is injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum, Serialize)]
@@ -104,12 +107,73 @@ pub enum Fault {
     ClockWorker,
     /// Every master and every worker is stopped and started again, one after another.
     RollingRestart,
+    // `Incident` describes these faults.
+    OpsAddressesSwapped,
+    OpsWorkersFirewalled,
+    OpsClientPortFirewalled,
+    OpsJoinOutdated,
+    OpsWorkerReadOnly,
+    OpsFollowerRestored,
+    OpsHistoryForked,
+    OpsMembersCloned,
+    OpsRestoreDrill,
+    OpsLostMastersReturn,
 }
 
 impl Fault {
     /// Returns the name that `--scenario` accepts.
     pub fn name(self) -> String {
         self.to_possible_value().map(|v| v.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Returns the incident of an `ops-…` fault.
+    pub fn incident(self) -> Option<Incident> {
+        Some(match self {
+            Self::OpsAddressesSwapped => Incident::AddressesSwapped,
+            Self::OpsWorkersFirewalled => Incident::WorkersFirewalled,
+            Self::OpsClientPortFirewalled => Incident::ClientPortFirewalled,
+            Self::OpsJoinOutdated => Incident::JoinOutdated,
+            Self::OpsWorkerReadOnly => Incident::WorkerReadOnly,
+            Self::OpsFollowerRestored => Incident::FollowerRestored,
+            Self::OpsHistoryForked => Incident::HistoryForked,
+            Self::OpsMembersCloned => Incident::MembersCloned,
+            Self::OpsRestoreDrill => Incident::RestoreDrill,
+            Self::OpsLostMastersReturn => Incident::LostMastersReturn,
+            _ => return None,
+        })
+    }
+
+    /// Returns whether the fault needs a virtual network between the masters.
+    fn needs_network(self) -> bool {
+        self.component() == "masters"
+            || matches!(self, Self::OpsWorkersFirewalled | Self::OpsClientPortFirewalled)
+    }
+
+    /// Returns the finding with which `dmctl doctor` must name the fault if it lasts. The other faults end by themselves,
+    /// only slow the cluster down, leave it without a leader, or are noticed after timeouts longer than they last.
+    pub fn expected_finding(self) -> Option<FindingKind> {
+        Some(match self {
+            Self::LeaderKill
+            | Self::LeaderStop
+            | Self::LeaderFreeze
+            | Self::FollowerKill
+            | Self::FollowerStop
+            | Self::FollowerFreeze
+            | Self::FollowerReplaced
+            | Self::MastersLeaderAlone
+            | Self::MastersLeaderMute
+            | Self::MastersLeaderDeaf
+            | Self::MastersFollowerAlone => FindingKind::MasterOffline,
+            Self::WorkerKill
+            | Self::WorkerStop
+            | Self::WorkerFreeze
+            | Self::WorkerAlone
+            | Self::WorkerMute
+            | Self::WorkerDeaf => FindingKind::WorkerOffline,
+            Self::DiskFullWorker => FindingKind::DiskLow,
+            Self::TargetKill | Self::TargetStop | Self::TargetCut => FindingKind::TaskRetrying,
+            _ => return None,
+        })
     }
 
     /// Returns whether rows should reach the target while the fault lasts. This includes all faults of
@@ -166,13 +230,16 @@ impl Fault {
         if both(Self::TargetPutBack, Self::SourcePurged) {
             return false;
         }
+        if self.incident().or(other.incident()).is_some() {
+            return false;
+        }
         let rolls = self == Self::RollingRestart || other == Self::RollingRestart;
         part(self) != part(other) && !(rolls && members(self) && members(other))
     }
 }
 
 /// The faults that a run chooses from: all (`mixed`), those of one component (`leader`, `masters`, `worker`,
-/// `target`, `source`, `disk`, `clock`), or one by name.
+/// `target`, `source`, `disk`, `clock`, `ops`), or one by name.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     pub name: String,
@@ -182,7 +249,7 @@ pub struct Scenario {
 impl Scenario {
     /// Returns whether any fault needs a virtual network between the masters.
     pub fn needs_network(&self) -> bool {
-        self.faults.iter().any(|f| f.component() == "masters")
+        self.faults.iter().any(|f| f.needs_network())
     }
 
     /// Removes the faults that can interrupt a DDL in the MySQL server behind the TiDB stand-in, which could
@@ -198,7 +265,7 @@ impl Scenario {
 
     /// Removes the faults that need a virtual network between the masters. Fails if none remain.
     pub fn without_network(mut self) -> Result<Self> {
-        self.faults.retain(|f| f.component() != "masters");
+        self.faults.retain(|f| !f.needs_network());
         self.faults
             .first()
             .with_context(|| format!("scenario `{}` needs network namespaces for the masters", self.name))?;
@@ -219,7 +286,7 @@ impl FromStr for Scenario {
             let names: Vec<String> = Fault::value_variants().iter().map(|f| f.name()).collect();
             format!(
                 "unknown scenario `{name}`; use one of: mixed, leader, masters, worker, target, source, \
-                 disk, clock, {}",
+                 disk, clock, ops, {}",
                 names.join(", ")
             )
         };

@@ -5,7 +5,7 @@ mod ddl_writer;
 mod diffs;
 mod fault;
 mod forced_duplicate;
-mod history;
+pub(crate) mod history;
 mod inject;
 mod leaders;
 mod leaks;
@@ -14,6 +14,7 @@ pub(crate) mod members;
 pub(crate) mod nemesis;
 mod options;
 pub(crate) mod page;
+mod properties;
 pub(crate) mod report;
 pub(crate) mod samples;
 mod shards;
@@ -27,13 +28,14 @@ mod watch;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dm_tests::within;
+use dm_net::Security;
+use dm_tests::{SourceFile, within};
 use rand::{SeedableRng, rngs::StdRng};
 
 use self::{
     checks::Checks,
     diffs::DiffMonitor,
-    history::Operators,
+    history::{Operators, Register},
     nemesis::Nemesis,
     report::{Report, RunIdentity},
     system::System,
@@ -108,13 +110,23 @@ async fn inject_and_check(
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
         injected: Vec::new(),
+        health_checks: Default::default(),
     };
-    let operators = Operators::start(system, &mut nemesis.random)?;
+    let register = Register::Source(SourceFile::new("", &system.sources[0].database));
+    let addresses = system.cluster.master_addrs();
+    let operators = Operators::start(
+        &Security::default(),
+        &addresses,
+        &register,
+        &system.operator_gate,
+        &mut nemesis.random,
+    )?;
     let tasks = system.start_operators(&mut nemesis.random)?;
     let faults = options.scenario.faults.iter().copied();
     let possible = |fault: &Fault| match fault.component().as_str() {
         "disk" => system.disks,
         "clock" => system.clocks,
+        "ops" => system.reports_digests && (system.disks || *fault != Fault::OpsWorkerReadOnly),
         _ => true,
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
@@ -142,7 +154,7 @@ async fn inject_and_check(
         None => None,
     };
     let checks = Checks { system, timeline: &timeline, timeout, diffs };
-    let mut summary = checks::Summary::default();
+    let mut summary = checks::Summary { health_checks: nemesis.health_checks, ..Default::default() };
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS_TIMEOUT, "the checks", checking)).await {
         findings.push(format!("cannot complete the checks: {error:#}"));

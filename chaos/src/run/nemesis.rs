@@ -1,13 +1,14 @@
 //! Injects faults, heals them, and measures how soon replication resumes.
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_tests::wait_until_value;
 use futures::future::try_join_all;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use serde::Serialize;
 
 use super::{
+    checks::HealthChecks,
     fault::Fault,
     history::SIDE_TASK,
     inject::{Victim, heal, inject},
@@ -17,6 +18,10 @@ use super::{
     timeouts::HEALTHY_TIMEOUT,
 };
 
+use crate::{health, incidents::Incident};
+
+/// A fault that is held this long lasts until `dmctl doctor` has named it.
+const LASTING_FAULT: Duration = Duration::from_secs(4);
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Covers durations both shorter and longer than a worker's lease.
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
@@ -50,10 +55,13 @@ pub struct Injected {
     /// The start of `first_row`: "injection" if replication can continue during the fault, otherwise
     /// "healing".
     pub counted_from: &'static str,
+    /// How `dm-chaos attack` has confirmed that the user's command took effect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub effect: Option<String>,
 }
 
 impl Injected {
-    /// Creates the record of a fault that the user's commands injected and healed.
+    /// Creates the record of a fault that the user's commands or an incident injected and healed.
     pub fn from_command(name: &str, injected: f64, healed: f64) -> Self {
         Self {
             fault: name.to_owned(),
@@ -67,6 +75,7 @@ impl Injected {
             reassigned: None,
             fence: None,
             successor: None,
+            effect: None,
             counted_from: "healing",
         }
     }
@@ -77,6 +86,7 @@ pub struct Nemesis {
     pub random: StdRng,
     pub timeline: Timeline,
     pub injected: Vec<Injected>,
+    pub health_checks: HealthChecks,
 }
 
 impl Nemesis {
@@ -107,6 +117,55 @@ impl Nemesis {
         let first = *faults
             .choose(&mut self.random)
             .context("this machine supports none of the scenario's faults")?;
+        let alarms = system.cluster.count_alarms()?;
+        match first.incident() {
+            Some(incident) => Box::pin(self.run_incident(system, load, first, incident)).await?,
+            None => Box::pin(self.inject_and_heal(system, load, first, faults)).await?,
+        }
+        self.health_checks.members_returned += 1;
+        if system.reports_digests {
+            system.cluster.wait_equal_states(HEALTHY_TIMEOUT).await?;
+            self.health_checks.states_equal += 1;
+            health::wait_for_quiet_doctor(&system.cluster, HEALTHY_TIMEOUT).await?;
+            self.health_checks.doctor_quiet += 1;
+            if !first.incident().is_some_and(Incident::loses_commands) {
+                ensure!(system.cluster.count_alarms()? <= alarms, "a master has logged a false alarm");
+                self.health_checks.no_false_alarm += 1;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_incident(
+        &mut self,
+        system: &mut System,
+        load: &WriteLoad,
+        fault: Fault,
+        incident: Incident,
+    ) -> Result<()> {
+        let gate = system.operator_gate.clone();
+        let _operators_wait = if incident.loses_commands() { Some(gate.write().await) } else { None };
+        let worker = self.random_bound_worker(system).await?;
+        self.timeline.record(fault.name());
+        let position = self.injected.len();
+        self.injected.push(Injected::from_command(&fault.name(), self.timeline.seconds(Instant::now()), 0.0));
+        incident.run(&mut system.cluster, &worker, HEALTHY_TIMEOUT).await?;
+        let healed = Instant::now();
+        self.timeline.record(format!("healed: {}", fault.name()));
+        self.injected[position].healed = self.timeline.seconds(healed);
+        self.injected[position].first_row = Some(wait_for_replication(load, healed).await?.as_secs_f64());
+        self.health_checks.incidents_survived += 1;
+        system.wait_healthy(HEALTHY_TIMEOUT).await
+    }
+
+    /// Injects `first`, and sometimes a second one of `faults`. Heals them, and waits until all members have returned.
+    async fn inject_and_heal(
+        &mut self,
+        system: &mut System,
+        load: &WriteLoad,
+        first: Fault,
+        faults: &[Fault],
+    ) -> Result<()> {
         let second = faults.choose(&mut self.random).copied();
         let two = self.random.random_ratio(1, 4);
         let hold = Duration::from_millis(self.random.random_range(FAULT_DURATION_MS));
@@ -121,6 +180,12 @@ impl Nemesis {
         if let Some(second) = second {
             chosen.push((second, self.choose_victim(system, second).await?));
         }
+        let is_diagnosed = hold >= LASTING_FAULT && second.is_none() && system.reports_digests;
+        let expected_finding = if is_diagnosed { first.expected_finding() } else { None };
+        let affected_member = match &chosen[0].1 {
+            Victim::Target => String::new(),
+            victim => victim.name(system),
+        };
         let mut open = Vec::new();
         for (fault, victim) in chosen {
             let whom = victim.name(system);
@@ -139,6 +204,7 @@ impl Nemesis {
                 reassigned: None,
                 fence: None,
                 successor: None,
+                effect: None,
                 counted_from: if fault.replication_continues() && second.is_none() {
                     "injection"
                 } else {
@@ -153,6 +219,10 @@ impl Nemesis {
         let injected = &mut self.injected;
         let healing = async {
             tokio::time::sleep(hold).await;
+            if let Some(kind) = expected_finding {
+                health::wait_for_finding(&system.cluster, HEALTHY_TIMEOUT, kind, &affected_member).await?;
+                self.health_checks.doctor_named_fault += 1;
+            }
             for (n, _, action) in open {
                 heal(system, action).await?;
                 if let Some(entry) = injected.get_mut(n) {

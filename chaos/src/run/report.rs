@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::{
     checks::Summary,
     nemesis::Injected,
+    properties::{Property, checked_properties},
     samples::Sample,
     timeline::{Event, Timeline},
 };
@@ -42,6 +43,7 @@ pub struct Report {
     pub scenario: String,
     pub seed: u64,
     pub findings: Vec<String>,
+    pub properties: Vec<Property>,
     pub summary: Summary,
     /// The times until the first new row reached the target.
     pub figures: Vec<Figures>,
@@ -68,6 +70,7 @@ impl Report {
             scenario: title.scenario,
             seed: title.seed,
             findings,
+            properties: checked_properties(&summary, &injected),
             summary,
             figures: figures(&injected, |i| i.first_row.map(|seconds| (seconds, i.counted_from))),
             successors: figures(&injected, |i| i.successor.map(|seconds| (seconds, "injection"))),
@@ -80,16 +83,10 @@ impl Report {
     /// Prints the totals, the failover times and the findings.
     pub fn print(&self) {
         println!(
-            "\n{} transactions, {} DDLs, {} rows compared, {} lane writes audited, {} requests to masters \
-             ({} without a response), {} checks of a paused or stopped task, {} source transfers, {} \
-             faults; compared {:.1} s after the last write",
-            self.summary.transactions,
+            "\n{} DDLs, {} requests without a response, {} source transfers, {} faults; compared {:.1} s \
+             after the last write",
             self.summary.ddls,
-            self.summary.rows,
-            self.summary.lane_writes,
-            self.summary.operations.0,
             self.summary.operations.1,
-            self.summary.silences,
             self.summary.transfers,
             self.injected.len(),
             self.summary.converged
@@ -100,13 +97,20 @@ impl Report {
         for (what, figures) in
             [("first new row on the target", &self.figures), ("new leader elected", &self.successors)]
         {
-            println!("{:<24} {:>6} {:>8} {:>8} {:>8}   {what}, ms", "", "", "p50", "p99", "max");
+            if figures.is_empty() {
+                continue;
+            }
+            println!("{:<28} {:>6} {:>8} {:>8} {:>8}   {what}, ms", "", "", "p50", "p99", "max");
             for f in figures {
                 println!(
-                    "{:<24} {:>6} {:>8} {:>8} {:>8}   from {}",
+                    "{:<28} {:>6} {:>8} {:>8} {:>8}   from {}",
                     f.fault, f.count, f.p50, f.p99, f.max, f.counted_from
                 );
             }
+        }
+        println!("checked:");
+        for Property { name, count, unit } in &self.properties {
+            println!("  {name:<48} {count:>9} {unit}");
         }
         for finding in &self.findings {
             println!("FOUND: {finding}");
@@ -184,6 +188,7 @@ mod tests {
             detected: None,
             reassigned: None,
             fence: None,
+            effect: None,
             successor: None,
             counted_from: "injection",
         };

@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{
     ddl_writer::DdlWriter,
-    history::{self, SIDE_TASK, TaskOperators},
+    history::{self, OperatorGate, SIDE_TASK, TaskOperators},
     options::{Options, Target},
     shards,
     shards::ShardWriter,
@@ -57,6 +57,9 @@ pub struct System {
     pub clocks: bool,
     /// The members that may exit because their disk failed. `wait_healthy` restarts them.
     pub may_exit: BTreeSet<String>,
+    /// Whether the programs compare their states, and are expected to survive incidents.
+    pub reports_digests: bool,
+    pub operator_gate: OperatorGate,
 }
 
 /// The writers and probes, with one element per source.
@@ -144,6 +147,8 @@ impl System {
         };
         let cluster = Cluster::start_with(options).await.context("cannot start the cluster")?;
         let system = Self {
+            reports_digests: cluster.reports_digests().await?,
+            operator_gate: OperatorGate::default(),
             cluster,
             sources,
             target,
@@ -216,6 +221,7 @@ impl System {
             self.side_task().yaml(),
             databases,
             members,
+            self.operator_gate.clone(),
             random,
         )
     }

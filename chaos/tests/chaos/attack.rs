@@ -71,21 +71,38 @@ mod extended {
         conn.disconnect().await?;
         deployment.start_task(&[SCHEMA]).await?;
         deployment.wait_syncing(WAIT_TIMEOUT).await?;
-        let (mut faults, mut heal) = ("[faults]\n".to_owned(), "[heal]\n".to_owned());
-        for (name, member) in
-            [("leader", deployment.cluster.leader().await?), ("worker", deployment.worker().await?)]
-        {
-            let pid = deployment.cluster.member(&member)?.pid()?;
-            faults += &format!("freeze-{name} = 'kill -STOP {pid}; sleep 5'\n");
-            heal += &format!("freeze-{name} = 'kill -CONT {pid}'\n");
+        let cluster = &deployment.cluster;
+        for name in [cluster.names(true), cluster.names(false)].concat() {
+            cluster.write(&format!("{name}.pid"), &cluster.member(&name)?.pid()?.to_string())?;
         }
+        let signal = |role: &str, signal: &str| {
+            format!("freeze-{role} = 'kill -{signal} $(cat {}/$DM_{role}.pid)'\n", cluster.dir().display())
+        };
+        let faults = format!("[faults]\n{}{}", signal("LEADER", "STOP"), signal("OWNER", "STOP"));
+        let heal = format!("[heal]\n{}{}", signal("LEADER", "CONT"), signal("OWNER", "CONT"));
         let (code, text) = attack(&deployment, "healthy", &format!("{faults}{heal}"), "120").await?;
-        ensure!(code == Some(0) && text.contains("freeze-"), "{text}");
+        ensure!(code == Some(0) && text.ends_with("OK\n"), "{text}");
+        for expected in ["confirmed: ", "from injection", "responses are linearizable", "all members return"]
+        {
+            ensure!(text.contains(expected), "no `{expected}`: {text}");
+        }
+        ensure!(
+            !cluster.dmctl(&["audit"]).await?.stdout.contains("dm-chaos"),
+            "the probes fill the audit log"
+        );
         let report = std::fs::read_to_string(deployment.cluster.dir().join("healthy-report/report.json"))?;
         ensure!(
             report.contains("is reported as the leader") || report.contains("is offline"),
             "the report has no member event"
         );
+
+        let (code, text) = attack(&deployment, "harmless", "[faults]\nkill-leader = 'true'\n", "120").await?;
+        ensure!(code == Some(1) && text.contains("UNCONFIRMED: kill-leader"), "{text}");
+
+        let unhealed = format!("[faults]\n{}", signal("FOLLOWER", "STOP"));
+        let (code, text) = attack(&deployment, "unhealed", &unhealed, "10").await?;
+        ensure!(code == Some(1) && text.contains("has not ended") && !text.contains("recovered"), "{text}");
+        cluster.names(true).iter().try_for_each(|name| cluster.thaw(name))?;
 
         // The ledger check must detect a row that is deleted from the target.
         let lose = format!(

@@ -12,6 +12,7 @@ mod failpoints;
 mod failpoints_masters;
 mod failpoints_workers;
 mod fixture;
+mod incidents;
 mod kills;
 mod load;
 mod locks;

@@ -1,6 +1,7 @@
 //! Defines the command line. The doc comments of commands and flags are their help texts.
 
 mod booleans;
+mod cluster;
 mod commands;
 mod cutover;
 mod diff;
@@ -16,6 +17,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, builder::FalseyValueParser};
 use clap_complete::Shell;
 
 pub use booleans::normalise_bool_flags;
+pub use cluster::*;
 pub use commands::*;
 pub use cutover::*;
 pub use diff::*;
@@ -178,6 +180,12 @@ pub enum Command {
     /// Older name of `binlog-schema`
     #[command(hide = true)]
     OperateSchema(OperateSchema),
+    /// Show the health of the masters, or decide how a restored cluster continues
+    #[command(subcommand, arg_required_else_help = true)]
+    Cluster(ClusterCommand),
+    /// Back up the state of the cluster
+    #[command(subcommand, arg_required_else_help = true)]
+    Snapshot(SnapshotCommand),
     /// Remove a master or an offline worker from the cluster
     OfflineMember(OfflineMember),
     /// Move leadership away from the master at `--master-addr`, or allow that master to lead again

@@ -8,6 +8,7 @@ use crate::terminal::{Screen, escape_controls_in_json};
 use crate::{jsonpb, view};
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
+use dm_proto::finding::certificate_expiry_finding;
 use dm_proto::pb::{DiagnoseRequest, Severity};
 
 /// Has the masters check the cluster and returns the report. A report with a critical finding is returned as
@@ -20,13 +21,20 @@ pub(super) async fn run_doctor(context: &mut Context, sources: &[String]) -> Res
     let call = context
         .masters
         .call(DiagnoseRequest {}, options, async |mut c, r| none_if_unimplemented(c.diagnose(r).await));
-    let response = match call.await {
+    let mut response = match call.await {
         Ok(response) => response.ok_or_else(|| unsupported_command_error("doctor"))?,
         Err(failure) => return Err(explain_failure(context, failure).await),
     };
     if !response.result {
         return Err(Failure::message(response.msg));
     }
+    let own_facts = dm_net::process_facts(context.masters.security(), "");
+    response.findings.extend(certificate_expiry_finding(
+        "this user (--ssl-cert)",
+        &own_facts,
+        response.now_ms,
+    ));
+    response.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     // DM has no such command, so no existing script expects JSON on a terminal.
     let text = match context.output_or_auto().is_table() {
         true => view::render_doctor_report(&response, response.now_ms, &Screen::detect()),

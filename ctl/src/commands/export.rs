@@ -1,5 +1,6 @@
 //! `config export` and `config import`: saves and restores all sources and tasks as files.
 
+use super::stages::{STAGES_FILE, Stages};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -7,7 +8,8 @@ use crate::files::{read_config, read_file};
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
 use dm_proto::pb::{
-    CommonWorkerResponse, OperateRelayRequest, OperateSourceRequest, RelayOpV2, SourceOp, StartTaskRequest,
+    CommonWorkerResponse, OperateRelayRequest, OperateSourceRequest, OperateWorkerRelayRequest, RelayOp,
+    RelayOpV2, SourceOp,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -45,9 +47,13 @@ pub(super) async fn export_configs(
     // Files are written only after both calls have succeeded.
     let mut messages = write_config_files(&dir.join(SOURCES_DIR), &sources.source_configs)?;
     messages.extend(write_config_files(&dir.join(TASKS_DIR), &tasks.task_configs)?);
-    let file = dir.join(FORMAT_FILE);
-    write_private_file(&file, &format!("{{\"format\": {FORMAT_VERSION}}}\n"))
-        .map_err(|error| Failure::message(format!("cannot write {}: {error}", file.display())))?;
+    let stages = Stages::new(&tasks.stages, sources.paused_relays.clone());
+    let stages = serde_json::to_string_pretty(&stages).map_err(Failure::message)?;
+    for (name, json) in [(STAGES_FILE, stages), (FORMAT_FILE, format!("{{\"format\": {FORMAT_VERSION}}}"))] {
+        let file = dir.join(name);
+        write_private_file(&file, &(json + "\n"))
+            .map_err(|error| Failure::message(format!("cannot write {}: {error}", file.display())))?;
+    }
     let files = sources.source_configs.values().chain(tasks.task_configs.values());
     let hidden = files.filter(|text| text.contains(PASSWORD_PLACEHOLDER)).count();
     if hidden > 0 {
@@ -126,8 +132,8 @@ pub(super) fn write_private_file(file: &Path, text: &str) -> std::io::Result<()>
     opened.write_all(text.as_bytes())
 }
 
-/// Creates the sources of an export, then starts its tasks and the relay logs that a DM export lists. Skips
-/// existing sources and tasks. Continues after a failed request, and returns an error at the end.
+/// Creates the sources of an export, its tasks in their exported stages, and the relay logs that a DM export lists.
+/// Skips existing sources and tasks. Continues after a failed request, and returns an error at the end.
 pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<String, Failure> {
     check_export_format(dir)?;
     let (sources, tasks) =
@@ -140,6 +146,8 @@ pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<
         );
         return Err(Failure::message(message));
     }
+    let stages = Stages::read(dir)?;
+    let mut relays_to_pause = Vec::new();
     let (mut messages, mut failed) = (Vec::new(), false);
     let mut note = |file: &Path, outcome: Result<String, Failure>| {
         failed |= outcome.is_err();
@@ -165,11 +173,22 @@ pub(super) async fn import_configs(context: &mut Context, dir: &Path) -> Result<
         let options = CallOptions::default();
         let response =
             context.masters.call(request, options, async |mut c, r| c.operate_source(r).await).await;
+        let created =
+            response.iter().filter(|response| response.result).flat_map(|response| &response.sources);
+        relays_to_pause
+            .extend(created.map(|row| row.source.clone()).filter(|id| stages.paused_relays.contains(id)));
         note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
+    }
+    if !relays_to_pause.is_empty() {
+        let request = OperateWorkerRelayRequest { op: RelayOp::PauseRelay.into(), sources: relays_to_pause };
+        let call = context
+            .masters
+            .call(request, CallOptions::default(), async |mut c, r| c.operate_worker_relay_task(r).await);
+        note(&dir.join(STAGES_FILE), call.await.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));
     }
     for (file, task) in tasks {
         begin("starting task", &file);
-        let request = StartTaskRequest { task, ..Default::default() };
+        let request = stages.start_request(task);
         let options = CallOptions::default();
         let response = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await;
         note(&file, response.and_then(|a| import_outcome(a.result, &a.msg, &a.sources)));

@@ -5,6 +5,7 @@ mod balance;
 mod binlog;
 mod binlog_schema;
 mod check_queries;
+mod cluster;
 mod config;
 mod cutover;
 mod diff;
@@ -16,9 +17,11 @@ mod member;
 mod overview;
 mod relay;
 mod secret;
+mod snapshot;
 mod source;
 mod source_tasks;
 mod sql_statements;
+mod stages;
 mod status;
 mod status_summary;
 mod task;
@@ -32,7 +35,7 @@ pub(crate) use source::SOURCE_OPERATIONS;
 
 use std::io::Write as _;
 
-use crate::args::{BinlogCommand, Command, LockCommand, OutputFormat};
+use crate::args::{BinlogCommand, ClusterCommand, Command, LockCommand, OutputFormat};
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
 use crate::terminal::{Progress, escape_controls_in_json};
@@ -82,6 +85,8 @@ fn ignores_sources(command: &Command) -> bool {
             Command::CheckTask(_)
                 | Command::CheckQueries(_)
                 | Command::Config(_)
+                | Command::Cluster(_)
+                | Command::Snapshot(_)
                 | Command::BalanceSources { .. }
         ),
     }
@@ -93,7 +98,7 @@ async fn dispatch_command(
     command: Command,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
+    use dm_proto::pb::{ClusterOp, RelayOp, RelayOpV2, TaskOp};
     if !sources.is_empty() && ignores_sources(&command) {
         // A closed standard error must not fail the command.
         let _ = writeln!(
@@ -122,6 +127,15 @@ async fn dispatch_command(
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
             return status::show_status(context, args, sources).await;
         }
+        Command::Cluster(ClusterCommand::Status) => return cluster::show_status(context).await,
+        Command::Cluster(ClusterCommand::AcceptHistory) => {
+            cluster::operate(context, ClusterOp::AcceptHistory, String::new()).await
+        }
+        Command::Cluster(ClusterCommand::Retire { cluster_id, cancel }) => {
+            let op = if cancel { ClusterOp::CancelRetirement } else { ClusterOp::RetireCluster };
+            cluster::operate(context, op, cluster_id).await
+        }
+        Command::Snapshot(command) => snapshot::save(context, command).await,
         Command::OperateSource(args) => source::operate_source(context, args, sources).await,
         Command::StartTask(args) => task::start_task(context, args, sources).await,
         Command::CheckTask(args) => task::check_task(context, args).await,

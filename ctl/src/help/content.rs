@@ -21,7 +21,15 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Repair a task", &["binlog", "binlog-schema", "shard-ddl-lock"]),
     (
         "Manage the cluster",
-        &["list-member", "transfer-source", "balance-sources", "offline-member", "operate-leader"],
+        &[
+            "cluster",
+            "snapshot",
+            "list-member",
+            "transfer-source",
+            "balance-sources",
+            "offline-member",
+            "operate-leader",
+        ],
     ),
     ("Manage relay logs", &["start-relay", "pause-relay", "resume-relay", "stop-relay", "purge-relay"]),
 ];
@@ -81,6 +89,10 @@ pub(super) const EXAMPLES: &[&str] = &[
     "balance-sources --dry-run",
     "offline-member --worker --name worker2",
     "operate-leader evict --master-addr master1:8261",
+    "cluster status",
+    "cluster accept-history",
+    "cluster retire CLUSTER_ID --master-addr old-master1:8261",
+    "snapshot save cluster.snapshot",
     "start-relay -s mysql-01",
     "pause-relay -s mysql-01",
     "resume-relay -s mysql-01",

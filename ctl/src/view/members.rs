@@ -1,7 +1,29 @@
 //! Renders the tables of workers and masters.
 
+use super::findings::render_finding;
+use super::pages::{join_blocks, paragraph};
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_bytes};
 use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
+
+/// Renders `cluster status`.
+pub fn render_cluster(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+    let summary = overview.failure_tolerance.map(|failures| {
+        let (tone, text) = match failures {
+            0 => (Tone::Warning, "no further master failure".to_owned()),
+            1 => (Tone::Good, "1 more master failure".to_owned()),
+            _ => (Tone::Good, format!("{failures} more master failures")),
+        };
+        paragraph(tone, &format!("Cluster {} tolerates {text}.", overview.cluster_id), screen)
+    });
+    let findings =
+        overview.findings.iter().flat_map(|finding| render_finding(finding, overview.now_ms, screen));
+    join_blocks([
+        summary.unwrap_or_default(),
+        render_masters(overview, screen),
+        render_workers(overview, screen),
+        findings.collect(),
+    ])
+}
 
 pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
     let columns = [
@@ -35,14 +57,42 @@ pub fn render_workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
 }
 
 pub fn render_masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
-    let columns = [Column::text("MASTER", 0), Column::text("STATE", 0), Column::text("ADDRESS", 1)];
+    let columns = [
+        Column::text("MASTER", 0),
+        Column::text("STATE", 0),
+        Column::text("ADDRESS", 6),
+        Column::number("TERM", 5),
+        Column::number("APPLIED", 4),
+        Column::number("LAG", 1),
+        Column::text("VERSION", 3),
+        Column::number("DISK FREE", 2),
+    ];
     let row = |master: &MasterView| {
-        let state = match (master.name == overview.leader, master.online) {
-            (true, _) => Line::styled(Tone::Good, "leader"),
-            (false, true) => Line::styled(Tone::Good, "online"),
-            (false, false) => Line::styled(Tone::Bad, "offline"),
+        let if_known =
+            |text: String| Line::plain(if master.version.is_empty() { String::new() } else { text });
+        let role = match master.role.as_str() {
+            "" if master.name == overview.leader => "leader",
+            "" => "online",
+            role => role,
         };
-        [Line::plain(&master.name), state, Line::plain(&master.address)]
+        let state = match master {
+            MasterView { online: false, .. } => Line::styled(Tone::Bad, "offline"),
+            MasterView { healthy: false, .. } if !master.role.is_empty() => {
+                Line::styled(Tone::Bad, format!("{role}, unhealthy"))
+            }
+            MasterView { evicted: true, .. } => Line::styled(Tone::Warning, format!("{role}, evicted")),
+            _ => Line::styled(Tone::Good, role),
+        };
+        [
+            Line::plain(&master.name),
+            state,
+            Line::plain(&master.address),
+            if_known(master.term.to_string()),
+            if_known(master.applied_index.to_string()),
+            if_known(master.lag_entries.to_string()),
+            Line::plain(&master.version),
+            if_known(format_bytes(master.disk_free_bytes)),
+        ]
     };
     Grid::new(columns, overview.masters.iter().map(row)).render(screen)
 }

@@ -214,7 +214,7 @@ master! {
             self.record("tasks".to_owned()).await?;
             let named = |name: &str| (name.to_owned(), format!("name: {name}\n"));
             let task_configs = [named("t1"), named("shop/eu")].into();
-            Ok(Response::new(pb::ListTaskConfigsResponse { result: true, msg: String::new(), task_configs }))
+            Ok(Response::new(pb::ListTaskConfigsResponse { result: true, task_configs, ..Default::default() }))
         }
 
         async fn list_source_configs(
@@ -225,7 +225,7 @@ master! {
             let hides = *self.without_key.lock() && !request.metadata().contains_key("raftdm-with-passwords");
             let password = if hides { "from: {password: '******'}\n" } else { "" };
             let source_configs = [("s1".to_owned(), format!("source-id: s1\n{password}"))].into();
-            Ok(Response::new(pb::ListSourceConfigsResponse { result: true, msg: String::new(), source_configs }))
+            Ok(Response::new(pb::ListSourceConfigsResponse { result: true, source_configs, ..Default::default() }))
         }
 
         async fn transfer_source(
@@ -427,6 +427,10 @@ master! {
     register_worker(pb::RegisterWorkerRequest) -> pb::RegisterWorkerResponse;
     get_sub_task_cfg(pb::GetSubTaskCfgRequest) -> pb::GetSubTaskCfgResponse;
     get_master_cfg(pb::GetMasterCfgRequest) -> pb::GetMasterCfgResponse;
+    get_master_status(pb::GetMasterStatusRequest) -> pb::GetMasterStatusResponse;
+    save_snapshot(pb::SaveSnapshotRequest) -> pb::SaveSnapshotResponse;
+    save_local_snapshot(pb::SaveSnapshotRequest) -> pb::SaveSnapshotResponse;
+    operate_cluster(pb::OperateClusterRequest) -> pb::OperateClusterResponse;
     stop_validation(pb::StopValidationRequest) -> pb::StopValidationResponse;
     get_validation_status(pb::GetValidationStatusRequest) -> pb::GetValidationStatusResponse;
 }

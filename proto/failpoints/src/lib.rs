@@ -8,9 +8,11 @@
 
 #[cfg(feature = "failpoints")]
 mod armed;
+mod safeguard;
 
 #[cfg(feature = "failpoints")]
 pub use armed::arm_from_directory;
+pub use safeguard::Safeguard;
 
 /// Generates the enum and its names from one list.
 macro_rules! failpoints {

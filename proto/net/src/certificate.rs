@@ -24,9 +24,29 @@ pub fn common_name(certificate: &CertificateDer<'_>) -> String {
     name.unwrap_or_default().to_owned()
 }
 
-/// Returns when the certificate expires, as time since the Unix epoch, or zero if it cannot be parsed.
-pub fn expiry_time(certificate: &CertificateDer<'_>) -> Duration {
-    let parsed = X509Certificate::from_der(certificate);
-    let seconds = parsed.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+/// Returns when the first certificate on the path from `chain[0]` to one of `roots` expires, as time since the Unix
+/// epoch, and its subject unless it is `chain[0]`. Other roots, such as the previous CA during a rotation, do not count.
+pub fn first_expiry(
+    chain: &[CertificateDer<'_>],
+    roots: &[CertificateDer<'_>],
+) -> (Duration, Option<String>) {
+    let parsed = chain.iter().chain(roots).filter_map(|der| X509Certificate::from_der(der).ok());
+    let certificates: Vec<X509Certificate<'_>> = parsed.map(|(_, certificate)| certificate).collect();
+    let Some((mut current, issuers)) = certificates.split_first() else { return (Duration::ZERO, None) };
+    let mut first = (expiry_time(current), None);
+    // The number of steps is bounded, because a root is its own issuer.
+    for _ in issuers {
+        let candidates = issuers.iter().filter(|issuer| issuer.subject() == current.issuer());
+        // A renewed CA has the subject of its predecessor.
+        let Some(issuer) = candidates.max_by_key(|issuer| expiry_time(issuer)) else { break };
+        if expiry_time(issuer) < first.0 {
+            first = (expiry_time(issuer), Some(issuer.subject().to_string()));
+        }
+        current = issuer;
+    }
+    first
+}
+
+fn expiry_time(certificate: &X509Certificate<'_>) -> Duration {
+    Duration::from_secs(u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0))
 }

@@ -17,5 +17,9 @@ pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
         certificate_expires_ms: health.map_or(0, |health| ms(health.expires)),
         certificate_stale: health.is_some_and(|health| health.stale),
         has_secret_key: false,
+        expiring_issuer: security
+            .tls_context()
+            .and_then(|tls| tls.expiring_issuer.clone())
+            .unwrap_or_default(),
     }
 }

@@ -25,6 +25,7 @@ mod serve;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod slots;
+mod survey;
 mod tls_context;
 mod tls_error;
 mod token_handshake;
@@ -34,14 +35,16 @@ mod verifier;
 pub use authentication::Authentication;
 pub use caller::{Caller, Peer, PeerIdentity};
 pub use connection::Connection;
-pub use error_chain::{format_error_chain, is_connection_refused};
+pub use error_chain::{format_error_chain, is_connection_refused, is_handshake_failure};
 pub use facts::process_facts;
 pub use host_names::{HostNames, is_own_host};
 pub use listener::Listener;
+pub use log_throttle::should_log;
 pub use rejection::reject_request;
 pub use requests::track_request;
 pub use security::{CertificateStatus, Security};
 pub use serve::serve;
+pub use survey::{MasterSurvey, SurveyedMaster};
 pub use unknown_path::unknown_path;
 
 /// Returns whether this process runs in a simulated network, which is possible only in a build for tests.

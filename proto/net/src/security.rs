@@ -30,7 +30,7 @@ pub struct Security(Option<Connector>);
 /// The state of the certificate, for monitoring.
 #[derive(Clone, Copy, Debug)]
 pub struct CertificateStatus {
-    /// When the current certificate expires, as time since the Unix epoch.
+    /// When the first certificate of the current chain expires, as time since the Unix epoch.
     pub expires: Duration,
     /// Whether the files have become invalid, so that the previous certificates remain in use.
     pub stale: bool,

@@ -14,7 +14,7 @@ use rustls::{
 };
 
 use crate::{
-    certificate::{expiry_time, parse_certificates},
+    certificate::{first_expiry, parse_certificates},
     tls_error::describe_tls_error,
     verifier::NodeVerifier,
 };
@@ -51,8 +51,10 @@ fn tls_file_error(key: &str, path: &Path, problem: &str) -> Error {
 pub struct TlsContext {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
-    /// When the certificate expires, as time since the Unix epoch.
+    /// When the first certificate of the chain expires, as time since the Unix epoch.
     pub expires: Duration,
+    /// The subject of that certificate, if it belongs to a CA.
+    pub expiring_issuer: Option<String>,
 }
 
 impl TlsContext {
@@ -62,10 +64,11 @@ impl TlsContext {
         let cert = |problem: &str| tls_file_error("ssl-cert", &config.cert, problem);
         let provider = crypto_provider();
         let mut roots = RootCertStore::empty();
-        for ca in parse_certificates(&files.ca, || {
+        let authorities = parse_certificates(&files.ca, || {
             tls_file_error("ssl-ca", &config.ca, "has no certificate (PEM)")
-        })? {
-            roots.add(ca).map_err(|e| {
+        })?;
+        for ca in &authorities {
+            roots.add(ca.clone()).map_err(|e| {
                 tls_file_error("ssl-ca", &config.ca, "has an invalid CA certificate").with_cause(e)
             })?;
         }
@@ -103,8 +106,10 @@ impl TlsContext {
             )
             .with_cause(e)
         };
+        let (expires, expiring_issuer) = first_expiry(&chain, &authorities);
         Ok(Self {
-            expires: expiry_time(own),
+            expires,
+            expiring_issuer,
             server: Arc::new(
                 server_config(&provider, clients, chain.clone(), key.clone_key()).map_err(unpaired)?,
             ),

@@ -608,4 +608,16 @@ codes! {
     HealingFailed 51161 "sync-unit" Downstream High NeedsPerson,
         "A table still differs from its source after the task has tried twice to heal it.",
         "Run `dmctl diff` to see the differences. After `resume-task`, replication continues, but the task is not `synced` until a diff finds the table's rows equal.";
+    HistoryLost 51170 "dm-master" Internal High NeedsPerson,
+        "The masters lack a change that a worker has seen, because a master's disk was restored from an earlier copy. Running tasks continue, but the cluster accepts no changes.",
+        "If a master still has the lost changes, stop all masters and run `dm-master recover` on its data directory. To continue without those changes, run `dmctl cluster accept-history`.";
+    StateMismatch 51171 "dm-master" Internal High NeedsPerson,
+        "Masters have different states. The minority keeps its state and does not lead.",
+        "Save each master's state with `dmctl snapshot save --local FILE`, and inspect the files with `dm-master recover`. If the majority is right, remove the other masters with `dmctl offline-member --master --name NAME`, wipe their data directories and start them with --join. Otherwise, recover the cluster from the minority's file.";
+    ClusterRetired 51172 "dm-master" Internal High NeedsPerson,
+        "A recovered cluster has replaced the cluster of this master.",
+        "Use the addresses of the new cluster. Stop the masters of this one, wipe their data directories, and start them with --join.";
+    SeveralClusters 51173 "dm-master" Internal High NeedsPerson,
+        "A list of masters contains the addresses of different clusters.",
+        "List the masters of one cluster only. If a recovered cluster has replaced the other, run `dmctl cluster retire ID` on the replaced one.";
 }

@@ -13,7 +13,9 @@ use openraft::{
 use tonic::Status;
 
 use crate::{
-    Machine, codec,
+    Machine,
+    clones::find_original,
+    codec,
     identity::Identity,
     network::{Channels, hello},
     state::AppliedState,
@@ -21,16 +23,16 @@ use crate::{
 };
 
 /// Checks that the leader can reach a member at its advertised address. An unreachable member would never
-/// catch up, yet would stay in the membership.
+/// catch up, yet would stay in the membership. Returns the incarnation of the member's process.
 async fn check_address(
     identity: &Identity,
     channels: &Channels,
     timeout: Duration,
     (id, node): (u64, &PeerNode),
-) -> Result<(), Status> {
+) -> Result<u64, Status> {
     let (name, addr) = (&node.name, &node.peer_addr);
     let reason = match hello(identity, channels, addr, timeout).await {
-        Ok(hello) if hello.node_id == id => return Ok(()),
+        Ok(hello) if hello.node_id == id => return Ok(hello.incarnation),
         Ok(hello) => format!("that address belongs to `{}`", hello.node.unwrap_or_default().name),
         Err(status) => status.message().to_owned(),
     };
@@ -81,8 +83,16 @@ pub async fn admit_member<M: Machine>(
     }
     let known = membership.get_node(&request.node_id).cloned();
     let voter = membership.voter_ids().any(|id| id == request.node_id);
-    if request.node_id != identity.node_id {
-        check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+    // The leader need not be able to reach its own address.
+    if node != identity.node {
+        let incarnation = check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+        if let Some(known) = known.as_ref().filter(|known| known.peer_addr != node.peer_addr)
+            && let Some(reason) =
+                find_original(identity, channels, timeout, (request.node_id, incarnation), &known.peer_addr)
+                    .await
+        {
+            return refused(reason);
+        }
     }
     match known {
         Some(known) if known == node => {}

@@ -18,7 +18,10 @@ use openraft::{
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    FatalError, Machine, codec,
+    FatalError, Machine,
+    candidacy::Candidacy,
+    clones::find_original,
+    codec,
     fatal::FatalFlag,
     identity::Identity,
     network::{Channels, Purpose, hello, peer_client},
@@ -38,6 +41,7 @@ pub struct Bootstrap<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
+    pub candidacy: Arc<Candidacy>,
     pub initial_cluster: Vec<(String, String)>,
     pub join: Vec<String>,
     pub timeout: Duration,
@@ -68,9 +72,14 @@ impl<M: Machine> Bootstrap<M> {
             leader_timeout: self.contact_time,
             last_poll: None,
             reported_once: false,
+            listed_address: None,
         };
+        if let Err(error) = self.check_not_cloned().await {
+            return self.fatal_flag.raise(error);
+        }
+        self.candidacy.update(|restrictions| restrictions.is_starting = false);
         loop {
-            let step = match self.step().await {
+            let step = match self.step(removal.listed_address.take()).await {
                 Ok(step) => step,
                 Err(error) => return self.fatal_flag.raise(error),
             };
@@ -88,6 +97,21 @@ impl<M: Machine> Bootstrap<M> {
                 }
             };
             tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Fails if another process with this member's id responds at the member's recorded address. The leader checks that
+    /// too, but the copy of a single master needs no leader, and a copy with the same address sends no request.
+    async fn check_not_cloned(&self) -> Result<(), FatalError> {
+        let identity = &self.identity;
+        let metrics = self.metrics();
+        let Some(recorded) = metrics.membership_config.membership().get_node(&identity.node_id) else {
+            return Ok(());
+        };
+        let process = (identity.node_id, identity.incarnation);
+        match find_original(identity, &self.channels, self.timeout, process, &recorded.peer_addr).await {
+            Some(reason) => Err(FatalError::Refused(reason)),
+            None => Ok(()),
         }
     }
 
@@ -110,8 +134,8 @@ impl<M: Machine> Bootstrap<M> {
     }
 
     /// Makes one attempt to found the cluster, join it or update this member's addresses, whichever is
-    /// needed.
-    async fn step(&self) -> Result<Progress, FatalError> {
+    /// needed. `listed_address` is this member's address according to the leader, if known.
+    async fn step(&self, listed_address: Option<String>) -> Result<Progress, FatalError> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let own = membership.get_node(&self.identity.node_id);
@@ -125,7 +149,8 @@ impl<M: Machine> Bootstrap<M> {
                     ))
                 })?;
             }
-            if *own == self.identity.node {
+            // A copy of this member may have changed the address while this process was down.
+            if *own == self.identity.node && listed_address.is_none_or(|listed| listed == own.peer_addr) {
                 return Ok(Progress::Done);
             }
             // This member's addresses have changed, and those of the other members may have changed too.
@@ -262,6 +287,14 @@ impl<M: Machine> Bootstrap<M> {
         while next < addrs.len().min(32) {
             let addr = addrs[next].clone();
             next += 1;
+            // A member's previous address can belong to another cluster by now, whose rejection would be fatal.
+            if self.identity.was_voter() {
+                let response = hello(&self.identity, &self.channels, &addr, self.timeout).await;
+                if response.ok().map(|hello| hello.cluster_id) != self.identity.cluster_id() {
+                    reason = format!("no master of this cluster responds at {addr}");
+                    continue;
+                }
+            }
             let request = pb::JoinRequest {
                 node_id: self.identity.node_id,
                 node: Some(codec::node_to_pb(&self.identity.node)),
@@ -277,6 +310,8 @@ impl<M: Machine> Bootstrap<M> {
             // Wait longer than the leader's own timeout, whose error is more specific.
             let response =
                 tokio::time::timeout(self.admission_timeout + self.timeout, client.join(request)).await;
+            // The address may lead elsewhere by the next attempt.
+            self.channels.close(&addr);
             match response {
                 Err(_) => reason = format!("the join request to {addr} timed out"),
                 Ok(Err(status)) if status.code() == Code::Unimplemented => {

@@ -16,6 +16,8 @@ const MAX_PEER_CONTACTS: usize = 128;
 pub struct Identity {
     /// Id of the data directory.
     pub node_id: u64,
+    /// A random id of this process.
+    pub incarnation: u64,
     /// This member's name and addresses.
     pub node: PeerNode,
     /// The initial-cluster list as bytes, to compare it with that of other members; empty when there is none.
@@ -48,6 +50,7 @@ impl Identity {
         let node_id = dir.member().node_id;
         Arc::new(Self {
             node_id,
+            incarnation: rand::random::<u64>().max(1),
             node,
             digest: digest(initial_cluster),
             cluster,

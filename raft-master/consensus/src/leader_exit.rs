@@ -2,14 +2,7 @@
 //!
 //! Each follower checks the leader's address itself, and ends only its own lease. An election therefore needs a
 //! majority that has seen the exit, and one follower behind a rejecting firewall cannot depose a working leader.
-use std::{
-    convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_net::is_connection_refused;
 use futures::future::join_all;
@@ -22,6 +15,7 @@ use tonic::Status;
 
 use crate::{
     ConsensusConfig, Machine,
+    candidacy::Candidacy,
     identity::Identity,
     network::{Channels, hello},
     state::AppliedState,
@@ -42,7 +36,7 @@ pub struct LeaderExitWatch<M: Machine> {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
     pub config: ConsensusConfig,
-    pub evicted: Arc<AtomicBool>,
+    pub candidacy: Arc<Candidacy>,
     /// Notified when any peer's connection to this member closes.
     pub closed: Arc<Notify>,
 }
@@ -110,7 +104,7 @@ impl<M: Machine> LeaderExitWatch<M> {
         }
         sleep(turn * rank).await;
         while started.elapsed() < self.config.election_max
-            && !self.evicted.load(Ordering::Relaxed)
+            && self.candidacy.restrictions().allow_election()
             && self.vote().await? == exited
         {
             self.raft.trigger().elect(true).await?;

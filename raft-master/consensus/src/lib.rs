@@ -5,6 +5,8 @@
 
 mod admission;
 mod bootstrap;
+mod candidacy;
+mod clones;
 mod codec;
 mod config;
 mod consensus;
@@ -19,6 +21,7 @@ mod latency;
 mod later_version;
 mod leader_exit;
 mod leadership;
+mod log_guard;
 mod machine;
 mod member;
 mod membership;
@@ -33,6 +36,7 @@ mod timers;
 mod transfer;
 mod types;
 
+pub use candidacy::Eligibility;
 pub use config::ConsensusConfig;
 pub use consensus::{Consensus, PeerProbe, Proposed, SHUTDOWN_TIMEOUT};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};

@@ -10,6 +10,14 @@ pub trait Machine: Send + Sync + 'static {
     /// version cannot understand the command, and stops the member permanently.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Vec<u8>, Incompatible>;
 
+    /// Is called after each applied entry, including those without a `command`.
+    fn record_entry(&mut self, _term: u64, _index: u64, _command: Option<&[u8]>) {}
+
+    /// Returns whether a snapshot comes from a log that contradicts the applied entries.
+    fn conflicts_with(&self, _snapshot: &[u8]) -> bool {
+        false
+    }
+
     /// Returns the newest command version that this state machine supports. Members exchange it: see
     /// `Consensus::min_voter_version`.
     fn version(&self) -> u64 {

@@ -8,15 +8,15 @@ use crate::{
     data_dir::DataDir,
     disk,
     later_version::LaterVersion,
-    snapshot::SnapshotDir,
+    snapshot::{SnapshotDir, read_snapshot},
     store::{Sentinel, entries_after},
     types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
 };
 
 /// The state read from the data directory of one member of a lost cluster.
 pub struct SurvivingState<M> {
-    /// Name of the member.
-    pub member: String,
+    /// Name of the member, or `None` if the state comes from a snapshot file.
+    pub member: Option<String>,
     /// The member's cluster id, or an empty string if it never joined a cluster.
     pub cluster_id: String,
     /// The term of the last entry in `machine`. The member with the highest (term, index) is the most up to
@@ -31,6 +31,15 @@ pub struct SurvivingState<M> {
 }
 
 impl<M: Machine> SurvivingState<M> {
+    /// Reads and verifies a snapshot file.
+    pub fn read_file(path: &Path, mut machine: M) -> Result<Self, StartError> {
+        let what = format!("cannot read {}", path.display());
+        let stored = read_snapshot(path).map_err(|error| StartError::io(&what, error))?;
+        machine.restore(&stored.data).map_err(|error| StartError::Refused(format!("{what}: {error}")))?;
+        let (term, index) = stored.meta.last_log_id.map_or((0, 0), |id| (id.leader_id.term, id.index));
+        Ok(Self { member: None, cluster_id: stored.cluster_id, term, index, machine, problems: Vec::new() })
+    }
+
     /// Reads a data directory without modifying it. Takes its lock, so the member must be stopped. `scratch`
     /// must be an empty, owner-only directory with enough space for a copy of the log.
     pub fn read(dir: &Path, scratch: &Path, mut machine: M) -> Result<Self, StartError> {
@@ -38,7 +47,7 @@ impl<M: Machine> SurvivingState<M> {
         let (last, problems) = replay(&dir, scratch, &mut machine)?;
         let member = dir.member();
         Ok(Self {
-            member: member.name.clone(),
+            member: Some(member.name.clone()),
             cluster_id: member.cluster_id.clone().unwrap_or_default(),
             term: last.map_or(0, |id| id.leader_id.term),
             index: last.map_or(0, |id| id.index),

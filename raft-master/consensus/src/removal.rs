@@ -30,6 +30,8 @@ pub struct RemovalDetector {
     /// Whether a leader has already reported that it does not know this member. Only the second report
     /// counts, because the leader may be about to lose that membership change.
     pub reported_once: bool,
+    /// This member's peer address according to the last leader that was polled.
+    pub listed_address: Option<String>,
 }
 
 impl RemovalDetector {
@@ -60,6 +62,7 @@ impl RemovalDetector {
             if !hello.leads || hello.cluster_id != own {
                 continue;
             }
+            self.listed_address = Some(hello.your_address).filter(|address| !address.is_empty());
             if hello.knows_you || !std::mem::replace(&mut self.reported_once, true) {
                 self.reported_once &= !hello.knows_you;
                 return None;

@@ -15,6 +15,8 @@ use crate::{
     types::{LogId, SnapshotData, SnapshotMeta},
 };
 
+/// Maximum size of a snapshot's data, in bytes.
+pub const MAX_SNAPSHOT: u64 = 1 << 30;
 /// The file signature. Its last character is the format version.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
 const SUFFIX: &str = ".snapshot";
@@ -41,12 +43,10 @@ impl SnapshotDir {
 
     /// Writes a snapshot durably, then removes generations that are too old.
     pub fn write(&self, meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> io::Result<()> {
-        let header = codec::snapshot_meta_to_pb(meta, cluster_id, data).encode_to_vec();
-        let length = u32::try_from(header.len()).map_err(io::Error::other)?.to_be_bytes();
-        let crc = crc32fast::hash(&header).to_be_bytes();
+        let header = file_header(meta, cluster_id, data)?;
         let name = file_name(meta.last_log_id.as_ref());
         hold(Failpoint::BeforeSnapshot);
-        disk::replace_atomically(&self.path, &name, &[MAGIC, &length, &crc, &header, data])?;
+        disk::replace_atomically(&self.path, &name, &[&header, data])?;
         hold(Failpoint::AfterSnapshot);
         for (_, path) in self.files()?.into_iter().skip(KEPT_GENERATIONS) {
             fs::remove_file(path)?;
@@ -85,6 +85,14 @@ impl SnapshotDir {
     }
 }
 
+/// Returns the bytes that precede `data` in a snapshot file.
+pub fn file_header(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> io::Result<Vec<u8>> {
+    let header = codec::snapshot_meta_to_pb(meta, cluster_id, data).encode_to_vec();
+    let length = u32::try_from(header.len()).map_err(io::Error::other)?.to_be_bytes();
+    let crc = crc32fast::hash(&header).to_be_bytes();
+    Ok([&MAGIC[..], &length, &crc, &header].concat())
+}
+
 /// Returns the file name of a snapshot that ends at `id`. Names sort by index, then by term.
 fn file_name(id: Option<&LogId>) -> String {
     let (term, index) = id.map_or((0, 0), |id| (id.leader_id.term, id.index));
@@ -92,7 +100,10 @@ fn file_name(id: Option<&LogId>) -> String {
 }
 
 /// Reads and verifies a snapshot file. Corruption is reported as `InvalidData`.
-fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
+pub fn read_snapshot(path: &Path) -> io::Result<StoredSnapshot> {
+    if fs::metadata(path)?.len() > 2 * MAX_SNAPSHOT {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too large for a snapshot"));
+    }
     let bytes = SnapshotData::from(fs::read(path)?);
     let bad = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
     let word = |at: usize| {

@@ -112,6 +112,19 @@ impl<M: Machine> AppliedState<M> {
         f(&inner.machine, inner.last_applied.map_or(0, |id| id.index))
     }
 
+    /// Returns the id of the last applied entry.
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        self.read().last_applied
+    }
+
+    /// Copies the state together with its metadata.
+    pub(crate) fn capture(&self) -> (SnapshotMeta, SnapshotData) {
+        let inner = self.read();
+        let meta =
+            SnapshotMeta { last_log_id: inner.last_applied, last_membership: inner.membership.clone() };
+        (meta, SnapshotData::from(inner.machine.snapshot()))
+    }
+
     /// Subscribes to the index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied.subscribe()
@@ -144,6 +157,11 @@ impl<M: Machine> AppliedState<M> {
                 Vec::new()
             }
         };
+        let command = match payload {
+            EntryPayload::Normal(command) => Some(command.0.as_slice()),
+            _ => None,
+        };
+        inner.machine.record_entry(index.leader_id.term, index.index, command);
         inner.last_applied = Some(index);
         Ok(response)
     }
@@ -202,10 +220,8 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
     /// Copies the state immediately, so that the snapshot matches its metadata even if more entries are
     /// applied before it is written.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<M> {
-        let inner = self.read();
-        let meta =
-            SnapshotMeta { last_log_id: inner.last_applied, last_membership: inner.membership.clone() };
-        SnapshotBuilder { meta, data: SnapshotData::from(inner.machine.snapshot()), state: self.clone() }
+        let (meta, data) = self.capture();
+        SnapshotBuilder { meta, data, state: self.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {

@@ -4,26 +4,25 @@
 //! openraft's own timers stay enabled, but are not sufficient. Its heartbeat timeout equals the heartbeat
 //! interval. It also starts an election at a random time after the lease, and that range must be long
 //! compared with a round trip and two syncs, or votes are split. Here the voters take turns instead.
-use std::{
-    convert::Infallible,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use openraft::{Instant as _, Raft, errors::Fatal};
 use tokio::time::{Instant, sleep};
 
-use crate::{ConsensusConfig, Machine, identity::Identity, state::AppliedState, types::TypeConfig};
+use crate::{
+    ConsensusConfig, Machine, candidacy::Candidacy, identity::Identity, state::AppliedState,
+    types::TypeConfig,
+};
+
+/// An evicted member campaigns after this many leases without a leader.
+const LAST_RESORT_LEASES: u32 = 5;
 
 /// The timers of one member.
 pub struct Timers<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
     pub config: ConsensusConfig,
-    pub evicted: Arc<AtomicBool>,
+    pub candidacy: Arc<Candidacy>,
 }
 
 impl<M: Machine> Timers<M> {
@@ -58,7 +57,10 @@ impl<M: Machine> Timers<M> {
         // The previous leader or candidate is probably down, so its turn comes last.
         voters.sort_by_key(|id| (*id == vote.leader_id.voted_for, *id));
         let rank = voters.iter().position(|id| *id == own);
-        let Some(rank) = rank.filter(|_| !alone && !self.evicted.load(Ordering::Relaxed)) else {
+        let restrictions = self.candidacy.restrictions();
+        let is_last_resort =
+            restrictions.allow_last_resort() && since_vote > config.election_max * LAST_RESORT_LEASES;
+        let Some(rank) = rank.filter(|_| is_last_resort || (!alone && restrictions.allow_election())) else {
             return Ok(config.heartbeat);
         };
         // A turn is long enough for the request for votes to reach the next voter.

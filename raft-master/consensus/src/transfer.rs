@@ -1,23 +1,29 @@
 //! Leadership transfers.
-use std::{cmp::Reverse, collections::BTreeSet, sync::atomic::Ordering};
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use futures::{StreamExt as _, stream::FuturesOrdered};
 use openraft::{async_runtime::watch::WatchReceiver, raft::VoteRequest};
 
-use crate::{Consensus, Leadership, Machine, MembershipError, network, types::Vote};
+use crate::{Consensus, Eligibility, Leadership, Machine, MembershipError, network, types::Vote};
 
 impl<M: Machine> Consensus<M> {
-    /// Sets whether this member stands for election. Either way it votes, and leadership can be transferred
-    /// to it.
+    /// Evicts this member from leadership, or cancels the eviction. Either way it votes, and leadership can be
+    /// transferred to it.
     pub fn stand_for_election(&self, eligible: bool) {
-        // A member that is shutting down or has failed never stands for election again.
-        if self.ensure_running().is_ok() {
-            self.inner.raft.runtime_config().elect(eligible);
-            self.inner.evicted.store(!eligible, Ordering::Relaxed);
-        }
+        self.inner.candidacy.update(|restrictions| restrictions.is_evicted = !eligible);
     }
 
-    /// Transfers leadership to `to`, or else to the most up-to-date voter that stands for election, and waits
+    /// Returns whether the operator has evicted this member.
+    pub fn is_evicted(&self) -> bool {
+        self.inner.candidacy.restrictions().is_evicted
+    }
+
+    /// Sets whether this member can lead. The caller ends a current term.
+    pub fn set_eligibility(&self, eligibility: Eligibility) {
+        self.inner.candidacy.update(|restrictions| restrictions.eligibility = eligibility);
+    }
+
+    /// Transfers leadership to `to`, or else to the most up-to-date voter that may campaign, and waits
     /// until that member is the leader.
     pub async fn transfer_leader(&self, to: Option<u64>) -> Result<(), MembershipError> {
         self.ensure_running().map_err(MembershipError::Fatal)?;
@@ -59,7 +65,7 @@ impl<M: Machine> Consensus<M> {
         let probe = |id| async move {
             let address = inner.channels.address(id)?;
             let hello = network::hello(&inner.identity, &inner.channels, &address, inner.config.peer_timeout);
-            hello.await.ok().filter(|hello| hello.node_id == id)
+            hello.await.ok().filter(|hello| hello.node_id == id && !hello.disqualified)
         };
         let mut responses: FuturesOrdered<_> = voters.iter().copied().map(probe).collect();
         let mut fallback = None;
@@ -97,7 +103,7 @@ impl<M: Machine> Consensus<M> {
     /// Steps down and starts an election, if this member still leads `term`.
     ///
     /// A leader that has started a transfer rejects all writes until it sees a later term. openraft's own deadline
-    /// starts an election only if the leader stands for election, which an evicted leader does not.
+    /// starts an election only if the leader may campaign, which an evicted leader may not.
     async fn abandon_transfer(&self, term: u64, target: u64) -> Result<(), MembershipError> {
         let raft = &self.inner.raft;
         let (vote, last_log_id) = raft
@@ -116,6 +122,9 @@ impl<M: Machine> Consensus<M> {
             leadership_transfer_from: Some(vote),
         };
         raft.vote(request).await.map_err(engine_error)?;
+        if !self.inner.candidacy.restrictions().allow_last_resort() {
+            return Ok(());
+        }
         raft.trigger().elect(true).await.map_err(engine_error)
     }
 }

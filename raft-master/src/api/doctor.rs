@@ -17,10 +17,15 @@ use super::{
     doctor_requests as ask,
     query_status::wait_for_first_reports,
 };
-use crate::{context::LeaderContext, handler_error::HandlerError, node::now_ms, overview};
+use crate::{
+    context::LeaderContext, handler_error::HandlerError, master_monitor::probe_masters, node::now_ms,
+    overview,
+};
 
 /// The time limit for all sources together. A worker gives up on a single source after 15 s.
 const SOURCES_TIMEOUT: Duration = Duration::from_secs(45);
+/// The last periodic probe of the masters can precede a change that the operator has just made.
+const MASTER_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Limits the connections to targets, which many sources can share.
 const MAX_CONCURRENT_SOURCES: usize = 16;
 
@@ -32,6 +37,7 @@ type CheckOutcome = (Vec<Finding>, Vec<String>);
 pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseResponse, HandlerError> {
     // A new leader has no worker reports yet.
     wait_for_first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
+    probe_masters(&ctx.node, MASTER_PROBE_TIMEOUT).await;
     let overview = overview::build_overview(&ctx).await;
     let (members, databases) = tokio::join!(check_members(&ctx, &overview), check_databases(&ctx, &overview));
     let mut findings = [overview.findings, members.0, databases.0].concat();

@@ -2,16 +2,13 @@
 use std::collections::BTreeMap;
 
 use dm_proto::{
-    FindingKind,
-    finding::is_loopback,
+    FindingKind, MasterRole,
+    finding::{certificate_expiry_finding, is_loopback},
     pb::{Finding, GetOverviewResponse, ProcessFacts, Remedy, Severity},
 };
 
-const DAY_MS: u64 = 24 * 3600 * 1000;
-/// A certificate that expires within this time causes a warning.
-const EXPIRY_WARNING_MS: u64 = 30 * DAY_MS;
-/// A certificate that expires within this time is critical.
-const EXPIRY_CRITICAL_MS: u64 = 3 * DAY_MS;
+use crate::masters::failure_tolerance;
+
 const CLOCK_TOLERANCE_MS: u64 = 5000;
 /// The number of members that a message lists by name.
 const MAX_LISTED_NAMES: usize = 8;
@@ -33,8 +30,10 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     if matches!(overview.masters.as_slice(), [only] if only.name == dm_proto::config::PRIVATE_NODE_NAME) {
         return findings;
     }
-    let (masters, online) = (overview.masters.len(), overview.masters.iter().filter(|m| m.online).count());
-    if online <= masters / 2 + 1 {
+    let voters = overview.masters.iter().filter(|master| master.role != MasterRole::Learner.as_str());
+    let masters = voters.clone().count();
+    let online = voters.filter(|master| master.healthy).count();
+    if failure_tolerance(online, masters) <= 0 {
         let summary = match masters {
             1 => "the cluster has only one master".to_owned(),
             _ => format!(
@@ -140,21 +139,7 @@ fn mixed_versions_finding(members: &[MemberResponse]) -> Option<Finding> {
 fn member_findings(member: &MemberResponse, facts: &ProcessFacts) -> Vec<Finding> {
     let subject = format!("{} {}", if member.is_master { "master" } else { "worker" }, member.name);
     let ((before, after), mut findings) = (member.request_span_ms, Vec::new());
-    let left = facts.certificate_expires_ms.saturating_sub(after);
-    if facts.certificate_expires_ms != 0 && left < EXPIRY_WARNING_MS {
-        let when = match left {
-            0 => "has expired".to_owned(),
-            1..EXPIRY_CRITICAL_MS => format!("expires in {} h", left / 3_600_000),
-            _ => format!("expires in {} days", left / DAY_MS),
-        };
-        findings.push(Finding::with_advice(
-            if left < EXPIRY_CRITICAL_MS { Severity::Critical } else { Severity::Warning },
-            FindingKind::CertificateExpires,
-            format!("the certificate of {subject} {when}"),
-            "New connections fail once the certificate has expired. Replace the certificate files; they \
-             are reloaded without a restart.",
-        ));
-    }
+    findings.extend(certificate_expiry_finding(&subject, facts, after));
     if facts.certificate_stale {
         findings.push(Finding::with_advice(
             Severity::Warning,
@@ -197,7 +182,8 @@ mod tests {
     #[test]
     fn a_quorum_needs_a_spare_master_and_an_odd_number() {
         let kinds = |online: usize, all: usize| {
-            let masters = (0..all).map(|n| MasterView { online: n < online, ..Default::default() }).collect();
+            let masters =
+                (0..all).map(|n| MasterView { healthy: n < online, ..Default::default() }).collect();
             let findings = redundancy_findings(&GetOverviewResponse { masters, ..Default::default() });
             findings.into_iter().map(|f| f.kind).filter(|kind| kind.contains("master")).collect::<Vec<_>>()
         };

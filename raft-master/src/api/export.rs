@@ -5,7 +5,7 @@ use dm_proto::{
     config::with_relay,
     error::Error,
     metadata::WITH_PASSWORDS,
-    pb::{EncryptRequest, EncryptResponse, ListSourceConfigsResponse, ListTaskConfigsResponse},
+    pb::{DesiredStage, EncryptRequest, EncryptResponse, ListSourceConfigsResponse, ListTaskConfigsResponse},
     worker::Stage,
 };
 
@@ -17,7 +17,18 @@ pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse
     let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
     let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
     let task_configs = export_files(&ctx, found)?;
-    Ok(ListTaskConfigsResponse { result: true, msg: String::new(), task_configs })
+    let stages = ctx.state(|state| {
+        // Both protocols number the stages alike.
+        state
+            .subtasks()
+            .map(|(task, source, subtask)| DesiredStage {
+                task: task.clone(),
+                source: source.clone(),
+                stage: subtask.desired.into(),
+            })
+            .collect()
+    });
+    Ok(ListTaskConfigsResponse { result: true, msg: String::new(), task_configs, stages })
 }
 
 /// Returns the exported file of each source, by source ID.
@@ -28,7 +39,14 @@ pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResp
     for (id, config) in &mut source_configs {
         *config = with_relay_state(&ctx, id, config);
     }
-    Ok(ListSourceConfigsResponse { result: true, msg: String::new(), source_configs })
+    let paused_relays = ctx.state(|state| {
+        let paused = state
+            .sources
+            .iter()
+            .filter(|(_, source)| source.relay.is_some_and(|relay| relay.desired() == Stage::Paused));
+        paused.map(|(id, _)| id.clone()).collect()
+    });
+    Ok(ListSourceConfigsResponse { result: true, msg: String::new(), source_configs, paused_relays })
 }
 
 /// Returns the source file with `enable-relay` set as the last `start-relay` or `stop-relay` left it, as in

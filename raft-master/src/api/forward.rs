@@ -6,6 +6,7 @@ use dm_net::Caller;
 use dm_proto::{
     error::{Code, Error},
     error_text::has_code,
+    metadata::FORWARDING_CLUSTER,
     pb::master_client::MasterClient,
 };
 use futures::future::BoxFuture;
@@ -220,10 +221,14 @@ impl Forwarder {
         let client = MasterClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let response = (rpc.forward)(client, call.forward(()));
+        let mut request = call.forward(());
+        if let Some(Ok(cluster)) = self.node.consensus.cluster_id().map(|id| id.parse()) {
+            request.metadata_mut().insert(FORWARDING_CLUSTER, cluster);
+        }
+        let response = (rpc.forward)(client, request);
         let other_leader =
             leadership.wait_for(|l| l.is_leader || l.leader.as_ref().is_some_and(|m| m.id != leader.id));
-        tokio::select! {
+        let attempt = tokio::select! {
             biased;
             response = response => match response {
                 // The leader died or was replaced, before or during the call.
@@ -237,7 +242,12 @@ impl Forwarder {
                 response => Attempt::Answered(response),
             },
             _ = other_leader => Attempt::interrupted("another leader was elected during the call"),
+        };
+        // A connection that was opened while DNS was outdated leads to the wrong process, and stays healthy.
+        if !matches!(attempt, Attempt::Answered(Ok(_))) {
+            self.channels.lock().remove(&leader.client_addr);
         }
+        attempt
     }
 
     /// Returns true if this master still considers `leader` the leader.

@@ -1,6 +1,7 @@
 //! Explains why a master has no leader: which peers it reaches, and when the workers stop their tasks.
 use std::{sync::Arc, time::Duration};
 
+use dm_consensus::PeerProbe;
 use dm_proto::{
     error::{Code, Error, shell_word},
     pb::{GetOverviewResponse, PeerContact, QuorumLoss},
@@ -50,24 +51,54 @@ pub fn to_overview(status: &Status) -> Option<GetOverviewResponse> {
 
 async fn observe(node: &Node) -> QuorumLoss {
     let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let probes = node.consensus.probe_voters(PROBE_TIMEOUT).await;
+    let mut probes = node.consensus.probe_members(PROBE_TIMEOUT).await;
+    probes.retain(|probe| probe.member.voter);
     // A leader that has lost its majority still sends heartbeats to the remaining followers, but none to workers.
     let leader = node.known_leader().map(|leader| leader.id);
-    let is_leader_alive = probes.iter().any(|probe| probe.reachable && Some(probe.member.id) == leader);
+    let is_leader_alive =
+        probes.iter().any(|probe| probe.response.is_some() && Some(probe.member.id) == leader);
     let voters = probes.len() + 1;
+    let obstacles = find_obstacles(node, &probes);
     let peers = probes.into_iter().map(|probe| PeerContact {
         name: probe.member.name,
         address: probe.member.client_addr,
         heard_ago_ms: probe.heard_ago.map(millis),
-        reachable: probe.reachable,
+        reachable: probe.response.is_some(),
     });
     QuorumLoss {
         master: node.consensus.name().to_owned(),
         peers: peers.collect(),
+        obstacles,
         quorum: u32::try_from(voters / 2 + 1).unwrap_or(u32::MAX),
         leader_seen_ago_ms: node.consensus.leader_seen_ago().filter(|_| !is_leader_alive).map(millis),
         grace_ms: millis(node.settings.timing.master_loss_grace),
     }
+}
+
+/// Returns the causes, other than an election, for which a majority that responds serves no request. Each has its advice.
+fn find_obstacles(node: &Node, probes: &[PeerProbe]) -> Vec<String> {
+    let own_key_error = node.state(|state, _| node.settings.vault.check_key(state)).err();
+    let mut errors = Vec::from_iter(own_key_error.map(|error| (&node.settings.name, error)));
+    let own = node.consensus.health().unwrap_or_default();
+    let mut obstacles = Vec::new();
+    for PeerProbe { member, response, .. } in probes {
+        let Some(response) = response else { continue };
+        let key_error = response.health.as_ref().and_then(|health| health.key_error.clone());
+        errors.extend(key_error.map(|error| (&member.name, error.into())));
+        if response.leads && member.id == own.unreachable_leader {
+            obstacles.push(format!(
+                "Master {} leads, but this master cannot reach it ({}). Check its \
+                 `advertise-addr` and the firewall.",
+                member.name, own.leader_port_error
+            ));
+        }
+    }
+    let mismatch = node.masters.lock().mismatch_error(node.consensus.node_id());
+    errors.extend(mismatch.map(|error| (&node.settings.name, error)));
+    obstacles.extend(
+        errors.iter().map(|(name, error)| format!("Master {name}: {}. {}", error.message, error.workaround)),
+    );
+    obstacles
 }
 
 fn describe(loss: &QuorumLoss, data_dir: &str) -> Error {
@@ -86,6 +117,7 @@ fn describe(loss: &QuorumLoss, data_dir: &str) -> Error {
         contacts.push("followers hear only from the leader, so a peer may have failed later".to_owned());
     }
     let advice = match (*quorum as usize).saturating_sub(reached) {
+        0 if !loss.obstacles.is_empty() => loss.obstacles.join(" "),
         0 => "A majority responds, so an election is probably in progress: retry the command. If the error \
               persists, check the masters' logs and disks, and that they reach each other's `advertise-addr`."
             .to_owned(),

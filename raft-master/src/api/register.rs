@@ -1,16 +1,21 @@
 //! Registration of workers.
 use std::time::{Duration, Instant};
 
+use dm_failpoints::Safeguard;
 use dm_proto::{
     error::{Code, Error},
     metadata::{CLUSTER, INCARNATION},
     pb::{RegisterWorkerRequest, RegisterWorkerResponse},
     raft::{RegisterWorker, command::Body},
 };
-use dm_state::Condition;
+use dm_state::{Condition, State};
 use tracing::info;
 
-use crate::{context::LeaderContext, handler_error::HandlerError};
+use crate::{
+    context::LeaderContext,
+    handler_error::HandlerError,
+    leader::{probe_worker, probe_workers},
+};
 
 /// How long a registration waits to learn whether the current holder of the name is alive. A worker that was
 /// just killed may still count as live, and a new leader may not have contacted it yet.
@@ -18,7 +23,7 @@ const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster, and a
-/// name that a process at another address may still be using.
+/// name that another process may still be using.
 pub async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,
@@ -55,11 +60,18 @@ pub async fn handle(
         );
         return Err(Error::new(Code::WorkerOfOtherCluster, message).into());
     }
+    if cluster.is_none() {
+        check_not_a_drill(&ctx, &request.name).await?;
+    }
     let known = ctx.state(|state| state.workers.get(&request.name).cloned());
-    let other = known.filter(|w| w.address != request.address && w.incarnation != incarnation);
+    let other = known.filter(|w| w.incarnation != incarnation);
     if let Some(other) = other {
         let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
-        match probe_name_holder(&ctx, &request.name).await {
+        let holder_state = match other.address == request.address {
+            true => probe_shared_address(&ctx, &request, other.incarnation).await,
+            false => probe_name_holder(&ctx, &request.name).await,
+        };
+        match holder_state {
             NameHolder::Gone => {}
             NameHolder::Alive => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
             NameHolder::Unknown => {
@@ -81,6 +93,45 @@ pub async fn handle(
         info!(worker = %request.name, address = %request.address, incarnation, "worker has registered");
     }
     Ok(RegisterWorkerResponse { result: true, ..Default::default() })
+}
+
+/// Rejects the first new worker of a recovered cluster while the previous cluster leads its workers. The new worker
+/// would take the production targets over.
+async fn check_not_a_drill(ctx: &LeaderContext, name: &str) -> Result<(), Error> {
+    if ctx.leader.former_clusters.is_empty() || !ctx.leader.workers.live(Instant::now()).is_empty() {
+        return Ok(());
+    }
+    for probed in probe_workers(&ctx.node.settings, &ctx.state(State::worker_addresses)).await {
+        let cluster = probed.hello.seen.unwrap_or_default().cluster_id;
+        if probed.hello.has_leader && ctx.leader.former_clusters.contains(&cluster) {
+            let message = format!(
+                "worker {name} would take over the tasks of cluster {cluster}, which still leads worker {}",
+                probed.hello.worker
+            );
+            return Err(Code::WorkerOfOtherCluster.error(message).with_workaround(
+                "Run a restore drill without workers. To replace that cluster, stop its masters.",
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Determines whether the process `registered` still responds at the address that the caller advertises too. The
+/// caller has either replaced it, or runs elsewhere with a copy of its configuration.
+async fn probe_shared_address(
+    ctx: &LeaderContext,
+    request: &RegisterWorkerRequest,
+    registered: u64,
+) -> NameHolder {
+    let condition = || ctx.leader.workers.condition(&request.name, Instant::now());
+    if matches!(condition(), Condition::Dead | Condition::Released) || !Safeguard::RejectClones.is_enabled() {
+        return NameHolder::Gone;
+    }
+    match probe_worker(&ctx.node.settings, &request.name, &request.address).await {
+        Ok(probed) if probed.incarnation == registered => NameHolder::Alive,
+        Err(_) if condition() == Condition::Live => NameHolder::Unknown,
+        Ok(_) | Err(_) => NameHolder::Gone,
+    }
 }
 
 /// The liveness of the process that is registered under a worker name.

@@ -4,9 +4,9 @@ use dm_net::Caller;
 use dm_proto::{
     config::Role,
     pb::{
-        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, HandleErrorRequest, InspectSourceRequest,
-        InspectTaskRequest, OperateCutoverRequest, OperateDocumentRequest, OperateSchemaRequest,
-        OperateSourceRequest, SchemaOp, SourceOp,
+        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, GetMasterStatusRequest, HandleErrorRequest,
+        InspectSourceRequest, InspectTaskRequest, OperateCutoverRequest, OperateDocumentRequest,
+        OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
     },
 };
 use tonic::{Request, Status};
@@ -29,6 +29,11 @@ pub fn admin<Q>(_: &Q) -> Role {
 /// Requires the caller to be a master or a worker.
 pub fn node<Q>(_: &Q) -> Role {
     Role::Node
+}
+
+/// Requires a viewer to identify a master, and another master to make it connect to workers.
+pub fn master_status(request: &GetMasterStatusRequest) -> Role {
+    if request.probe_workers.is_empty() { Role::Viewer } else { Role::Node }
 }
 
 /// Requires a viewer to list binlog operators, and an operator to change them.

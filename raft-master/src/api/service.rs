@@ -1,19 +1,25 @@
 //! The gRPC service of a master (`pb.Master`), defined by a table with one line per RPC.
 use std::sync::Arc;
 
-use dm_proto::pb::{master_server::Master, *};
-use tonic::{Request, Response, Status, async_trait};
+use dm_proto::{
+    metadata::FORWARDING_CLUSTER,
+    pb::{master_server::Master, *},
+};
+use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::{
-    audit, binlog_schema, check_task, cutover, diff, doctor, export, failed_transactions,
+    audit, binlog_schema, check_task, cluster, cutover, diff, doctor, export, failed_transactions,
     forward::{Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_source, inspect_task, limit_load, list_member, offline_member,
     operate_document, operate_leader, operate_source, operate_task, overview, query_status, register, relay,
     reload,
     roles::{self, authorize},
-    show_locks, start_task, transfer_source, unlock_lock, update_task, validation,
+    show_locks, snapshot, start_task, transfer_source, unlock_lock, update_task, validation,
 };
-use crate::node::Node;
+use crate::{alarms::retirement_error, node::Node};
+
+/// The leader's RPCs that a retired cluster still serves.
+const SERVED_AFTER_RETIREMENT: [&str; 2] = ["operate_cluster", "save_snapshot"];
 
 /// The service on the client port of every master.
 pub struct MasterService {
@@ -25,6 +31,18 @@ impl MasterService {
     /// Creates the service of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         Self { forwarder: Forwarder::new(Arc::clone(&node)), node }
+    }
+
+    /// Rejects a call that is meant for another cluster, which would otherwise report success and have no effect.
+    fn check_cluster(&self, rpc: &str, metadata: &MetadataMap) -> Result<(), Status> {
+        let own = self.node.consensus.cluster_id().unwrap_or_default();
+        if metadata.get(FORWARDING_CLUSTER).is_some_and(|sender| *sender != own) {
+            return Err(Status::unavailable("the leader's address belongs to a master of another cluster"));
+        }
+        match self.node.state(|state, _| retirement_error(state)) {
+            Some(error) if !SERVED_AFTER_RETIREMENT.contains(&rpc) => Err(Status::unknown(error.to_string())),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -40,6 +58,7 @@ macro_rules! rpcs {
         impl Master for MasterService {
             $(async fn $rpc(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let caller = authorize(&request, roles::$role(request.get_ref()), $command)?;
+                self.check_cluster(stringify!($rpc), request.metadata())?;
                 let forward = |mut leader: super::forward::Client, request| {
                     Box::pin(async move { leader.$rpc(request).await }) as super::forward::Forwarded<_>
                 };
@@ -113,6 +132,8 @@ rpcs! {
         operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
+        operate_cluster(OperateClusterRequest) -> OperateClusterResponse, admin("cluster accept-history, retire"), cluster::operate;
+        save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
         list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
@@ -122,6 +143,8 @@ rpcs! {
     }
     at_this_master {
         get_master_cfg(GetMasterCfgRequest) -> GetMasterCfgResponse, viewer("config master"), get_cfg::this_master;
+        get_master_status(GetMasterStatusRequest) -> GetMasterStatusResponse, master_status("connecting"), cluster::master_status;
+        save_local_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save_local;
         operate_leader(OperateLeaderRequest) -> OperateLeaderResponse, admin("operate-leader"), operate_leader::handle;
     }
 }

@@ -9,7 +9,7 @@ use dm_proto::{
     raft::{StartTask, command::Body},
     worker::Stage,
 };
-use dm_state::SHARDS_SINCE;
+use dm_state::{HISTORY_SINCE, SHARDS_SINCE, initial_stage};
 use tracing::info;
 
 use super::{
@@ -84,9 +84,14 @@ async fn check_and_start(
         ..Default::default()
     }))?;
     check_sources_exist(ctx, &requested)?;
-    if !request.stopped {
-        check_sources_enabled(ctx, &task, &requested)?;
+    if !request.stages.is_empty() {
+        ctx.require_cluster_version(HISTORY_SINCE)?;
     }
+    let initial =
+        StartTask { stopped: request.stopped, stages: request.stages.clone(), ..Default::default() };
+    let (running, idle): (BTreeSet<String>, BTreeSet<String>) =
+        requested.iter().cloned().partition(|id| initial_stage(&initial, id) == Stage::Running);
+    check_sources_enabled(ctx, &task, &running)?;
     if config.subtasks.iter().any(|s| s.shard_mode.is_some()) {
         ctx.require_cluster_version(SHARDS_SINCE)?;
     }
@@ -112,9 +117,9 @@ async fn check_and_start(
         remove_meta: request.remove_meta,
         adopt_meta: ctx.call.flag(ADOPT_META),
         start_time: request.start_time.clone(),
-        stopped: request.stopped,
         replaces,
         safe_mode_until: safe_mode_end(request),
+        ..initial
     };
     if !is_retried_start(ctx, &command, is_recreated)? {
         let owners = wait_for_owners(ctx, &requested).await?;
@@ -130,11 +135,10 @@ async fn check_and_start(
     } else {
         check_report::PASSED.clone_into(check_text);
     }
-    let (expected, created_at_ms) = expected_reports(ctx, &task, &requested);
-    let mut rows: Vec<CommonWorkerResponse> = match request.stopped {
-        true => requested.iter().map(|id| source_success(id, "")).collect(),
-        false => wait_for_reports(ctx, &task, expected, ctx.node.settings.timing.rpc_timeout).await?,
-    };
+    let (mut expected, created_at_ms) = expected_reports(ctx, &task, &requested);
+    expected.retain(|(id, _)| running.contains(id));
+    let mut rows = wait_for_reports(ctx, &task, expected, ctx.node.settings.timing.rpc_timeout).await?;
+    rows.extend(idle.iter().map(|id| source_success(id, "")));
     for row in rows.iter_mut().filter(|row| row.result && row.msg.is_empty()) {
         row.msg = takeover_notice(ctx, &task, &row.source, resets_position);
     }
@@ -213,7 +217,7 @@ fn is_retried_start(
             existing(id).is_some_and(|s| {
                 *s.config == command.config
                     && s.has_same_start_point(command)
-                    && (s.desired == Stage::Stopped) == command.stopped
+                    && (s.desired == Stage::Stopped) == (initial_stage(command, id) == Stage::Stopped)
             })
         });
         let at = command.sources.iter().filter_map(existing).map(|s| s.created_at_ms).max().unwrap_or(0);

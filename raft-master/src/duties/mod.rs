@@ -4,7 +4,9 @@ mod assigner;
 mod balance;
 mod cutovers;
 mod diffs;
+mod handover;
 mod lease_clock;
+mod offline_workers;
 mod reconcile;
 mod relocate;
 mod report_commands;
@@ -17,7 +19,7 @@ mod versions;
 
 use std::{sync::Arc, time::Duration};
 
-use dm_consensus::{Leadership, ReadError};
+use dm_consensus::{Eligibility, Leadership, ReadError};
 use dm_proto::raft::{InitCluster, command::Body};
 use dm_state::known_version;
 use tokio::{sync::watch, task::JoinSet};
@@ -62,8 +64,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
         () = wait_for_term_end(term, &mut leadership) => return,
         id = prepare_term(node) => match id { Some(id) => id, None => return },
     };
-    if let Err(error) = node.state(|state, _| node.settings.vault.check_key(state)) {
-        error!(%error, "this master cannot lead and steps down until it is restarted");
+    if node.state(|state, _| node.settings.vault.check_key(state)).is_err() {
         return step_down(node).await;
     }
     node.metrics.start_leader.inc();
@@ -80,6 +81,8 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(balance::run(node.clone(), leader.clone()));
     duties.spawn(cutovers::run(node.clone(), leader.clone()));
     duties.spawn(diffs::run(node.clone(), leader.clone()));
+    duties.spawn(offline_workers::run(node.clone(), leader.clone()));
+    duties.spawn(handover::run(node.clone(), leader.clone()));
     duties.spawn(versions::run(node.clone(), leader.clone()));
     node.leader.send_replace(Some(leader.clone()));
     tokio::select! {
@@ -98,11 +101,13 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     info!(term, "the duties of the leader have ended");
 }
 
-/// Gives up leadership until this process is started again.
+/// Gives up leadership because this master lacks the key. `master_monitor` logs that error.
 async fn step_down(node: &Node) {
-    node.consensus.stand_for_election(false);
-    if let Err(error) = node.consensus.transfer_leader(None).await {
-        warn!(%error, "cannot transfer leadership to another master");
+    node.consensus.set_eligibility(Eligibility::InterimOnly);
+    if let Err(error) = node.consensus.transfer_leader(None).await
+        && dm_net::should_log("", "step down")
+    {
+        warn!(%error, "this master cannot lead without the secret key, and cannot transfer leadership");
     }
 }
 

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::{lease_clock::LeaseClock, report_commands::commands_from_report, throttle::pause_after_round};
 use crate::{
+    alarms::active_alarm,
     handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
     node::Node,
@@ -52,7 +53,7 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
             changed = applied.changed() => if changed.is_err() { return },
         }
         let now = clock.now();
-        if !node.consensus.quorum_fresh() {
+        if !node.consensus.quorum_fresh() || node.state(|state, _| active_alarm(state).is_some()) {
             continue;
         }
         let max_command = node.settings.consensus.max_command;

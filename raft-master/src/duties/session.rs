@@ -17,7 +17,7 @@ use tracing::{debug, error, info, warn};
 
 use super::stream_state::StreamState;
 use crate::{
-    leader::{BinlogEndRequests, DialError, LeaderState, PingState, dial},
+    leader::{BinlogEndRequests, DialError, LeaderState, OfflineCause, PingState, ProbedWorker, dial},
     node::Node,
 };
 
@@ -91,8 +91,7 @@ impl Session {
     }
 
     /// Connects to the worker, runs one stream and records the worker as disconnected or exited when it
-    /// fails. Returns true if the worker sent a report. `failures` counts the failed attempts and only limits
-    /// logging.
+    /// fails. Returns true if the worker sent a report. `failures` counts the failed attempts.
     async fn connect_and_run(&self, failures: usize) -> bool {
         let (workers, worker) = (&self.leader.workers, &self.worker);
         let settings = &self.node.settings;
@@ -100,8 +99,11 @@ impl Session {
             Ok(channel) => match self.run_stream(channel).await {
                 (reported, StreamEnd::Cancelled) => reported,
                 (reported, StreamEnd::Lost(reason)) => {
-                    // A worker can reject this leader for a long time, so only some attempts are logged.
-                    if reported || failures.is_multiple_of(60) {
+                    if !reported && failures == 0 {
+                        self.leader.session_rejected.notify_one();
+                    }
+                    // A worker can reject this leader for a long time, and `offline_workers` logs the cause.
+                    if reported || failures == 0 {
                         warn!(%worker, %reason, "session with worker lost");
                     } else {
                         debug!(%worker, %reason, "cannot open a session with the worker");
@@ -237,9 +239,11 @@ impl Session {
         }
         let report = match message.body {
             // A hello does not renew the lease, because the worker may belong to another cluster.
-            Some(up::Body::Hello(hello)) => return self.check_hello(hello.seen.unwrap_or_default()),
+            Some(up::Body::Hello(hello)) => return self.check_hello(hello),
             Some(up::Body::Report(report)) => {
-                *reported = true;
+                if !std::mem::replace(reported, true) {
+                    info!(worker = %self.worker, incarnation = self.incarnation, term = self.leader.term, "session with worker is open");
+                }
                 Some(report)
             }
             Some(up::Body::Pong(_)) | None => None,
@@ -248,30 +252,23 @@ impl Session {
         None
     }
 
-    /// Returns a reason to close the stream if the worker belongs to another cluster or has seen a later
-    /// leader.
-    fn check_hello(&self, seen: Authority) -> Option<StreamEnd> {
-        let worker = &self.worker;
-        let same_cluster = seen.cluster_id == self.leader.cluster_id;
-        if !same_cluster
-            && !seen.cluster_id.is_empty()
-            && !self.leader.former_clusters.contains(&seen.cluster_id)
-        {
-            return Some(StreamEnd::Lost(format!(
-                "the worker belongs to another cluster, {}",
-                seen.cluster_id
-            )));
-        }
-        if same_cluster && seen.term > self.leader.term {
-            return Some(StreamEnd::Lost(format!(
-                "the worker has seen the leader of a later term, {}; if no other master leads, this \
-                 master was restored from a backup and needs `dm-master recover --from DIR \
-                 --force-new-cluster` (docs/reference/recovery.md)",
-                seen.term
-            )));
-        }
-        info!(%worker, incarnation = self.incarnation, term = self.leader.term, "session with worker is open");
-        None
+    /// Returns a reason to close the stream if the worker belongs to another cluster or has seen a later leader.
+    fn check_hello(&self, hello: Hello) -> Option<StreamEnd> {
+        let worker = ProbedWorker { incarnation: self.incarnation, hello };
+        let cause =
+            self.node.state(|state, _| OfflineCause::of_running_worker(state, self.leader.term, &worker));
+        cause.excludes_session().then(|| StreamEnd::Lost(cause.describe(&self.address)))
+    }
+
+    /// Returns the authority of the next message. A worker that accepts it becomes a witness of the last applied entry.
+    fn authority(&self, sent: &StreamState, revision: u64) -> Option<Authority> {
+        let history = self.node.state(|state, _| match &sent.assignment {
+            _ if state.history.terms.is_empty() => None,
+            // The worker has checked the earlier terms with the first assignment.
+            Some(_) => Some(state.history.tail()),
+            None => Some(state.history.clone()),
+        });
+        Some(Authority { history, ..self.leader.authority(revision) })
     }
 
     /// Sends the worker's assignment if it has changed and this leader has a quorum. If the queue is full,
@@ -304,10 +301,8 @@ impl Session {
                 return;
             }
         };
-        let message = Down {
-            authority: Some(self.leader.authority(index)),
-            body: Some(down::Body::Assignment(assignment)),
-        };
+        let message =
+            Down { authority: self.authority(sent, index), body: Some(down::Body::Assignment(assignment)) };
         let bytes = message.encoded_len();
         if bytes > MAX_MESSAGE_BYTES {
             // An oversized message would break the session, and the sources would fail over and break the
@@ -340,7 +335,7 @@ impl Session {
     ) {
         let Some(question) = questions.pending_message().filter(|_| sent.revision > 0) else { return };
         let body = Some(down::Body::Question(question.clone()));
-        if down.try_send(Down { authority: Some(self.leader.authority(sent.revision)), body }).is_ok() {
+        if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_ok() {
             questions.mark_sent(&question);
         }
     }
@@ -351,14 +346,18 @@ impl Session {
         if !due || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
             return;
         }
-        let ping = Ping { id: sent.next_ping_id() };
-        // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
-        let message = Down {
-            authority: Some(self.leader.authority(sent.revision)),
-            body: Some(down::Body::Ping(ping)),
+        let masters: Vec<String> =
+            self.node.consensus.members().into_iter().map(|member| member.client_addr).collect();
+        let ping = Ping {
+            id: sent.next_ping_id(),
+            masters: if masters == sent.masters { Vec::new() } else { masters.clone() },
         };
+        // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
+        let message =
+            Down { authority: self.authority(sent, sent.revision), body: Some(down::Body::Ping(ping)) };
         if down.try_send(message).is_ok() {
             sent.record_ping();
+            sent.masters = masters;
         }
     }
 }

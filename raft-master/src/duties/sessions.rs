@@ -29,6 +29,10 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
         applied.mark_unchanged();
         let registered = node.state(|state, _| {
             leader.workers.set_registered(state, Instant::now());
+            // The silence of a retired cluster lets its remaining workers follow the successor.
+            if !state.retirement.is_empty() {
+                return BTreeMap::new();
+            }
             let peers = state.workers.iter().filter(|(_, w)| w.incarnation != 0).map(|(name, w)| {
                 (name.clone(), Peer { address: w.address.clone(), incarnation: w.incarnation })
             });

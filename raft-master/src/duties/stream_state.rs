@@ -18,6 +18,8 @@ pub struct StreamState {
     pub oversized_bytes: usize,
     /// Log index of the state whose assignment was handled last.
     pub computed_index: u64,
+    /// The masters' addresses that were sent last.
+    pub masters: Vec<String>,
     pings: u64,
     last_ping: Option<Instant>,
     /// The ID and send time of the oldest unacknowledged ping.

@@ -1,5 +1,5 @@
 //! Everything that is not gRPC: `/metrics`, `/status`, `/health`, `/api/v1`, `/apis/v1alpha1`, `/dashboard`.
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
     Json, Router,
@@ -45,8 +45,7 @@ async fn api_disabled() -> Response {
 
 /// Serves the Prometheus metrics.
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
-    let (leads, leader) = (node.leads(), node.leader());
-    match node.state(|state, _| node.metrics.render(leads, leader.as_deref(), state)) {
+    match node.metrics.render(&node) {
         Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -55,6 +54,7 @@ async fn metrics(State(node): State<Arc<Node>>) -> Response {
 /// Serves this master's version and Raft status.
 async fn status(State(node): State<Arc<Node>>) -> Response {
     let term = node.consensus.leadership().borrow().term;
+    let digest = node.state(dm_state::state_digest);
     Json(json!({
         "version": env!("CARGO_PKG_VERSION"),
         "name": node.settings.name,
@@ -64,20 +64,35 @@ async fn status(State(node): State<Arc<Node>>) -> Response {
         "leader": node.known_leader().map(|m| json!({ "name": m.name, "addr": m.client_addr })),
         "cluster_version": node.state(|state, _| state.cluster_version),
         "applied_index": *node.consensus.applied().borrow(),
+        "state_digest": digest.map(|d| json!({ "version": d.version, "index": d.index, "hash": format!("{:016x}", d.hash) })),
     }))
     .into_response()
 }
 
-/// A follower is unhealthy if it has had no contact with the leader for this long.
-const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Responds with 200 if this master is the leader or is in contact with it, otherwise with 503.
+/// Responds with 200 if this master is the leader or follows it, otherwise with 503.
 async fn health(State(node): State<Arc<Node>>) -> Response {
-    match node.known_leader().is_some() && node.consensus.has_leader_contact(LEADER_CONTACT_TIMEOUT) {
-        true => (StatusCode::OK, Json(json!({ "health": "true" }))).into_response(),
-        false => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "false", "reason": "no leader" })))
-            .into_response(),
+    match unhealthy_reason(&node) {
+        None => (StatusCode::OK, Json(json!({ "health": "true" }))).into_response(),
+        Some(reason) => {
+            (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "false", "reason": reason })))
+                .into_response()
+        }
     }
+}
+
+fn unhealthy_reason(node: &Node) -> Option<&'static str> {
+    if node.state(|state, _| !state.retirement.is_empty()) {
+        return Some("the cluster is retired");
+    }
+    if !node.has_leader() {
+        return Some("no leader");
+    }
+    let id = node.consensus.node_id();
+    let masters = node.masters.lock();
+    if masters.is_in_minority(id) {
+        return Some("the majority has another state");
+    }
+    masters.get(id)?.is_behind.then_some("behind the leader")
 }
 
 /// Serves the progress document. A follower redirects to the leader.

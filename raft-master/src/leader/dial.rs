@@ -1,7 +1,7 @@
 //! The connection from the leader to a worker.
 use std::time::Duration;
 
-use dm_net::{Security, format_error_chain, is_connection_refused};
+use dm_net::{Security, format_error_chain, is_connection_refused, is_handshake_failure};
 use tonic::transport::{Channel, Endpoint};
 
 /// Why the leader cannot connect to a worker. The sources of a process that has exited fail over sooner.
@@ -10,6 +10,9 @@ pub enum DialError {
     /// The host refused the connection, so the process has exited.
     #[error("connection refused by {0}")]
     Refused(String),
+    /// A process listens at the address, but the TLS or join token handshake has failed.
+    #[error("{0}")]
+    Handshake(String),
     /// The host did not respond or has no route. The process may still be running.
     #[error("cannot connect to {address}: {reason}")]
     Unreachable {
@@ -38,6 +41,9 @@ pub async fn dial(
         Err(_) => Err(unreachable(format!("timed out after {} ms", connect_timeout.as_millis()))),
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) if is_connection_refused(&error) => Err(DialError::Refused(address.to_owned())),
+        Ok(Err(error)) if is_handshake_failure(&error) => {
+            Err(DialError::Handshake(format!("cannot connect to {address}: {}", format_error_chain(&error))))
+        }
         Ok(Err(error)) => Err(unreachable(format_error_chain(&error))),
     }
 }

@@ -1,15 +1,16 @@
 //! The state of a leader. It is created after an election and dropped when leadership is lost.
-use std::{sync::Arc, time::Instant};
+use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use dm_proto::worker::Authority;
 use dm_state::State;
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    answered_requests::AnsweredRequests, assignment::Assignments, config_summaries::ConfigSummaries,
-    move_limit::MoveLimit, operation_locks::OperationLocks, reserved_sources::ReservedSources,
-    unreachable::UnreachableSources, workers::ObservedWorkers,
+    OfflineCause, answered_requests::AnsweredRequests, assignment::Assignments,
+    config_summaries::ConfigSummaries, move_limit::MoveLimit, operation_locks::OperationLocks,
+    reserved_sources::ReservedSources, unreachable::UnreachableSources, workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -27,6 +28,10 @@ pub struct LeaderState {
     pub assignments: watch::Sender<Arc<Assignments>>,
     /// The observed state of the workers.
     pub workers: ObservedWorkers,
+    /// Why each offline worker is offline, by name.
+    pub offline_causes: Mutex<BTreeMap<String, OfflineCause>>,
+    /// Notified when a worker rejects its session, so that the cause is known before its sources move.
+    pub session_rejected: Notify,
     /// Locks of tasks and sources.
     pub operations: OperationLocks,
     /// Limits how often a source moves.
@@ -58,6 +63,8 @@ impl LeaderState {
             assignments: watch::Sender::new(assignments),
             workers,
             operations: OperationLocks::default(),
+            offline_causes: Mutex::default(),
+            session_rejected: Notify::new(),
             move_limit: MoveLimit::new(timing.moves_per_minute),
             reserved: ReservedSources::default(),
             unreachable: UnreachableSources::default(),
@@ -75,6 +82,7 @@ impl LeaderState {
             term: self.term,
             revision,
             former_clusters: self.former_clusters.clone(),
+            history: None,
         }
     }
 }

@@ -12,7 +12,7 @@ use dm_proto::{
 };
 use dm_state::State;
 
-use super::{cutovers, findings, locks, members, source_health, subtasks};
+use super::{cutovers, findings, locks, member_findings::member_findings, members, source_health, subtasks};
 use crate::{
     audit::paused_by,
     context::LeaderContext,
@@ -34,8 +34,9 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
     overview.balance = members::balancing_moves(&overview.workers);
     overview.findings.extend(overview.locks.iter().flat_map(findings::lock_findings));
-    overview.findings.extend(overview.workers.iter().filter_map(findings::worker_finding));
-    overview.findings.extend(overview.masters.iter().filter_map(findings::master_finding));
+    overview.cluster_id.clone_from(&ctx.leader.cluster_id);
+    overview.failure_tolerance = Some(members::tolerated_failures(&overview.masters));
+    overview.findings.extend(member_findings(ctx, &overview));
     add_start_times(&mut overview, ctx);
     overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
     overview
@@ -72,9 +73,12 @@ fn add_observed(
             health_error,
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
-        overview
-            .findings
-            .extend(findings::source_finding(&source, has_tasks, || workers_too_old_error(state, id, &live)));
+        // A worker that rejects the masters' history keeps its sources, and another worker would not help.
+        if state.lost_entry.is_none() {
+            overview.findings.extend(findings::source_finding(&source, has_tasks, || {
+                workers_too_old_error(state, id, &live)
+            }));
+        }
         overview.findings.extend(source_health::health_finding(&source));
         for (task, stored) in state.tasks_of(id) {
             let mut view = subtasks::subtask_view(

@@ -4,10 +4,7 @@ use dm_proto::{
     FindingKind,
     error::{Error, shell_word},
     error_text::strip_locations,
-    pb::{
-        Finding, LockView, MasterView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView,
-        WorkerView,
-    },
+    pb::{Finding, LockView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView},
     worker::SubtaskReport,
 };
 
@@ -17,8 +14,6 @@ use super::{failed_subtask::add_stop_point, remedy::remedy};
 const LAG_WARNING_SECONDS: u64 = 60;
 /// A transient problem becomes critical after this time.
 const ESCALATION_DELAY_MS: u64 = 60_000;
-/// A disk is low on space if it has less free than both this and a tenth of its size.
-const LOW_DISK_BYTES: u64 = 10 << 30;
 
 /// Creates a finding without a cause or advice.
 pub fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
@@ -235,44 +230,5 @@ pub fn lock_findings(lock: &LockView) -> impl Iterator<Item = Finding> {
             remedies: shard.remedies.clone(),
             ..finding(Severity::Warning, FindingKind::ShardLock, summary)
         }
-    })
-}
-
-/// Returns the finding for a worker that is offline or low on disk space.
-pub fn worker_finding(view: &WorkerView) -> Option<Finding> {
-    let name = &view.name;
-    let found = if !view.online {
-        Finding {
-            advice: format!(
-                "Restart dm-worker at {}, or remove the worker if it is permanently gone.",
-                view.address
-            ),
-            remedies: vec![remedy("remove-worker", &["offline-member", "--worker", "--name", name])],
-            ..finding(Severity::Warning, FindingKind::WorkerOffline, format!("worker {name} is offline"))
-        }
-    } else if view.disk_free_bytes < LOW_DISK_BYTES.min(view.disk_bytes / 10) {
-        let summary = format!("the disk of worker {name} has {} MiB left", view.disk_free_bytes >> 20);
-        with_advice(
-            finding(Severity::Warning, FindingKind::DiskLow, summary),
-            "Free some disk space. Relay logs and large transactions fail when the disk is full.",
-        )
-    } else {
-        return None;
-    };
-    Some(Finding { member: name.clone(), ..found })
-}
-
-/// Returns the finding for a master that is offline.
-pub fn master_finding(view: &MasterView) -> Option<Finding> {
-    let name = &view.name;
-    (!view.online).then(|| Finding {
-        member: name.clone(),
-        advice: format!(
-            "Restart dm-master at {}, or remove the master if it is permanently gone. Failover requires a \
-             quorum of masters.",
-            view.address
-        ),
-        remedies: vec![remedy("remove-master", &["offline-member", "--master", "--name", name])],
-        ..finding(Severity::Warning, FindingKind::MasterOffline, format!("master {name} is offline"))
     })
 }

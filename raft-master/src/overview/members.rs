@@ -1,29 +1,60 @@
 //! The masters and workers in the overview.
 use std::time::{Duration, Instant};
 
+use dm_consensus::Member;
 use dm_proto::{
+    MasterRole,
     balance::plan_even_distribution,
     pb::{MasterView, PlannedMove, WorkerView},
 };
 use dm_state::{Condition, State};
 
-use crate::context::LeaderContext;
+use crate::{
+    context::LeaderContext,
+    masters::{ObservedMaster, failure_tolerance},
+};
 
 /// Lists the masters by name. A master is online while it acknowledges the leader's heartbeats.
 pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
     // Only a new leader waits. Later, a master that does not respond is considered down.
     let wait = Duration::from_millis(500).saturating_sub(ctx.leader.started_at.elapsed());
     let responsive = ctx.node.consensus.reachable_members(wait).await;
-    let members = ctx.node.consensus.members().into_iter();
-    let mut masters: Vec<MasterView> = members
-        .map(|member| MasterView {
-            online: responsive.contains(&member.id),
+    let own_id = ctx.node.consensus.node_id();
+    let members = ctx.node.consensus.members();
+    let masters = ctx.node.masters.lock();
+    let view = |member: Member| {
+        let observed = masters.get(member.id);
+        let health = observed.and_then(ObservedMaster::health);
+        let disk = health.and_then(|health| health.disk).unwrap_or_default();
+        let online = responsive.contains(&member.id);
+        let role = match member.voter {
+            _ if member.id == own_id => MasterRole::Leader,
+            true => MasterRole::Follower,
+            false => MasterRole::Learner,
+        };
+        MasterView {
+            online,
+            role: role.into(),
+            healthy: online && observed.is_none_or(|master| masters.is_in_step(master, own_id)),
+            version: health.map(|health| health.version.clone()).unwrap_or_default(),
+            term: observed.map_or(0, |master| master.response.term),
+            applied_index: observed.map_or(0, |master| master.response.applied_index),
+            lag_entries: observed.map_or(0, |master| master.lag_entries),
+            evicted: observed.is_some_and(|master| master.response.evicted),
+            disk_bytes: disk.bytes,
+            disk_free_bytes: disk.free_bytes,
             name: member.name,
             address: member.client_addr,
-        })
-        .collect();
-    masters.sort_by(|a, b| a.name.cmp(&b.name));
-    masters
+        }
+    };
+    members.into_iter().map(view).collect()
+}
+
+/// Returns how many more masters can fail before the cluster accepts no changes.
+pub fn tolerated_failures(masters: &[MasterView]) -> u32 {
+    let voters = masters.iter().filter(|master| master.role != MasterRole::Learner.as_str());
+    let healthy = voters.clone().filter(|master| master.healthy).count();
+    u32::try_from(failure_tolerance(healthy, voters.count())).unwrap_or(0)
 }
 
 /// Lists the workers. A worker is online until it exits or the scheduler considers it dead.
@@ -33,9 +64,11 @@ pub fn worker_views(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u6
         let online = worker.incarnation != 0 && !matches!(condition, Condition::Dead | Condition::Released);
         let observation = ctx.leader.workers.get(name).filter(|_| online);
         let uptime = observation.as_ref().and_then(|o| Some(now.saturating_duration_since(o.started?)));
-        let disk = observation.and_then(|o| o.report?.0.disk).unwrap_or_default();
+        let report = observation.and_then(|o| o.report).map(|(report, _)| report).unwrap_or_default();
+        let disk = report.disk.unwrap_or_default();
         WorkerView {
             name: name.clone(),
+            storage_error: report.storage_error.clone(),
             address: worker.address.clone(),
             online,
             sources: state.sources_of(name).filter(|_| online).map(|(id, _)| id.clone()).collect(),

@@ -6,6 +6,7 @@ mod cutovers;
 mod failed_subtask;
 mod findings;
 mod locks;
+mod member_findings;
 mod members;
 mod remedy;
 mod source_health;

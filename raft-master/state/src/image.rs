@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
     raft::{BindingImage, ForgottenImage, SourceImage, StateImage, SubtaskImage, TaskImage, WorkerImage},
-    worker::{MetaStage, Stage},
+    worker::{LogHistory, MetaStage, Stage},
 };
 use prost::Message;
 
@@ -69,6 +69,9 @@ fn state_image(state: &State) -> StateImage {
         cluster_version: state.cluster_version,
         revision_counter: state.revision_counter,
         last_diff_id: state.last_diff_id,
+        history: Some(state.history.clone()).filter(|history| *history != LogHistory::default()),
+        lost_entry: state.lost_entry.clone(),
+        retirement: state.retirement.clone(),
         cutovers: state.cutovers.values().map(Cutover::to_image).collect(),
         requests: state.requests.iter().cloned().collect(),
         audit: state.audit.iter().cloned().collect(),
@@ -162,6 +165,9 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         epoch_counter: image.epoch_counter,
         revision_counter: image.revision_counter,
         last_diff_id: image.last_diff_id,
+        history: image.history.unwrap_or_default(),
+        lost_entry: image.lost_entry,
+        retirement: image.retirement,
         cutovers: image.cutovers.into_iter().map(Cutover::restore).collect(),
         requests: Requests::restore(image.requests),
         audit: AuditLog::restore(image.audit),

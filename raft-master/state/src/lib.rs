@@ -8,8 +8,10 @@ mod audit;
 mod cutover;
 mod cutover_commands;
 mod diff;
+mod digest;
 mod documents;
 mod formats;
+mod history;
 mod image;
 mod incompatible;
 mod liveness;
@@ -25,13 +27,17 @@ mod shards;
 mod state;
 mod versions;
 
-pub use apply::{AUDIT_SINCE, MAX_VERDICTS, accepts_step, apply, cutover_conflict, switch_obstacle};
+pub use apply::{
+    AUDIT_SINCE, MAX_VERDICTS, accepts_step, apply, cutover_conflict, initial_stage, switch_obstacle,
+};
 pub use audit::AuditLog;
 pub use cutover::{CUTOVERS_SINCE, Channel, Cutover, SWITCH_OVERRIDES_SINCE};
 pub use cutover_commands::{CLAIM_TIMEOUT_MS, cutover_commands};
 pub use diff::{DIFFS_SINCE, Diff};
+pub use digest::state_digest;
 pub use documents::{Documents, MAX_DOCUMENTS};
 pub use formats::FORMATS_SINCE;
+pub use history::HISTORY_SINCE;
 pub use image::{FORMAT, RestoreError, decode, encode, restore};
 pub use incompatible::Incompatible;
 pub use liveness::{Condition, Liveness, WorkerLiveness};

@@ -1,7 +1,7 @@
 //! Turns the state of a lost cluster into the state of a new cluster.
 use dm_proto::{
     pb::CutoverStage,
-    worker::{MetaStage, Stage},
+    worker::{LogHistory, MetaStage, Stage},
 };
 
 use crate::{DIFFS_SINCE, State, apply::set_desired};
@@ -22,6 +22,15 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     if !previous.is_empty() {
         state.former_clusters.push(previous);
     }
+    state.history = LogHistory::default();
+    state.retirement.clear();
+    supersede_lost_changes(&mut state);
+    state
+}
+
+/// Makes a state safe to continue from although workers and targets may have seen later changes.
+pub(crate) fn supersede_lost_changes(state: &mut State) {
+    state.lost_entry = None;
     state.epoch_counter = state.epoch_counter.saturating_add(RECOVERY_EPOCH_GAP);
     if state.cluster_version >= DIFFS_SINCE {
         state.last_diff_id = state.last_diff_id.saturating_add(RECOVERY_EPOCH_GAP);
@@ -42,8 +51,7 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     for source in state.sources.values_mut() {
         source.binding = None;
     }
-    abandon_running_cutovers(&mut state);
-    state
+    abandon_running_cutovers(state);
 }
 
 /// Ends the cutovers that were in progress, and pauses their tasks. The lost members may have committed later steps, so

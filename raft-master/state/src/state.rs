@@ -7,7 +7,7 @@ use std::{
 use dm_proto::{
     pb::CutoverPosition,
     raft,
-    worker::{DesiredRelay, LoadLimit, MetaStage, Stage, Validation},
+    worker::{DesiredRelay, LoadLimit, LogHistory, MetaStage, Stage, Validation},
 };
 
 use crate::{
@@ -54,6 +54,12 @@ pub struct State {
     pub documents: Documents,
     /// The (task, source) of removed subtasks whose meta rows the next start must delete from the target.
     pub meta_to_remove: BTreeSet<(String, String)>,
+    /// Identifies the log entries that have produced this state.
+    pub history: LogHistory,
+    /// An entry that a worker has seen and that `history` lacks. The cluster accepts no changes while it is set.
+    pub lost_entry: Option<raft::WitnessedEntry>,
+    /// Why another cluster has replaced this one; empty unless this cluster is retired.
+    pub retirement: String,
 }
 
 /// A worker that has registered.
@@ -183,11 +189,23 @@ impl State {
         Ok(subtasks)
     }
 
+    /// Returns the addresses of all workers, by name.
+    pub fn worker_addresses(&self) -> BTreeMap<String, String> {
+        self.workers.iter().map(|(name, worker)| (name.clone(), worker.address.clone())).collect()
+    }
+
     /// Returns the sources bound to a worker, sorted by id.
     pub fn sources_of<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a Source)> {
         self.sources
             .iter()
             .filter(move |(_, source)| source.binding.as_ref().is_some_and(|b| b.worker == worker))
+    }
+
+    /// Returns all subtasks, each with its task name and source id.
+    pub fn subtasks(&self) -> impl Iterator<Item = (&String, &String, &Subtask)> {
+        self.tasks.iter().flat_map(|(name, task)| {
+            task.subtasks.iter().map(move |(source, subtask)| (name, source, subtask))
+        })
     }
 
     /// Returns the subtasks on a source, with their task names.

@@ -58,7 +58,7 @@ async fn a_worker_of_another_cluster_gets_nothing() {
     );
     cluster.wait_stage("w1", "offline").await;
     assert!(stranger.with(|s| s.assignment.sources.is_empty()));
-    assert!(cluster.logs().contains("belongs to another cluster"));
+    assert!(cluster.logs().contains("belongs to cluster another"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

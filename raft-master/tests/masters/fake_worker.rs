@@ -295,7 +295,7 @@ impl Script {
             });
             source.subtasks.extend(gone.cloned().collect::<Vec<_>>());
         }
-        Report { obeyed: Some(self.seen.clone()), sources, leaving: self.leaving, disk: None }
+        Report { obeyed: Some(self.seen.clone()), sources, leaving: self.leaving, ..Report::default() }
     }
 }
 
@@ -326,6 +326,7 @@ impl WorkerSession for Service {
                 answers_questions: !earlier,
                 uptime_ms: 1,
                 checkpoint_format,
+                ..Hello::default()
             };
             if up.send(wrap(up::Body::Hello(hello))).await.is_err() {
                 return;

@@ -51,8 +51,15 @@ const SUMMARIES = {
   "cutover-stalled": (f) => t("The cutover of task {task} is stalled", f),
   "foreign-write": (f) => t("The idle side of task {task} may have writes that did not come from replication", f),
   "worker-offline": (f) => t("Worker {member} is offline", f),
-  "disk-low": (f) => t("The disk of worker {member} is nearly full", f),
+  "disk-low": (f) => t("The disk of {member} is nearly full", f),
   "master-offline": (f) => t("Master {member} is offline", f),
+  "master-behind": (f) => t("Master {member} is behind the leader", f),
+  "master-evicted": (f) => t("Master {member} is evicted from leadership", f),
+  "secret-key-differs": (f) => t("Master {member} does not have the leader's secret key", f),
+  "leader-unreachable": (f) => t("Master {member} cannot forward requests to the leader", f),
+  "worker-storage": (f) => t("Worker {member} cannot write its data directory", f),
+  "state-mismatch": () => t("The masters have different states"),
+  "history-lost": () => t("The masters have lost acknowledged changes"),
 };
 
 /** Returns true if the overview reports findings of this kind, and false if only `dmctl doctor` does. */

@@ -56,14 +56,31 @@ function workerCard(member) {
   );
 }
 
-function masterRow(member) {
-  const role = member.name === store.overview.leader ? badge("info", t("Leader")) : t("Follower");
-  return [member.name, member.name, member.address, onlineBadge(member), role, h("div.actions", removeButton("master", member))];
+function masterState(member) {
+  if (member.online && member.role && !member.healthy) return badge("bad", t("Unhealthy"));
+  return member.online && member.evicted ? badge("warn", t("Evicted")) : onlineBadge(member);
 }
+
+function masterRow(member) {
+  const follower = member.role === "learner" ? t("Learner") : t("Follower");
+  const role = member.name === store.overview.leader ? badge("info", t("Leader")) : follower;
+  const figures = [member.term, member.appliedIndex, member.lagEntries, member.version, formatBytes(member.diskFreeBytes)];
+  // A master of an earlier version reports none of these.
+  const cells = figures.map((figure) => (member.version ? String(figure) : ""));
+  const actions = h("div.actions", removeButton("master", member));
+  return [member.name, member.name, member.address, masterState(member), role, ...cells, actions];
+}
+
+function mastersTable(masters) {
+  const figures = [t("Term"), t("Applied index"), t("Lag"), t("Version"), t("Free disk")];
+  return table([t("Name"), t("Address"), t("State"), t("Role"), ...figures, ""], masters.map(masterRow));
+}
+
+const toleranceBadge = (n) => n !== undefined && badge(n ? "ok" : "warn", t("Further failures tolerated: {n}", { n }));
 
 export function clusterView() {
   const draw = () => {
-    const { workers, masters, balance: moves } = store.overview;
+    const { workers, masters, balance: moves, failureTolerance } = store.overview;
     return [
       heading("h1", t("Cluster")),
       heading(
@@ -72,8 +89,8 @@ export function clusterView() {
         moves.length ? button(t("Balance…"), confirmBalance) : h("span.hint", t("The sources are balanced.")),
       ),
       workers.length ? h("div.cards", workers.map(workerCard)) : emptyState(t("No worker has joined yet.")),
-      heading("h2", t("Masters")),
-      h("section.card", table([t("Name"), t("Address"), t("State"), t("Role"), ""], masters.map(masterRow))),
+      heading("h2", t("Masters"), toleranceBadge(failureTolerance)),
+      h("section.card", mastersTable(masters)),
     ];
   };
   return { section: "cluster", title: () => t("Cluster"), draw };

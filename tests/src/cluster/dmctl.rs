@@ -87,6 +87,11 @@ impl Cluster {
         self.run_dmctl(vec![self.bin_dir.join("dmctl").into()], &addrs?.join(","), args).await
     }
 
+    /// Runs `dmctl` against these comma-separated addresses, which can belong to other clusters.
+    pub async fn dmctl_with<S: AsRef<str>>(&self, masters: &str, args: &[S]) -> Result<DmctlOutput> {
+        self.run_dmctl(vec![self.bin_dir.join("dmctl").into()], masters, &self.with_node_tls_args(args)).await
+    }
+
     /// Runs the command line `words`, which starts `dmctl`, followed by `--master-addr={masters}` and `args`.
     async fn run_dmctl<S: AsRef<str>>(
         &self,

@@ -24,6 +24,8 @@ pub(super) struct MemberSettings {
     /// Masters run in the namespaces of this network, and workers use its host address.
     pub network: Option<Arc<Network>>,
     pub sync_delay: Option<Duration>,
+    /// Whether a master runs on the host, even if there is a network.
+    pub is_spare: bool,
 }
 
 impl MemberSettings {
@@ -38,6 +40,9 @@ impl MemberSettings {
 
     /// Returns the IP address of a master.
     pub fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
+        if self.is_spare {
+            return Ok(self.worker_host());
+        }
         self.network.as_ref().map_or(Ok(Ipv4Addr::LOCALHOST), |network| network.address(name))
     }
 
@@ -53,6 +58,8 @@ pub struct Member {
     name: String,
     master: bool,
     addr: SocketAddrV4,
+    peer_port: u16,
+    data_dir: PathBuf,
     program: Program,
     log: PathBuf,
     output: PathBuf,
@@ -74,10 +81,14 @@ impl Member {
             format!("--peer-urls=http://{host}:{peer_port}"),
             format!("--advertise-peer-urls=http://{host}:{peer_port}"),
         ];
-        let mut enter = setup.network.as_ref().map_or(Ok(Vec::new()), |network| network.enter(name))?;
+        let mut enter = match &setup.network {
+            Some(network) if !setup.is_spare => network.enter(name)?,
+            _ => Vec::new(),
+        };
         enter.extend(setup.sync_delay_command());
         let addr = SocketAddrV4::new(host, port);
-        Ok(Self::new(setup, (enter, "dm-master"), name, addr, &[&own, args].concat()))
+        let member = Self::new(setup, (enter, "dm-master"), name, addr, &[&own, args].concat());
+        Ok(Self { peer_port, ..member })
     }
 
     /// Prepares the command line of a worker without starting it.
@@ -90,7 +101,9 @@ impl Member {
         let host = setup.worker_host();
         let own = [format!("--worker-addr={host}:{port}"), format!("--advertise-addr={host}:{advertised}")];
         let addr = SocketAddrV4::new(host, port);
-        Self::new(setup, (setup.sync_delay_command(), "dm-worker"), name, addr, &[&own, args].concat())
+        let member =
+            Self::new(setup, (setup.sync_delay_command(), "dm-worker"), name, addr, &[&own, args].concat());
+        Self { peer_port: advertised, ..member }
     }
 
     fn new(
@@ -114,7 +127,17 @@ impl Member {
             command = command.env(key, value);
         }
         let master = program == "dm-master";
-        Self { name: name.to_owned(), master, addr, program: command, log, output, process: None }
+        Self {
+            name: name.to_owned(),
+            master,
+            addr,
+            peer_port: 0,
+            data_dir: setup.dir.join(name),
+            program: command,
+            log,
+            output,
+            process: None,
+        }
     }
 
     /// Returns the member's name, such as `m1` or `w2`.
@@ -130,6 +153,31 @@ impl Member {
     /// Returns the `host:port` on which the member serves clients, forwarded requests and metrics.
     pub fn addr(&self) -> String {
         self.addr.to_string()
+    }
+
+    /// Returns the address at which the leader connects to the member.
+    pub fn peer_addr(&self) -> SocketAddrV4 {
+        SocketAddrV4::new(*self.addr.ip(), self.peer_port)
+    }
+
+    /// Returns the path of the member's data directory.
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    /// Sets a flag such as `--join` for the member's next start.
+    pub fn set_flag(&mut self, flag: &str, value: impl std::fmt::Display) {
+        self.program = self.program.clone().without_args(&format!("{flag}=")).arg(format!("{flag}={value}"));
+    }
+
+    /// Fetches `/status`.
+    pub async fn status(&self) -> Result<serde_json::Value> {
+        Ok(crate::call_http(&self.addr(), "GET", "/status", &serde_json::Value::Null).await?.1)
+    }
+
+    /// Returns the HTTP status of a route such as `/health`.
+    pub async fn http_status(&self, path: &str) -> Result<u16> {
+        Ok(crate::send_http(&self.addr(), "GET", path, "Host: it", &serde_json::Value::Null).await?.0)
     }
 
     /// Fetches `/metrics` and returns the sum of the samples of metric `name` whose labels contain the text
@@ -195,14 +243,14 @@ impl Member {
 
     /// Replaces the bootstrap flags with `--join={masters}` for the next start. A master that is already a
     /// member ignores the flag.
-    pub(super) fn join(&mut self, masters: &str) {
+    pub fn join(&mut self, masters: &str) {
         let others = self.program.clone().without_args("--initial-cluster=").without_args("--join=");
         self.program = others.arg(format!("--join={masters}"));
     }
 
-    /// Runs `dm-master recover --force-new-cluster` on the data directory `from` with this master's flags,
+    /// Runs `dm-master recover --force-new-cluster` on the directory or file `from` with this master's flags,
     /// and waits until it exits.
-    pub(super) async fn recover(&self, from: &Path) -> Result<()> {
+    pub async fn recover(&self, from: &Path) -> Result<()> {
         let program = self.program.clone().prepend_args(["recover", "--force-new-cluster"]);
         let mut recovery = program.arg(format!("--from={}", from.display())).start()?;
         let status = wait_until_value(STOP_TIMEOUT, "`dm-master recover` to exit", || {

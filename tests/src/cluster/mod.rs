@@ -4,6 +4,8 @@ mod dmctl;
 mod files;
 mod hold;
 mod member;
+mod spare_host;
+mod states;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,6 +18,7 @@ pub use dmctl::DmctlOutput;
 pub use files::{SourceFile, TaskFile};
 pub use hold::Hold;
 pub use member::Member;
+pub use spare_host::SpareHost;
 
 use crate::{Disk, Network, Scratch, free_port, wait_until_value};
 
@@ -171,12 +174,7 @@ impl Cluster {
     /// Kills a member with SIGKILL and empties its data directory.
     pub fn lose_disk(&mut self, name: &str) -> Result<()> {
         self.kill9(name)?;
-        // Keep the directory itself, which may be a mount point.
-        for entry in std::fs::read_dir(self.scratch.path().join(name))? {
-            let path = entry?.path();
-            if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
-        }
-        Ok(())
+        spare_host::empty_directory(self.member(name)?.data_dir())
     }
 
     /// Removes a master that has lost its disk from the cluster, and starts it again to join as a new member.
@@ -392,6 +390,7 @@ impl Cluster {
             env: self.options.env.clone(),
             network: self.options.network.clone(),
             sync_delay: self.options.sync_delay,
+            is_spare: false,
         }
     }
 

@@ -16,11 +16,14 @@ pub struct Link {
     /// Drops the frames of established connections, like a firewall that has lost its state. New connections
     /// work.
     pub drops_established: bool,
+    /// Drops the frames to these TCP ports, like a firewall rule. 0 is no port.
+    pub blocked_ports: [u16; 4],
 }
 
 impl Link {
     /// A link that drops every frame.
-    pub const CUT: Self = Self { loss: 1.0, delay: Duration::ZERO, drops_established: false };
+    pub const CUT: Self =
+        Self { loss: 1.0, delay: Duration::ZERO, drops_established: false, blocked_ports: [0; 4] };
 }
 
 /// What the switch does with one frame.
@@ -75,6 +78,12 @@ impl Links {
         let Some(link) = self.links.get(from).and_then(|l| l.get(port)).copied() else {
             return Delivery::Lost;
         };
+        if tcp_segment(frame)
+            .and_then(|tcp| tcp.get(2..4))
+            .is_some_and(|to| link.blocked_ports.iter().any(|port| port.to_be_bytes() == to))
+        {
+            return Delivery::Lost;
+        }
         if link.drops_established
             && let Some((connection, opens)) = parse_tcp_connection(frame)
         {
@@ -105,13 +114,19 @@ fn port_from_mac(mac: &[u8]) -> Option<usize> {
     mac.strip_prefix(&MAC_PREFIX[..]).and_then(|rest| rest.first()).map(|port| usize::from(*port))
 }
 
+/// Returns the TCP segment in an Ethernet frame.
+fn tcp_segment(frame: &[u8]) -> Option<&[u8]> {
+    let ip = frame.get(14..).filter(|_| frame.get(12..14) == Some(&[8, 0]))?;
+    let header = usize::from(ip.first()? & 15) * 4;
+    ip.get(header..).filter(|_| ip.get(9) == Some(&6))
+}
+
 /// Returns the TCP connection that an Ethernet frame belongs to, and whether the frame is its initial SYN.
 fn parse_tcp_connection(frame: &[u8]) -> Option<(Connection, bool)> {
     const SYN: u8 = 2;
     const ACK: u8 = 16;
-    let ip = frame.get(14..).filter(|_| frame.get(12..14) == Some(&[8, 0]))?;
-    let header = usize::from(ip.first()? & 15) * 4;
-    let tcp = ip.get(header..).filter(|_| ip.get(9) == Some(&6))?;
+    let ip = frame.get(14..)?;
+    let tcp = tcp_segment(frame)?;
     let end = |address: usize, port: usize| -> Option<[u8; 6]> {
         let mut end = [0; 6];
         end[..4].copy_from_slice(ip.get(address..address + 4)?);

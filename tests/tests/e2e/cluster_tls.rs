@@ -242,6 +242,7 @@ mod smoke {
             "GetDiff",
             "GetHistory",
             "GetMasterCfg",
+            "GetMasterStatus",
             "GetOverview",
             "GetSubTaskCfg",
             "GetValidationStatus",

@@ -26,6 +26,7 @@ mod load_statements;
 mod master_latency;
 mod migrate;
 mod monitoring;
+mod operations;
 mod operators;
 mod positions;
 mod recovery;

@@ -24,6 +24,8 @@ pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the final report may take to reach the leader.
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
+const AUTHORITY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Opens the data directory and the port, and runs the worker until `stop` is cancelled.
 pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let security =
@@ -88,6 +90,7 @@ where
     let result = tokio::select! {
         () = stop.cancelled() => Ok(()),
         never = process.security.watch_certificates() => match never {},
+        failed = flush_authority(&process) => Err(anyhow!("internal error: cannot store the authority: {failed}")),
         // Registration ends only if the masters reject this worker.
         rejected = &mut registering => rejected.map_err(Into::into).and_then(|rejected| rejected.map_err(Into::into)),
         ended = &mut manager => return Err(anyhow!("internal error: the source manager exited unexpectedly: {ended:?}")),
@@ -108,4 +111,19 @@ where
     }
     info!("dm-worker has stopped");
     result
+}
+
+/// Periodically stores the last log entry that this worker has seen, and repeats a failed write. Returns only
+/// after a panic.
+async fn flush_authority(process: &Arc<Process>) -> tokio::task::JoinError {
+    loop {
+        tokio::time::sleep(AUTHORITY_FLUSH_INTERVAL).await;
+        let process = Arc::clone(process);
+        // A simulation has only one thread.
+        if dm_net::is_simulated() {
+            process.authority.flush();
+        } else if let Err(error) = tokio::task::spawn_blocking(move || process.authority.flush()).await {
+            return error;
+        }
+    }
 }

@@ -1,17 +1,23 @@
 //! Registers this process with the masters.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
+use dm_net::{MasterSurvey, SurveyedMaster, should_log};
 use dm_proto::{
     error::Code,
     error_text::has_code,
     metadata::{CLUSTER, INCARNATION},
-    pb::{RegisterWorkerRequest, master_client::MasterClient},
+    pb::{GetMasterStatusResponse, RegisterWorkerRequest, master_client::MasterClient},
 };
-use dm_worker_core::context::Process;
-use tonic::{Request, transport::Endpoint};
+use dm_worker_core::context::{LEADER_SILENCE_TIMEOUT, Process};
+use tonic::{Request, transport::Channel};
 use tracing::{info, warn};
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A leader that has accepted the registration opens its session within this time.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
 /// A master has permanently rejected this worker.
@@ -26,55 +32,87 @@ pub struct RegistrationRejected {
     answer: String,
 }
 
-/// The worker registers again after this long without a message from a leader. It may have been removed
-/// (`offline-member`) during a partition, and no leader would connect to it. Registration is idempotent.
-const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Registers the worker, and again whenever the leader is silent. Returns at shutdown, or with an error if
-/// the worker is rejected.
+/// Registers the worker, and again whenever the leader is silent: the worker may have been removed (`offline-member`)
+/// during a partition, or its cluster may have been recovered. Returns only if the worker is rejected.
 pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
     loop {
-        register(process).await?;
-        tokio::select! {
-            () = process.contact.wait_for_silence(LEADER_SILENCE_TIMEOUT) => {
-                warn!(silence_s = LEADER_SILENCE_TIMEOUT.as_secs(), "no message from a leader; registering again");
-            }
-            () = process.shutdown.cancelled() => return Ok(()),
+        let mut failures = 0;
+        let mut attempt_start = Instant::now();
+        while !try_register(process, failures).await? {
+            failures += 1;
+            tokio::time::sleep(RETRY_DELAY).await;
+            attempt_start = Instant::now();
         }
+        let check_session = async {
+            tokio::time::sleep(SESSION_TIMEOUT).await;
+            process.contact.record_unusable(attempt_start);
+        };
+        tokio::join!(check_session, process.contact.wait_for_silence(LEADER_SILENCE_TIMEOUT));
+        warn!(silence_s = LEADER_SILENCE_TIMEOUT.as_secs(), "no message from a leader; registering again");
     }
 }
 
-/// Cycles through the `join` addresses until a master accepts this worker or the process shuts down. Fails
-/// only on a permanent rejection.
-async fn register(process: &Arc<Process>) -> Result<(), RegistrationRejected> {
-    let mut failures: u32 = 0;
-    loop {
-        for address in &process.settings.join {
-            let attempt = tokio::select! {
-                attempt = tokio::time::timeout(REGISTER_TIMEOUT, register_at(process, address)) => attempt,
-                () = process.shutdown.cancelled() => return Ok(()),
-            };
-            match attempt {
-                Ok(Ok(())) => {
-                    info!(master = %address, name = %process.settings.name, "registered");
-                    return Ok(());
-                }
-                Ok(Err(RegisterError::Rejected(response))) => {
-                    return Err(RegistrationRejected {
-                        name: process.settings.name.clone(),
-                        answer: response,
-                    });
-                }
-                Ok(Err(RegisterError::Failed(reason))) => log_failure(failures, address, &reason),
-                Err(_) => log_failure(failures, address, "the request timed out"),
+/// Tries the masters in `join`, and those that the last leader has named. Returns whether one has accepted the worker.
+async fn try_register(process: &Process, failures: u32) -> Result<bool, RegistrationRejected> {
+    let mut addresses = process.settings.join.clone();
+    addresses.extend(
+        process.authority.masters().into_iter().filter(|master| !process.settings.join.contains(master)),
+    );
+    let (own, _) = process.clusters();
+    let is_sufficient = |status: &GetMasterStatusResponse| {
+        own.is_empty() || status.cluster_id.is_empty() || leads_cluster(status, &own)
+    };
+    let survey = MasterSurvey::run(&process.security, &addresses, &is_sufficient).await;
+    if let Some(error) = survey.several_clusters_error().filter(|_| should_log("", "several clusters")) {
+        warn!(%error, "this worker knows the masters of several clusters");
+    }
+    for master in choose_masters(process, &survey, &own) {
+        let address = &master.address;
+        match tokio::time::timeout(REGISTER_TIMEOUT, register_at(process, master.channel.clone())).await {
+            Ok(Ok(())) => {
+                info!(master = %address, name = %process.settings.name, "registered");
+                let may_be_successor = master.status.cluster_id != own && process.contact.is_silent();
+                process.authority.invite_successor(may_be_successor.then_some(&master.status.cluster_id));
+                return Ok(true);
             }
-        }
-        failures += 1;
-        tokio::select! {
-            () = tokio::time::sleep(RETRY_DELAY) => {}
-            () = process.shutdown.cancelled() => return Ok(()),
+            Ok(Err(RegisterError::Rejected(answer))) => {
+                return Err(RegistrationRejected { name: process.settings.name.clone(), answer });
+            }
+            Ok(Err(RegisterError::Failed(reason))) => log_failure(failures, address, &reason),
+            Err(_) => log_failure(failures, address, "the request timed out"),
         }
     }
+    for (address, reason) in &survey.failures {
+        log_failure(failures, address, reason);
+    }
+    Ok(false)
+}
+
+fn leads_cluster(status: &GetMasterStatusResponse, cluster_id: &str) -> bool {
+    status.cluster_id == cluster_id && status.has_leader && !status.retired
+}
+
+/// Returns the masters at which a worker of cluster `own` may register, the best first. A recovered cluster may be a
+/// restore drill, so it qualifies only while `own` has no leader.
+fn choose_masters<'a>(process: &Process, survey: &'a MasterSurvey, own: &str) -> Vec<&'a SurveyedMaster> {
+    if own.is_empty() {
+        // A new worker waits rather than guessing its cluster. The caller has logged the error.
+        return survey
+            .choose_cluster()
+            .map(|cluster| survey.masters_of(cluster.as_deref()))
+            .unwrap_or_default();
+    }
+    let has_lost_leader = process.contact.is_silent()
+        && !survey.masters.iter().any(|master| leads_cluster(&master.status, own));
+    let mut masters: Vec<_> = survey.masters.iter().collect();
+    // The masters of an unrelated cluster stay, because their rejection explains the problem.
+    masters.retain(|master| {
+        has_lost_leader || !master.status.former_clusters.iter().any(|former| former == own)
+    });
+    masters.sort_by_key(|master| {
+        (master.status.cluster_id != own, !master.status.cluster_id.is_empty(), !master.status.has_leader)
+    });
+    masters
 }
 
 enum RegisterError {
@@ -82,17 +120,9 @@ enum RegisterError {
     Rejected(String),
 }
 
-/// Sends one registration request to the master at `address`.
-async fn register_at(process: &Process, address: &str) -> Result<(), RegisterError> {
+/// Sends one registration request to a master.
+async fn register_at(process: &Process, channel: Channel) -> Result<(), RegisterError> {
     let failed = |e: &dyn std::fmt::Display| RegisterError::Failed(e.to_string());
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|e| failed(&e))?
-        .connect_timeout(REGISTER_TIMEOUT);
-    let channel = process
-        .security
-        .connect(endpoint)
-        .await
-        .map_err(|e| RegisterError::Failed(dm_net::format_error_chain(&e)))?;
     let mut request = Request::new(RegisterWorkerRequest {
         name: process.settings.name.clone(),
         address: process.settings.advertise_addr.clone(),

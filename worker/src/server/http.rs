@@ -1,4 +1,4 @@
-//! `/metrics`, `/status` and `/health`.
+//! `/metrics`, `/status`, `/health` and `/ready`.
 use std::sync::Arc;
 
 use axum::{
@@ -17,11 +17,25 @@ pub fn router(process: Arc<Process>) -> Router {
         .route("/metrics", get(metrics))
         .route("/status", get(status))
         .route("/health", get(|| async { "ok" }))
+        .route("/ready", get(ready))
         .with_state(process)
+}
+
+/// Responds with 200 while the leader can use this worker, and otherwise with 503.
+async fn ready(State(process): State<Arc<Process>>) -> (StatusCode, &'static str) {
+    match process.is_ready() {
+        true => (StatusCode::OK, "ok"),
+        false if process.stopping() => (StatusCode::SERVICE_UNAVAILABLE, "the worker is stopping"),
+        false => {
+            (StatusCode::SERVICE_UNAVAILABLE, "no leader has a session with this worker; run `dmctl doctor`")
+        }
+    }
 }
 
 /// Handles `/metrics`.
 async fn metrics(State(process): State<Arc<Process>>) -> Response {
+    process.metrics.ready.set(process.is_ready().into());
+    process.metrics.storage_failed.set(process.authority.storage_error().is_some().into());
     match process.metrics.render(&process.statuses.report()) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
@@ -52,6 +66,7 @@ async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> 
         "cluster_id": authority.as_ref().map(|a| a.cluster_id.clone()),
         "term": authority.as_ref().map(|a| a.term),
         "revision": authority.as_ref().map(|a| a.revision),
+        "seen_index": authority.as_ref().and_then(|a| a.history.as_ref()?.terms.last()).map(|span| span.last_index),
         "sources": sources,
     }))
 }

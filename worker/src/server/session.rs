@@ -15,7 +15,7 @@ use dm_worker_diff::diff_details;
 use tokio::{sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
-use tracing::{info, warn};
+use tracing::{debug, warn};
 
 use crate::relay::purge_on_request;
 
@@ -71,9 +71,13 @@ impl WorkerSession for SessionService {
             let ended = run_session(&process, request.into_inner(), &out).await;
             process.sessions.send_modify(|n| *n -= 1);
             match ended {
-                Ok(()) => info!(?peer, "session ended"),
+                // The leader probes an offline worker with empty sessions.
+                Ok(()) => debug!(?peer, "session ended"),
                 Err(status) => {
-                    warn!(?peer, reason = status.message(), "session closed with an error");
+                    // A rejected leader retries twice per second.
+                    if dm_net::should_log(status.message(), "session") {
+                        warn!(?peer, reason = status.message(), "session closed with an error");
+                    }
                     // The error is dropped if the leader has disconnected or is not reading.
                     let _ = out.try_send(Err(status));
                 }
@@ -182,6 +186,8 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         checkpoint_format: dm_target::FORMAT,
         runs_diffs: true,
         runs_cutovers: true,
+        running: process.running_subtasks(),
+        has_leader: !process.contact.is_silent(),
         cutover_format: dm_proto::cutover::PLAN_FORMAT,
     };
     send(process, out, up::Body::Hello(hello))?;
@@ -239,6 +245,9 @@ fn handle_message(
     match message.body {
         Some(down::Body::Ping(ping)) => {
             admit()?;
+            if !ping.masters.is_empty() {
+                process.authority.set_masters(ping.masters);
+            }
             send(process, out, up::Body::Pong(Pong { id: ping.id }))
         }
         Some(down::Body::Assignment(mut assignment)) => {
@@ -284,6 +293,7 @@ fn send_report(process: &Process, requests: &mut EndRequests, out: &Outbox) -> R
         }
     }
     report.disk = process.disk_space();
+    report.storage_error = process.authority.storage_error().unwrap_or_default();
     let leaving = report.leaving;
     send(process, out, up::Body::Report(report))?;
     Ok(leaving)

@@ -88,7 +88,8 @@ impl Leader {
                         _ = pings.tick() => {
                             id += 1;
                             let authority = state.lock().authority.clone();
-                            let ping = Down { authority: Some(authority), body: Some(down::Body::Ping(Ping { id })) };
+                            let body = Some(down::Body::Ping(Ping { id, masters: Vec::new() }));
+                            let ping = Down { authority: Some(authority), body };
                             if down.send(ping).await.is_err() { return }
                         }
                     }

@@ -58,6 +58,12 @@ impl Host {
         self.process = Some(runtime);
     }
 
+    /// Runs a further task in the process.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.enter(false);
+        self.process.as_ref().expect("a running process").spawn(task);
+    }
+
     /// Kills the process. `silent` simulates a power failure, in which its connections are not closed.
     pub fn kill(&mut self, silent: bool) {
         self.enter(silent);

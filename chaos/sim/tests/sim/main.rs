@@ -25,6 +25,7 @@ mod switch;
 mod target_server;
 mod world;
 
+use dm_failpoints::Safeguard;
 use runner::{Outcome, replay_line, run_all, run_one};
 use switch::Switch;
 
@@ -133,6 +134,24 @@ fn a_snapshot_that_loses_a_field_is_caught() {
 #[test]
 fn a_position_committed_before_its_rows_is_caught() {
     assert_caught(Switch::PositionFirst, 20, &["has no row"]);
+}
+
+#[test]
+fn each_incident_needs_its_safeguard() {
+    for (safeguard, fragment) in [
+        (Safeguard::Reconnect, "a leader after DNS"),
+        (Safeguard::Handover, "the leader to hand over"),
+        (Safeguard::LearnMasters, "to find the masters"),
+        (Safeguard::AuthorityInMemory, "to report its disk"),
+        (Safeguard::CatchUp, "follower log reversion"),
+        (Safeguard::Witness, "the alarm for the lost entry"),
+        (Safeguard::CompareStates, "to be in the minority"),
+        (Safeguard::RejectClones, "the copy to exit"),
+        (Safeguard::SuccessorConsent, "follows the drill"),
+        (Safeguard::Retirement, "to retire"),
+    ] {
+        assert_caught(Switch::Without(safeguard), 1, &[fragment]);
+    }
 }
 
 /// Asserts that `switch` causes no violation in the first `seeds` seeds.

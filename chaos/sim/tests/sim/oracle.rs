@@ -5,6 +5,7 @@ use std::{
 };
 
 use dm_consensus::MemoryLog;
+use dm_master::alarms::active_alarm;
 use dm_target::ExecutedSet;
 
 use crate::{
@@ -30,6 +31,8 @@ pub struct Oracle {
     steps: u64,
     commits: u64,
     epochs: u64,
+    /// Set by an incident that loses entries or replaces the cluster. The target's invariants still hold.
+    pub history_is_broken: bool,
 }
 
 impl Oracle {
@@ -74,6 +77,13 @@ impl Oracle {
                 return Err(ended);
             }
             let Some(node) = handle.node() else { continue };
+            if self.history_is_broken {
+                continue;
+            }
+            let mismatch = node.masters.lock().mismatch_error(node.consensus.node_id());
+            if let Some(alarm) = node.state(|state, _| active_alarm(state)).or(mismatch) {
+                return Err(format!("{name} has raised a false alarm: {}", alarm.message));
+            }
             let leadership = node.consensus.leadership().borrow().clone();
             let applied = *node.consensus.applied().borrow();
             let observed = (leadership.term, leadership.is_leader, applied);
@@ -149,6 +159,9 @@ impl Oracle {
     /// Checks that the masters' durable logs match, and that no worker's stored term and revision have
     /// decreased.
     pub fn check_durable_state(&mut self, logs: &[MemoryLog], dir: &Path) -> Result<(), String> {
+        if self.history_is_broken {
+            return Ok(());
+        }
         for log in logs {
             let mut before: Option<(u64, u64)> = None;
             for (index, term, crc) in log.durable() {

@@ -64,6 +64,8 @@ pub struct OperatorState {
 /// Settings of one master.
 pub struct Master {
     pub name: String,
+    /// The host, which differs from the name for a copy of a master.
+    pub host: String,
     pub dir: PathBuf,
     pub log: MemoryLog,
     pub all: Vec<String>,
@@ -73,16 +75,21 @@ pub struct Master {
 }
 
 impl Master {
-    pub async fn run(self) {
+    pub fn consensus_config(&self) -> ConsensusConfig {
         let mut consensus = ConsensusConfig::new(&self.name, &self.dir);
-        consensus.peer_listen = format!("{}:8291", self.name);
+        consensus.peer_listen = format!("{}:8291", self.host);
         consensus.advertise_peer = consensus.peer_listen.clone();
-        consensus.advertise_client = format!("{}:8261", self.name);
+        consensus.advertise_client = format!("{}:8261", self.host);
         consensus.initial_cluster = self.all.iter().map(|n| (n.clone(), format!("{n}:8291"))).collect();
         // Small, so that snapshots are made and sent within seconds.
         consensus.snapshot_every = 30;
         consensus.log_keep = 10;
         consensus.memory_log = Some(self.log.clone());
+        consensus
+    }
+
+    pub async fn run(self) {
+        let consensus = self.consensus_config();
         let settings = Settings {
             name: self.name.clone(),
             listen: consensus.advertise_client.clone(),

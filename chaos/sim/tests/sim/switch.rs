@@ -1,5 +1,7 @@
 //! The negative controls, which show that the simulation detects a missing safeguard.
 
+use dm_failpoints::Safeguard;
+
 /// A safeguard that a run disables, or an adverse condition that it adds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
@@ -10,6 +12,8 @@ pub enum Switch {
     StaleLeaderObeyed,
     SnapshotLosesField,
     PositionFirst,
+    /// The run has no random faults, but the incident that needs this safeguard.
+    Without(Safeguard),
     /// A very short lease, so that sources move constantly. This must not cause a violation.
     LeaseIgnored,
     /// Clocks run at half to double speed and jump by hours. This must not cause a violation.
@@ -17,7 +21,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 9] = [
+    pub const ALL: [(&'static str, Self); 19] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -25,6 +29,16 @@ impl Switch {
         ("stale_leader_obeyed", Self::StaleLeaderObeyed),
         ("snapshot_loses_field", Self::SnapshotLosesField),
         ("position_first", Self::PositionFirst),
+        ("no_reconnect", Self::Without(Safeguard::Reconnect)),
+        ("no_handover", Self::Without(Safeguard::Handover)),
+        ("masters_not_learnt", Self::Without(Safeguard::LearnMasters)),
+        ("authority_on_disk_only", Self::Without(Safeguard::AuthorityInMemory)),
+        ("no_catch_up", Self::Without(Safeguard::CatchUp)),
+        ("no_witness", Self::Without(Safeguard::Witness)),
+        ("states_not_compared", Self::Without(Safeguard::CompareStates)),
+        ("clones_accepted", Self::Without(Safeguard::RejectClones)),
+        ("no_consent", Self::Without(Safeguard::SuccessorConsent)),
+        ("no_retirement", Self::Without(Safeguard::Retirement)),
         ("lease_ignored", Self::LeaseIgnored),
         ("clocks_wrong", Self::ClocksWrong),
     ];

@@ -1,11 +1,13 @@
-//! A client that creates, removes and reads sources, and records each operation.
+//! A client that creates, removes and reads sources or documents, and records each operation.
 use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
 
 use anyhow::Result;
 use dm_net::Security;
 use dm_proto::pb::{
-    CommonWorkerResponse, OperateSourceRequest, OperateSourceResponse, SourceOp, master_client::MasterClient,
+    CommonWorkerResponse, DocumentOp, OperateDocumentRequest, OperateSourceRequest, OperateSourceResponse,
+    SourceOp, master_client::MasterClient,
 };
+use dm_proto::{CHAOS_DOCUMENT_KIND, error::Code, error_text::has_code};
 use dm_tests::{SourceFile, wait_until};
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tonic::transport::Channel;
@@ -28,10 +30,19 @@ pub fn source_id(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
+/// The object whose existence the clients change and read.
+#[derive(Clone)]
+pub enum Register {
+    /// A source that no task uses.
+    Source(SourceFile),
+    /// A document whose name starts with this text. It needs no database account, and affects no worker.
+    Document(String),
+}
+
 /// A client that sends each request to a random master.
 pub struct Client {
     masters: Vec<MasterClient<Channel>>,
-    file: SourceFile,
+    register: Register,
     random: StdRng,
     shared: Arc<HistoryRecorder>,
 }
@@ -47,17 +58,13 @@ enum RequestOutcome {
 
 impl Client {
     pub fn new(
+        security: &Security,
         masters: &str,
-        file: SourceFile,
+        register: Register,
         random: StdRng,
         shared: Arc<HistoryRecorder>,
     ) -> Result<Self> {
-        Ok(Self {
-            masters: masters::clients(&Security::default(), masters, REQUEST_TIMEOUT)?,
-            file,
-            random,
-            shared,
-        })
+        Ok(Self { masters: masters::clients(security, masters, REQUEST_TIMEOUT)?, register, random, shared })
     }
 
     pub async fn sleep_randomly(&mut self) {
@@ -94,22 +101,14 @@ impl Client {
     }
 
     async fn send_and_record(&mut self, number: u64, op: SourceOp) -> RequestOutcome {
-        self.file.id = source_id(number);
-        let create = op == SourceOp::StartSource;
-        let request = OperateSourceRequest {
-            op: op.into(),
-            config: if create { vec![self.file.yaml()] } else { Vec::new() },
-            source_id: if create { Vec::new() } else { vec![source_id(number)] },
-            worker_name: String::new(),
-        };
-        let Some(mut master) = self.masters.choose(&mut self.random).cloned() else {
+        let Some(master) = self.masters.choose(&mut self.random).cloned() else {
             return RequestOutcome::NoResponse;
         };
         let begun = self.shared.now();
-        let response = tokio::time::timeout(REQUEST_TIMEOUT, master.operate_source(request)).await;
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, self.register.send(master, number, op)).await;
         let ended = self.shared.now();
         let outcome = match response {
-            Ok(Ok(response)) => classify_response(op, response.get_ref()),
+            Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) | Err(_) => RequestOutcome::NoResponse,
         };
         let action = match (op, &outcome) {
@@ -124,6 +123,53 @@ impl Client {
             self.shared.record(number, Operation { action, begun, ended });
         }
         outcome
+    }
+}
+
+impl Register {
+    /// Creates, removes or reads the object with this number.
+    async fn send(
+        &self,
+        mut master: MasterClient<Channel>,
+        number: u64,
+        op: SourceOp,
+    ) -> Result<RequestOutcome> {
+        let id = source_id(number);
+        match self {
+            Self::Source(file) => {
+                let mut request = OperateSourceRequest { op: op.into(), ..Default::default() };
+                match op {
+                    SourceOp::StartSource => request.config.push(SourceFile { id, ..file.clone() }.yaml()),
+                    _ => request.source_id.push(id),
+                }
+                Ok(classify_response(op, master.operate_source(request).await?.get_ref()))
+            }
+            Self::Document(prefix) => {
+                let op = match op {
+                    SourceOp::StartSource => DocumentOp::PutDocument,
+                    SourceOp::StopSource => DocumentOp::RemoveDocument,
+                    _ => DocumentOp::ListDocuments,
+                };
+                let request = OperateDocumentRequest {
+                    op: op.into(),
+                    kind: CHAOS_DOCUMENT_KIND.to_owned(),
+                    name: format!("{prefix}-{id}"),
+                    text: "exists: true\n".to_owned(),
+                    overwrite: false,
+                };
+                let response = master.operate_document(request).await?.into_inner();
+                Ok(match op {
+                    DocumentOp::ListDocuments if response.result => {
+                        RequestOutcome::Exists(!response.documents.is_empty())
+                    }
+                    // A removal that finds no document may be the retry of one that has succeeded.
+                    _ if response.result || has_code(&response.msg, Code::DocumentNotFound) => {
+                        RequestOutcome::Done
+                    }
+                    _ => RequestOutcome::Rejected,
+                })
+            }
+        }
     }
 }
 

@@ -15,7 +15,8 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::{SourceFile, within};
+use dm_net::Security;
+use dm_tests::within;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
@@ -26,19 +27,23 @@ use self::{
     linearizability::{Operation, is_linearizable, last_before_contradiction},
     shared::HistoryRecorder,
 };
-use super::{system::System, timeouts::HEALTHY_TIMEOUT};
+use super::timeouts::HEALTHY_TIMEOUT;
+pub use client::Register;
 
 pub use tasks::{SIDE_TASK, TaskOperators, create_table};
 
 const CLIENTS: usize = 3;
 const OPERATIONS_PER_FINDING: usize = 12;
 
+/// Operators hold the read lock during a request. An incident that loses commands by design holds the write lock.
+pub type OperatorGate = Arc<tokio::sync::RwLock<()>>;
+
 /// Returns whether `source` was created by the simulated operators. No task uses such a source.
 pub fn is_operator_source(source: &str) -> bool {
     source.starts_with(client::PREFIX)
 }
 
-/// Clients that create, remove and read sources that no task uses.
+/// Clients that write and read a [`Register`] through all masters.
 pub struct Operators {
     stop: CancellationToken,
     clients: Vec<AbortOnDropHandle<Client>>,
@@ -51,7 +56,13 @@ pub struct History {
 }
 
 impl Operators {
-    pub fn start(system: &System, random: &mut StdRng) -> Result<Self> {
+    pub fn start(
+        security: &Security,
+        masters: &str,
+        register: &Register,
+        gate: &OperatorGate,
+        random: &mut StdRng,
+    ) -> Result<Self> {
         let shared = Arc::new(HistoryRecorder {
             began: Instant::now(),
             current: AtomicU64::new(0),
@@ -60,12 +71,13 @@ impl Operators {
         let stop = CancellationToken::new();
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            let file = SourceFile::new("", &system.sources[0].database);
+            let gate = gate.clone();
             let random = StdRng::seed_from_u64(random.random());
-            let mut client = Client::new(&system.cluster.master_addrs(), file, random, Arc::clone(&shared))?;
+            let mut client = Client::new(security, masters, register.clone(), random, Arc::clone(&shared))?;
             let stop = stop.clone();
             clients.push(AbortOnDropHandle::new(tokio::spawn(async move {
                 while stop.run_until_cancelled(client.sleep_randomly()).await.is_some() {
+                    let _pass = gate.read().await;
                     client.send_random_request().await;
                 }
                 client

@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
-use super::transfers::Transfers;
+use super::{OperatorGate, transfers::Transfers};
 use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// The name of that task, and of the schema that it migrates.
@@ -61,6 +61,7 @@ impl TaskOperators {
         yaml: String,
         (source, target): (Opts, Opts),
         members: (Vec<String>, Vec<String>),
+        gate: OperatorGate,
         mut random: StdRng,
     ) -> Result<Self> {
         let stop = CancellationToken::new();
@@ -75,7 +76,7 @@ impl TaskOperators {
             results: OperatorResults::default(),
         };
         Ok(Self {
-            operator: AbortOnDropHandle::new(tokio::spawn(operator.work(stop.clone()))),
+            operator: AbortOnDropHandle::new(tokio::spawn(operator.work(gate, stop.clone()))),
             writer: AbortOnDropHandle::new(tokio::spawn(write(source, stop.clone()))),
             stop,
             transfers,
@@ -105,8 +106,9 @@ struct Operator {
 }
 
 impl Operator {
-    async fn work(mut self, stop: CancellationToken) -> Result<OperatorResults> {
+    async fn work(mut self, gate: OperatorGate, stop: CancellationToken) -> Result<OperatorResults> {
         while stop.run_until_cancelled(self.sleep_randomly()).await.is_some() {
+            let _pass = gate.read().await;
             let choice = self.random.random_range(0..6);
             if choice < 4 {
                 if self.send_operation(TaskOp::Pause).await {

@@ -1,36 +1,52 @@
-//! Reports which voters this member can reach, for the operator of a cluster that has no leader.
+//! Reports which members this member can reach, and exchanges their health.
 use std::time::Duration;
 
+use dm_proto::peer::{HelloResponse, MasterHealth};
 use futures::future::join_all;
 
 use super::Consensus;
 use crate::{Machine, Member, network};
 
-/// The state of this member's contact with another voter.
+/// The state of this member's contact with another member.
 #[derive(Debug, Clone)]
 pub struct PeerProbe {
-    /// The other voter.
+    /// The other member.
     pub member: Member,
-    /// Whether the voter has responded to the probe.
-    pub reachable: bool,
-    /// The time since the voter's last message to this process. Followers exchange no messages, so this can be
-    /// long or `None` for a voter that has only just failed.
+    /// The response, unless the member is unreachable.
+    pub response: Option<HelloResponse>,
+    /// The time since the member's last message to this process. Followers exchange no messages, so this can be
+    /// long or `None` for a member that has only just failed.
     pub heard_ago: Option<Duration>,
 }
 
 impl<M: Machine> Consensus<M> {
-    /// Probes the other voters concurrently, each for at most `timeout`.
-    pub async fn probe_voters(&self, timeout: Duration) -> Vec<PeerProbe> {
-        let others = self.members().into_iter().filter(|member| member.voter && member.id != self.node_id());
+    /// Probes the other members concurrently, each for at most `timeout`.
+    pub async fn probe_members(&self, timeout: Duration) -> Vec<PeerProbe> {
+        let others = self.members().into_iter().filter(|member| member.id != self.node_id());
         join_all(others.map(|member| self.probe(member, timeout))).await
     }
 
     async fn probe(&self, member: Member, timeout: Duration) -> PeerProbe {
         let (identity, channels) = (&self.inner.identity, &self.inner.channels);
         let address = channels.address(member.id).unwrap_or_else(|| member.peer_addr.clone());
-        let response = network::hello(identity, channels, &address, timeout).await;
-        let reachable = response.is_ok_and(|hello| hello.node_id == member.id);
-        PeerProbe { reachable, heard_ago: identity.peer_heard_ago(member.id), member }
+        let response = network::hello_with_health(identity, channels, &address, timeout).await;
+        let response = response.ok().filter(|hello| hello.node_id == member.id);
+        PeerProbe { response, heard_ago: identity.peer_heard_ago(member.id), member }
+    }
+
+    /// Sets the health that the other members receive when they probe this member.
+    pub fn publish_health(&self, health: MasterHealth) {
+        self.inner.health.send_replace(Some(health));
+    }
+
+    /// Returns the health that was last published.
+    pub fn health(&self) -> Option<MasterHealth> {
+        self.inner.health.borrow().clone()
+    }
+
+    /// Returns how often a follower of this process has returned without entries that it had acknowledged.
+    pub fn log_reversions(&self) -> u64 {
+        self.inner.peers.reversions()
     }
 
     /// Returns the time since this process last followed a leader, or led with a majority.

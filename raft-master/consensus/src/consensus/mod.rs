@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use dm_proto::peer::MasterHealth;
 use openraft::{
     Instant, Raft, ReadPolicy,
     async_runtime::watch::WatchReceiver,
@@ -27,11 +28,14 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    ConsensusConfig, FatalError, Leadership, Machine, Member, ProposeError, ReadError, disk,
+    ConsensusConfig, FatalError, Leadership, Machine, Member, ProposeError, ReadError,
+    candidacy::Candidacy,
+    disk,
     fatal::FatalFlag,
     identity::Identity,
     leadership,
-    network::{self, Channels},
+    network::{self, Channels, PeerProgress},
+    snapshot,
     state::AppliedState,
     store::{Log, Watchdog},
     types::{Command, TypeConfig},
@@ -67,8 +71,11 @@ pub(crate) struct Inner<M: Machine> {
     pub(crate) channels: Arc<Channels>,
     /// The newest command version that the state machine supports.
     version: u64,
-    /// Whether an operator has told this member not to stand for election.
-    pub(crate) evicted: Arc<AtomicBool>,
+
+    pub(crate) candidacy: Arc<Candidacy>,
+    /// What this member reports about itself to the others.
+    health: watch::Sender<Option<MasterHealth>>,
+    peers: Arc<PeerProgress>,
     fatal_flag: FatalFlag,
     /// The byte budget for uncommitted proposals, one permit per byte.
     in_flight: Semaphore,
@@ -235,6 +242,14 @@ impl<M: Machine> Consensus<M> {
     /// `within`. The vote on disk also names a leader, but after a restart that leader may be long gone.
     pub fn has_leader_contact(&self, within: Duration) -> bool {
         self.quorum_fresh() || self.inner.identity.has_leader_contact(within)
+    }
+
+    /// Returns the applied state as a snapshot file, and the index of its last entry.
+    pub fn snapshot_file(&self) -> std::io::Result<(Vec<u8>, u64)> {
+        let (meta, data) = self.inner.state.capture();
+        let mut file = snapshot::file_header(&meta, &self.cluster_id().unwrap_or_default(), &data)?;
+        file.extend_from_slice(&data);
+        Ok((file, meta.last_log_id.map_or(0, |id| id.index)))
     }
 
     /// Returns the index of the last entry in the newest snapshot, if any.

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use dm_failpoints::Safeguard;
 use dm_net::Listener;
 use futures::{FutureExt as _, Stream, TryStreamExt as _};
 use openraft::{Config, ConfigError, Raft, SnapshotPolicy, errors::RaftError};
@@ -21,13 +22,15 @@ use super::{ADMISSION_TIMEOUT, Consensus, Inner};
 use crate::{
     ConsensusConfig, FatalError, Machine, StartError,
     bootstrap::Bootstrap,
+    candidacy::Candidacy,
     disk,
     fatal::FatalFlag,
     identity::Identity,
     joint_membership, latency,
     leader_exit::LeaderExitWatch,
     leadership,
-    network::{self, Channels, NetworkFactory, PeerService, WatchedConnection},
+    log_guard::LogGuard,
+    network::{self, Channels, NetworkFactory, PeerProgress, PeerService, WatchedConnection},
     snapshot::SnapshotDir,
     state::AppliedState,
     store::{Log, Watchdog},
@@ -73,7 +76,11 @@ impl<M: Machine> Consensus<M> {
         let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
 
         let channels = Arc::new(Channels::new(config.security.clone(), config.election_max));
+        let log_guard = Arc::new(LogGuard::default());
+        let peers = Arc::new(PeerProgress::default());
         let network = NetworkFactory {
+            log_guard: log_guard.clone(),
+            peers: peers.clone(),
             identity: identity.clone(),
             channels: channels.clone(),
             timeout: config.peer_timeout,
@@ -108,15 +115,24 @@ impl<M: Machine> Consensus<M> {
             fatal_flag.clone(),
             stop.clone(),
         );
-        let evicted = Arc::new(AtomicBool::new(false));
+        let candidacy = Arc::new(Candidacy::new({
+            let raft = raft.clone();
+            let fatal_flag = fatal_flag.clone();
+            // A member that has failed never campaigns again.
+            move |enabled| raft.runtime_config().elect(enabled && fatal_flag.get().is_none())
+        }));
+        let health = watch::Sender::new(None);
         let service = PeerService {
+            state: state.clone(),
+            log_guard,
+            health: health.subscribe(),
             raft: raft.clone(),
             identity: identity.clone(),
             channels: channels.clone(),
             timeout: config.peer_timeout,
             admission_timeout: ADMISSION_TIMEOUT,
             version,
-            evicted: evicted.clone(),
+            candidacy: candidacy.clone(),
         };
         let closed = Arc::new(Notify::new());
         let exit_watch = LeaderExitWatch {
@@ -124,7 +140,7 @@ impl<M: Machine> Consensus<M> {
             identity: identity.clone(),
             channels: channels.clone(),
             config: config.clone(),
-            evicted: evicted.clone(),
+            candidacy: candidacy.clone(),
             closed: closed.clone(),
         };
         let incoming =
@@ -138,6 +154,7 @@ impl<M: Machine> Consensus<M> {
             }
         };
         let bootstrap = Bootstrap {
+            candidacy: candidacy.clone(),
             raft: raft.clone(),
             identity: identity.clone(),
             channels: channels.clone(),
@@ -160,7 +177,7 @@ impl<M: Machine> Consensus<M> {
             raft: raft.clone(),
             identity: identity.clone(),
             config: config.clone(),
-            evicted: evicted.clone(),
+            candidacy: candidacy.clone(),
         };
         let timing = {
             let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
@@ -204,7 +221,9 @@ impl<M: Machine> Consensus<M> {
             leadership,
             channels,
             version,
-            evicted,
+            candidacy,
+            health,
+            peers,
             fatal_flag,
             in_flight,
             config,
@@ -264,6 +283,10 @@ fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
         purge_batch_size: config.log_keep.clamp(1, 256),
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
+        // `Candidacy` enables the timer.
+        enable_elect: false,
+        // A follower whose disk was restored catches up. `LogGuard` restricts its vote until then.
+        allow_log_reversion: Some(Safeguard::CatchUp.is_enabled()),
         // A restarted leader would otherwise start an election without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
         ..Config::default()

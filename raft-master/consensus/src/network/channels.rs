@@ -1,10 +1,14 @@
 //! Connections to other members, one per address and purpose.
 use std::{collections::HashMap, time::Duration};
 
+use dm_failpoints::Safeguard;
 use dm_net::Security;
 use dm_proto::peer::peer_client::PeerClient;
 use parking_lot::Mutex;
-use tonic::transport::{Channel, Endpoint};
+use tonic::{
+    Code, Status,
+    transport::{Channel, Endpoint},
+};
 
 use super::MAX_MESSAGE;
 use crate::Member;
@@ -72,6 +76,24 @@ impl Channels {
         let moved = self.moved.lock();
         let found = moved.get(&id).filter(|(from, _)| *from == known);
         Some(found.map_or(known, |(_, to)| to.clone()))
+    }
+
+    /// Closes the connections to `addr`, so that the next request resolves the name again. A connection that was opened
+    /// while DNS was outdated leads to the wrong process, and stays healthy for ever.
+    pub fn close(&self, addr: &str) {
+        if Safeguard::Reconnect.is_enabled() {
+            self.open.lock().retain(|(open, _), _| open != addr);
+        }
+    }
+
+    /// Closes the connections to `addr` if `status` may come from another member, cluster or service.
+    pub fn close_after(&self, addr: &str, status: &Status) {
+        if matches!(
+            status.code(),
+            Code::FailedPrecondition | Code::Unimplemented | Code::Unauthenticated | Code::PermissionDenied
+        ) {
+            self.close(addr);
+        }
     }
 
     /// Returns the channel to `addr`. It connects on first use and reconnects after a failure.

@@ -13,10 +13,11 @@ use openraft::{
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-use super::{Channels, Purpose, SNAPSHOT_CHUNK, peer_client};
+use super::{Channels, PeerProgress, Purpose, SNAPSHOT_CHUNK, peer_client};
 use crate::{
     codec::{self, Malformed},
     identity::Identity,
+    log_guard::LogGuard,
     types::{PeerNode, Snapshot, SnapshotData, TypeConfig, Vote},
 };
 
@@ -25,13 +26,21 @@ use crate::{
 pub struct NetworkFactory {
     pub identity: Arc<Identity>,
     pub channels: Arc<Channels>,
+    pub log_guard: Arc<LogGuard>,
+    pub peers: Arc<PeerProgress>,
     /// Timeout of a request that waits for the peer's disk.
     pub timeout: Duration,
 }
 
 impl NetworkFactory {
     fn client(&self, target: u64, node: &PeerNode, purpose: Purpose) -> Client {
-        Client { factory: self.clone(), target, addr: node.peer_addr.clone(), purpose }
+        Client {
+            factory: self.clone(),
+            target,
+            name: node.name.clone(),
+            addr: node.peer_addr.clone(),
+            purpose,
+        }
     }
 }
 
@@ -56,6 +65,7 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub struct Client {
     factory: NetworkFactory,
     target: u64,
+    name: String,
     addr: String,
     purpose: Purpose,
 }
@@ -90,7 +100,9 @@ impl Client {
         let addr = self.factory.channels.address(self.target);
         let addr = addr.as_ref().unwrap_or(&self.addr);
         let channel = self.factory.channels.get(addr, self.purpose).map_err(|error| unreachable(&error))?;
+        let peers = &self.factory.peers;
         let timed_out = || {
+            peers.record_failure(self.target, &self.name, addr, "the request timed out");
             let id = self.factory.identity.node_id;
             RPCError::Timeout(Timeout { action, id, target: self.target, timeout })
         };
@@ -98,13 +110,13 @@ impl Client {
             Err(_) => Err(timed_out()),
             Ok(Ok(response)) => {
                 self.factory.identity.record_peer_contact(self.target);
+                peers.record_success(self.target, &self.name);
                 Ok(response.into_inner())
             }
             Ok(Err(status)) if status.code() == Code::DeadlineExceeded => Err(timed_out()),
             Ok(Err(status)) => {
-                if status.code() == Code::FailedPrecondition {
-                    tracing::warn!(%addr, message = status.message(), "a peer rejected a Raft request");
-                }
+                peers.record_failure(self.target, &self.name, addr, status.message());
+                self.factory.channels.close_after(addr, &status);
                 // A rejection also counts as unreachable, so that the engine retries with a back-off.
                 Err(unreachable(&status))
             }
@@ -117,6 +129,9 @@ impl Client {
         option: &RPCOption,
         is_pre_vote: bool,
     ) -> Rpc<VoteResponse<TypeConfig>> {
+        if !self.factory.log_guard.allows_candidate(request.last_log_id) {
+            return Err(unreachable(&Malformed("this member lacks committed entries")));
+        }
         let message = pb::VoteRequest {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
@@ -162,9 +177,23 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Purpose::Heartbeat => option.hard_ttl(),
             _ => self.factory.timeout,
         };
+        let peers = &self.factory.peers;
+        let term = request.vote.leader_id.term;
+        // A concurrent request can be acknowledged before this response arrives, so check before sending.
+        let had_previous =
+            request.prev_log_id.is_some_and(|id| peers.has_acknowledged(self.target, term, id.index));
         let response = self
             .call(RPCTypes::AppendEntries, timeout, |mut client| async move { client.append(message).await })
             .await?;
+        match (&response.result, request.last_log_id()) {
+            (Some(pb::append_response::Result::Success(_)), Some(last)) => {
+                peers.record_acknowledged(self.target, term, last.index)
+            }
+            (Some(pb::append_response::Result::Conflict(_)), _) if had_previous => {
+                peers.record_reversion(self.target, &self.name)
+            }
+            _ => {}
+        }
         codec::append_result_from_pb(response, request.prev_log_id, request.last_log_id()).map_err(malformed)
     }
 

@@ -14,16 +14,40 @@ pub async fn hello(
     addr: &str,
     timeout: Duration,
 ) -> Result<pb::HelloResponse, Status> {
+    send_hello(identity, channels, addr, timeout, false).await
+}
+
+/// Like [`hello`], but also requests the member's health.
+pub async fn hello_with_health(
+    identity: &Identity,
+    channels: &Channels,
+    addr: &str,
+    timeout: Duration,
+) -> Result<pb::HelloResponse, Status> {
+    send_hello(identity, channels, addr, timeout, true).await
+}
+
+async fn send_hello(
+    identity: &Identity,
+    channels: &Channels,
+    addr: &str,
+    timeout: Duration,
+    with_health: bool,
+) -> Result<pb::HelloResponse, Status> {
     let channel = channels.get(addr, Purpose::Log).map_err(|e| Status::internal(e.to_string()))?;
     let request = pb::HelloRequest {
         bootstrap_digest: identity.digest.clone(),
         from_name: identity.node.name.clone(),
         from_node: identity.node_id,
+        with_health,
     };
     let mut client = peer_client(channel);
     match tokio::time::timeout(timeout, client.hello(request)).await {
         Ok(response) => {
-            let response = response?.into_inner();
+            let response = response.inspect_err(|status| channels.close_after(addr, status))?.into_inner();
+            if response.node.as_ref().is_none_or(|node| node.peer_addr != addr) {
+                channels.close(addr);
+            }
             identity.record_peer_contact(response.node_id);
             Ok(response)
         }

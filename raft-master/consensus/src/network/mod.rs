@@ -3,12 +3,14 @@
 mod channels;
 mod client;
 mod hello;
+mod peer_progress;
 mod server;
 mod watched_connection;
 
 pub use channels::{Channels, MIN_CONNECT_TIMEOUT, Purpose, peer_client};
 pub use client::NetworkFactory;
-pub use hello::hello;
+pub use hello::{hello, hello_with_health};
+pub use peer_progress::PeerProgress;
 pub use server::{PeerService, serve};
 pub use watched_connection::WatchedConnection;
 
@@ -16,5 +18,3 @@ pub use watched_connection::WatchedConnection;
 pub const MAX_MESSAGE: usize = 32 << 20;
 /// Size of a snapshot chunk, in bytes.
 pub const SNAPSHOT_CHUNK: usize = 1 << 20;
-/// Maximum size of a snapshot, in bytes.
-pub const MAX_SNAPSHOT: u64 = 1 << 30;

@@ -1,13 +1,5 @@
 //! Handles requests from other members.
-use std::{
-    io,
-    pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn;
 use dm_net::{Peer as Caller, Security, track_request, unknown_path};
@@ -21,7 +13,10 @@ use openraft::{
     async_runtime::watch::WatchReceiver,
     raft::{AppendEntriesRequest, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::watch,
+};
 use tokio_util::sync::CancellationToken;
 use tonic::{
     Request, Response, Status, Streaming,
@@ -29,21 +24,22 @@ use tonic::{
     transport::server::Connected,
 };
 
-use super::{Channels, MAX_MESSAGE, MAX_SNAPSHOT};
+use super::{Channels, MAX_MESSAGE};
 use crate::{
-    Machine, admission,
+    Eligibility, Machine, admission,
+    candidacy::Candidacy,
     codec::{self, Malformed},
     identity::Identity,
-    snapshot,
+    log_guard::{LogGuard, entries_conflict},
+    snapshot::{self, MAX_SNAPSHOT},
     state::AppliedState,
-    types::{Snapshot, SnapshotData, TypeConfig},
+    types::{Snapshot, SnapshotData, TypeConfig, Vote},
 };
 
 /// Timeout for receiving the next chunk of a snapshot.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The peer service of one member.
-#[derive(Debug)]
 pub struct PeerService<M: Machine> {
     pub raft: Raft<TypeConfig, AppliedState<M>>,
     pub identity: Arc<Identity>,
@@ -54,8 +50,11 @@ pub struct PeerService<M: Machine> {
     pub admission_timeout: Duration,
     /// The newest command version that the state machine supports.
     pub version: u64,
-    /// Whether an operator has told this member not to stand for election.
-    pub evicted: Arc<AtomicBool>,
+
+    pub candidacy: Arc<Candidacy>,
+    pub state: AppliedState<M>,
+    pub log_guard: Arc<LogGuard>,
+    pub health: watch::Receiver<Option<pb::MasterHealth>>,
 }
 
 /// Serves peer requests until `stop`, then gives running requests one second to finish.
@@ -119,12 +118,31 @@ impl<M: Machine> PeerService<M> {
     async fn vote_request(&self, request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
         let vote = codec::vote_from_pb(request.vote).map_err(malformed)?;
         let mut converted = VoteRequest::new(vote, request.last_log_id.map(codec::log_id_from_pb));
+        if !self.log_guard.allows_candidate(converted.last_log_id) {
+            // openraft rejects a candidate with an empty log, and still reports this member's term to it.
+            converted.last_log_id = None;
+        }
         if request.leadership_transfer {
             let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
             let is_next_term = own.leader_id.term.checked_add(1) == Some(vote.leader_id.term);
             converted.leadership_transfer_from = is_next_term.then_some(own);
         }
         Ok(converted)
+    }
+
+    /// Fails for a leader whose log contradicts the applied entries, because this member may have the only copy of
+    /// them. A deposed leader can have such a log legitimately, and openraft rejects it by its term.
+    async fn reject_other_history(&self, leader: Vote) -> Result<(), Status> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped_status)?;
+        let term = leader.leader_id.term;
+        if term < own.leader_id.term {
+            return Ok(());
+        }
+        let message = "the leader's log contradicts entries that this master has applied, so this master keeps its state";
+        if self.log_guard.record_conflict(term) {
+            tracing::error!(term, "{message}; run `dmctl doctor`");
+        }
+        Err(Status::data_loss(message))
     }
 
     /// Returns whether this member is the leader, and either is the only voter or was acknowledged by a
@@ -139,18 +157,26 @@ impl<M: Machine> PeerService<M> {
 #[tonic::async_trait]
 impl<M: Machine> Peer for PeerService<M> {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
-        let from = request.into_inner().from_node;
+        let request = request.into_inner();
+        let restrictions = self.candidacy.restrictions();
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
+        let caller = membership.get_node(&request.from_node);
         Ok(Response::new(pb::HelloResponse {
             node: Some(codec::node_to_pb(&self.identity.node)),
             node_id: self.identity.node_id,
             cluster_id: self.identity.cluster_id().unwrap_or_default(),
             bootstrap_digest: self.identity.digest.clone(),
             initialized: membership.nodes().next().is_some(),
-            knows_you: membership.get_node(&from).is_some(),
+            knows_you: caller.is_some(),
+            your_address: caller.map(|node| node.peer_addr.clone()).unwrap_or_default(),
             version: self.version,
-            evicted: self.evicted.load(Ordering::Relaxed),
+            evicted: restrictions.is_evicted,
+            disqualified: restrictions.eligibility != Eligibility::Eligible,
+            incarnation: self.identity.incarnation,
+            term: metrics.current_term,
+            applied_index: *self.state.applied().borrow(),
+            health: if request.with_health { self.health.borrow().clone() } else { None },
             leads: self.is_confirmed_leader(),
         }))
     }
@@ -192,12 +218,17 @@ impl<M: Machine> Peer for PeerService<M> {
         self.identity.check_header(request.header).await?;
         self.identity.record_leader_contact();
         let entries: Result<Vec<_>, _> = request.entries.into_iter().map(codec::entry_from_pb).collect();
-        let request = AppendEntriesRequest {
+        let request = AppendEntriesRequest::<TypeConfig> {
             vote: codec::vote_from_pb(request.vote).map_err(malformed)?,
             prev_log_id: request.prev_log_id.map(codec::log_id_from_pb),
             entries: entries.map_err(malformed)?,
             leader_commit: request.leader_commit.map(codec::log_id_from_pb),
         };
+        let mut sent_ids = request.entries.iter().map(|entry| entry.log_id).chain(request.prev_log_id);
+        if self.state.last_applied().is_some_and(|applied| sent_ids.any(|id| entries_conflict(applied, id))) {
+            self.reject_other_history(request.vote).await?;
+        }
+        self.log_guard.record_commit(request.vote.leader_id.term, request.leader_commit);
         let last_sent = request.last_log_id();
         let result = self.raft.append_entries(request).await.map_err(stopped_status)?;
         Ok(Response::new(codec::append_result_to_pb(&result, last_sent)))
@@ -230,6 +261,9 @@ impl<M: Machine> Peer for PeerService<M> {
         }
         snapshot::check_data(&header, &data).map_err(Status::data_loss)?;
         let meta = codec::snapshot_meta_from_pb(header).map_err(malformed)?;
+        if self.state.with(|machine, _| machine.conflicts_with(&data)) {
+            self.reject_other_history(vote).await?;
+        }
         let snapshot = Snapshot { meta, snapshot: SnapshotData::from(data) };
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped_status)?;
         Ok(Response::new(pb::SnapshotResponse { vote: Some(codec::vote_to_pb(&response.vote)) }))

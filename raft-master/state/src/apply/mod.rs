@@ -15,11 +15,13 @@ mod workers;
 pub(crate) use cutover::set_desired;
 pub use cutover::{accepts_step, switch_obstacle};
 pub use cutover_conflicts::cutover_conflict;
+pub use tasks::initial_stage;
 pub use validation::MAX_VERDICTS;
 
 use dm_proto::raft::{self, Command, Outcome, command::Body};
 
 use crate::{
+    history,
     incompatible::Incompatible,
     outcome::{code, done, refused},
     state::State,
@@ -94,6 +96,11 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::ConfirmDrain(c) => Ok(cutover::confirm_drain(state, c, at)),
         Body::UndoSwitch(c) => Ok(cutover::undo_switch(state, c, at)),
         Body::FinishCutover(c) => Ok(cutover::finish_cutover(state, c, at)),
+        Body::ReportLostEntry(c) => Ok(history::report_lost_entry(state, c)),
+        Body::AcceptHistory(c) => Ok(history::accept_history(state, c)),
+        Body::SetRetired(c) => {
+            Ok(done(std::mem::replace(&mut state.retirement, c.reason.clone()) != c.reason, 0))
+        }
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

@@ -30,7 +30,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
         existing.get(s).is_some_and(|x| {
             *x.config == c.config
                 && x.has_same_start_point(c)
-                && (x.desired == Stage::Stopped) == c.stopped
+                && (x.desired == Stage::Stopped) == (initial_stage(c, s) == Stage::Stopped)
                 // A paused subtask has not been restarted yet.
                 && (!c.replaces || c.stopped || x.desired == Stage::Running)
         })
@@ -62,7 +62,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
         let mut subtask = Subtask {
             config: config.clone(),
             revision,
-            desired: if c.stopped { Stage::Stopped } else { Stage::Running },
+            desired: initial_stage(c, source),
             meta: MetaStage::MetaNone,
             adopt_meta: c.adopt_meta,
             adopts: String::new(),
@@ -85,6 +85,15 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
     }
     grant_turns(task);
     done(true, 0)
+}
+
+/// Returns the stage in which the command creates the subtask on `source`.
+pub fn initial_stage(c: &raft::StartTask, source: &str) -> Stage {
+    match c.stages.get(source).map(|stage| Stage::try_from(*stage)) {
+        Some(Ok(stage @ (Stage::Running | Stage::Paused))) => stage,
+        _ if c.stopped => Stage::Stopped,
+        _ => Stage::Running,
+    }
 }
 
 /// Pauses or resumes a task on the listed sources, or on all sources if the list is empty.

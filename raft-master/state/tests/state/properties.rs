@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
     raft::{self, Command, Outcome, command::Body, outcome::Result as Res},
-    worker::{ErrorOperator, LoadLimit, Stage},
+    worker::{ErrorOperator, LoadLimit, LogHistory, Stage, SubtaskKey},
 };
 use dm_state::{
     CLUSTER_VERSION, Condition, Liveness, State, WorkerLiveness, apply, command, decode, encode, next_move,
@@ -78,6 +78,13 @@ fn body() -> impl Strategy<Value = Body> {
             Body::StartDiff(raft::StartDiff { task, sources, mode, automatic, ..Default::default() })),
         2 => (task(), 1..4u64).prop_map(|(task, id)| Body::StopDiff(raft::StopDiff { task, id })),
         2 => (task(), 1..4u64).prop_map(|(task, id)| Body::EndDiff(raft::EndDiff { task, id })),
+        1 => (worker(), 0..3u64).prop_map(|(worker, generation)| {
+            let seen = LogHistory { generation, ..Default::default() };
+            Body::ReportLostEntry(raft::WitnessedEntry { worker, seen: Some(seen) })
+        }),
+        1 => (task(), source()).prop_map(|(task, source_id)|
+            Body::AcceptHistory(raft::AcceptHistory { pause: vec![SubtaskKey { task, source_id }] })),
+        1 => "[ab]{0,1}".prop_map(|reason| Body::SetRetired(raft::SetRetired { reason })),
         1 => (source(), 0..9i32).prop_map(|(source_id, stage)| Body::SetRelay(raft::SetRelay { source_id, stage })),
         1 => (task(), source(), 0..9u64, 1..4u64).prop_map(|(task, source_id, id, pos)| Body::RemoveOperator(
             raft::RemoveOperator { task, source_id, id, file: "b.1".into(), pos })),
@@ -156,6 +163,7 @@ proptest! {
         others.extend(run(&mut three, &rest));
         prop_assert_eq!(outcomes, others);
         prop_assert_eq!(encode(&one), encode(&three));
+        prop_assert_eq!(dm_state::state_digest(&one, 1), dm_state::state_digest(&three, 1));
     }
 
     #[test]

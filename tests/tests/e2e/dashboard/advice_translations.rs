@@ -15,7 +15,9 @@ use serde_json::json;
 use super::browser::Browser;
 
 /// All advice in these paths must have a translation. Other advice may fall back to English.
-const TRANSLATED_PATHS: [&str; 6] = [
+const TRANSLATED_PATHS: [&str; 8] = [
+    "proto/src/finding.rs",
+    "raft-master/src/leader/offline_cause.rs",
     "proto/src/error/codes.rs",
     "raft-master/src/overview",
     "raft-master/src/cutover_advice.rs",

@@ -181,6 +181,7 @@ async fn check_transfers_and_failovers(fixture: &mut Fixture, browser: &Browser)
     browser.screenshot("sources").await?;
     browser.click("nav", "Cluster").await?;
     browser.wait_for_text(".worker", &["No sources assigned", "free of", "Up to date"]).await?;
+    browser.wait_for_text("main", &["Further failures tolerated: 1", "Applied index", "Free disk"]).await?;
     browser.click("main", "Balance").await?;
     browser.wait_for_text("dialog", &["west moves from", "dmctl balance-sources"]).await?;
     browser.confirm("Balance").await?;

@@ -9,7 +9,7 @@ use super::{PROGRAMS, command::run_shell, workspace_dir};
 /// test tools.
 fn manifest_settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
     let section = manifest.lines().skip_while(|line| *line != from).skip(1).take_while(|line| *line != to);
-    let skipped = ["#", "dm-chaos.", "dm-tests."];
+    let skipped = ["#", "dm-chaos ", "dm-tests."];
     section.filter(|line| !line.is_empty() && !skipped.iter().any(|start| line.starts_with(start))).collect()
 }
 

@@ -9,7 +9,9 @@ use anyhow::{Result, ensure};
 use dm_tests::{Disk, SOURCE_USER, TaskFile, replace_file};
 use mysql_async::prelude::Queryable as _;
 
-use super::{TIMEOUT, dashboards, monitored_cluster::MonitoredCluster, prometheus, read_repo_file};
+use super::{
+    TIMEOUT, dashboards, master_faults, monitored_cluster::MonitoredCluster, prometheus, read_repo_file,
+};
 
 /// The number of rows in each shard before the task starts.
 const INITIAL_ROWS: u32 = 40_000;
@@ -23,8 +25,10 @@ async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     check_shard_lock_and_full_disk_alerts(w).await?;
     check_sync_and_validation_alerts(w).await?;
     check_foreign_write_alert(w).await?;
+    master_faults::check_warnings(w).await?;
     check_worker_loss_alerts(w).await?;
     check_master_loss_alerts(w).await?;
+    master_faults::check_alarms(w).await?;
     let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/reference/monitoring.md"));
     let names: BTreeSet<String> =
         rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
@@ -261,7 +265,7 @@ async fn check_master_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
     // Kill the leader last: without a quorum, it must report that it no longer leads.
     let leader = w.cluster.leader().await?;
     masters.sort_by_key(|name| *name == leader);
-    let also: [&[&str]; 3] = [&[], &["DM_master_no_leader"], &["DM_master_all_down"]];
+    let also: [&[&str]; 3] = [&["DM_master_no_spare"], &["DM_master_no_leader"], &["DM_master_all_down"]];
     for (lost, (master, also)) in (1..).zip(masters.iter().zip(also)) {
         w.cluster.kill9(master)?;
         w.wait_for_alerts(&[&vec!["DM_master_down"; lost], also].concat()).await?;

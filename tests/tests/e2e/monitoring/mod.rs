@@ -5,6 +5,7 @@ mod coming_from_dm;
 pub mod commands;
 mod dashboards;
 mod faults;
+mod master_faults;
 mod monitored_cluster;
 mod prometheus;
 

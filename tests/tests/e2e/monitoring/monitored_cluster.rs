@@ -39,6 +39,7 @@ impl MonitoredCluster {
         let options = ClusterOptions {
             masters: 3,
             workers: 1,
+            disks: Some(128),
             certificates: Some(certificates.dir().to_owned()),
             master_args: vec!["--balance-after=0".to_owned()],
             ..ClusterOptions::default()

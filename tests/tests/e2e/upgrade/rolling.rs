@@ -1,4 +1,4 @@
-//! Tests a rolling upgrade from the earliest release to the current build under write load.
+//! Tests rolling upgrades from earlier releases to the current build under write load.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -33,6 +33,25 @@ struct RollingUpgrade {
 }
 
 impl RollingUpgrade {
+    /// Starts a cluster of the programs in `earliest`, with a task and a workload on each of its two workers.
+    async fn start(earliest: PathBuf) -> Result<Self> {
+        let installed = InstalledPrograms::new(&earliest)?;
+        let programs = Some(installed.path().to_owned());
+        let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
+        let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
+        let mut this = Self { fixture, installed, earliest, workloads: Vec::new(), tables: 0 };
+        for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
+            let options =
+                WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
+            this.workloads.push(Workload::start(this.fixture.source.opts(), options).await?);
+            this.fixture.create_source(name).await?;
+            this.move_source(name, worker).await?;
+            this.fixture.start_task(name, name, &[name]).await?;
+            this.fixture.wait_replicating(TIMEOUT, name, name).await?;
+        }
+        Ok(this)
+    }
+
     fn install(&self, program: &str, build: Build) -> Result<()> {
         match build {
             Build::Earliest => self.installed.install(program, &self.earliest),
@@ -129,14 +148,6 @@ impl RollingUpgrade {
 
     /// Upgrades one member at a time, and checks each mix of versions and when a rollback is possible.
     async fn upgrade(&mut self) -> Result<()> {
-        for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
-            self.fixture.create_source(name).await?;
-            self.move_source(name, worker).await?;
-            self.fixture.start_task(name, name, &[name]).await?;
-        }
-        for name in NAMES {
-            self.fixture.wait_replicating(TIMEOUT, name, name).await?;
-        }
         // From here on, a worker of each build serves a source, whichever build leads.
         self.restart_on_build("w1", Build::Current).await?;
         self.move_source("one", "w1").await?;
@@ -189,6 +200,23 @@ impl RollingUpgrade {
         self.fixture.cluster.wait_ready().await?;
         self.assert_replicating().await?;
 
+        self.assert_unharmed().await
+    }
+
+    /// Upgrades the masters first, and changes the state with each mix of versions.
+    async fn upgrade_masters_first(&mut self) -> Result<()> {
+        for member in ["m1", "m2", "m3", "w1", "w2"] {
+            self.restart_on_build(member, Build::Current).await?;
+            self.assert_commands_work().await?;
+            self.transfer_leadership(if member == "w1" { "m2" } else { "m1" }).await?;
+        }
+        self.assert_unharmed().await
+    }
+
+    /// Checks that the masters have equal states, that none has raised an alarm, and that every row has arrived.
+    async fn assert_unharmed(&mut self) -> Result<()> {
+        self.fixture.cluster.wait_equal_states(TIMEOUT).await?;
+        ensure!(self.fixture.cluster.count_alarms()? == 0, "the upgrade has raised an alarm");
         for load in self.workloads.drain(..) {
             load.stop().await?;
         }
@@ -206,19 +234,15 @@ mod extended {
 
     #[tokio::test]
     async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-        let earliest = earliest_programs()?;
-        let installed = InstalledPrograms::new(&earliest)?;
-        let programs = Some(installed.path().to_owned());
-        let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
-        let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
-        let mut workloads = Vec::new();
-        for name in NAMES {
-            let options =
-                WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
-            workloads.push(Workload::start(fixture.source.opts(), options).await?);
-        }
-        let mut rolling = RollingUpgrade { fixture, installed, earliest, workloads, tables: 0 };
+        let mut rolling = RollingUpgrade::start(earliest_programs()?).await?;
         let outcome = rolling.upgrade().await;
+        rolling.fixture.cluster.attach_logs(outcome)
+    }
+
+    #[tokio::test]
+    async fn a_cluster_of_the_latest_release_is_upgraded_without_an_alarm() -> Result<()> {
+        let mut rolling = RollingUpgrade::start(dm_tests::latest_release_programs()?).await?;
+        let outcome = rolling.upgrade_masters_first().await;
         rolling.fixture.cluster.attach_logs(outcome)
     }
 }

@@ -1,21 +1,16 @@
-//! Persists the highest (term, revision) that this worker has accepted from its cluster, so that it rejects
-//! stale leaders even after a restart.
+//! Decides which leaders this worker follows. It rejects stale leaders, leaders that have lost a log entry, and other
+//! clusters, even after a restart.
 use std::{
-    fs::{self, DirBuilder, File, OpenOptions, Permissions},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    io,
     path::{Path, PathBuf},
 };
 
-use dm_failpoints::{Failpoint, hold};
+use dm_failpoints::{Failpoint, Safeguard, hold};
 use dm_proto::worker::Authority;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
-const FILE_NAME: &str = "authority.json";
-/// The file's format. A file without the field `format` has this one.
-const FORMAT: u64 = 1;
+use super::authority_file::{AuthorityFile, FILE_NAME, SeenEntry};
 
 /// Makes the worker accept leaders of earlier terms, to show that the simulation detects it.
 #[cfg(feature = "simulation")]
@@ -30,6 +25,12 @@ pub enum AuthorityError {
     )]
     ForeignCluster { ours: String, theirs: String },
     #[error(
+        "cluster {theirs} was recovered from this worker's cluster {ours}; the worker follows it only if {ours} has no leader, and it knows the address of a master of {theirs}"
+    )]
+    UninvitedSuccessor { ours: String, theirs: String },
+    #[error("this worker has seen {entry}, which the master's log lacks; run `dmctl doctor`")]
+    LostEntry { entry: String },
+    #[error(
         "stale authority: the master sent term {term} revision {revision}, but this worker has already \
          accepted term {seen_term} revision {seen_revision}"
     )]
@@ -40,151 +41,192 @@ pub enum AuthorityError {
     Disk(#[from] io::Error),
 }
 
-/// The stored form. Field names are part of the data-dir format.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct AuthorityFile {
-    cluster_id: String,
-    term: u64,
-    revision: u64,
-    /// Clusters that this one was recovered from.
-    #[serde(default)]
-    former_clusters: Vec<String>,
-}
-
-impl AuthorityFile {
-    /// Parses the file. The format is checked first, because a later format may have changed any other field.
-    fn parse(bytes: &[u8]) -> Result<Self, String> {
-        let damaged = |e: serde_json::Error| format!("is damaged: {e}");
-        let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
-        match fields.get("format").and_then(serde_json::Value::as_u64) {
-            Some(found) if found > FORMAT => Err(format!(
-                "was written by a later version: run that one (it has format {found}, and this dm-worker reads up to {FORMAT})"
-            )),
-            _ => serde_json::from_value(fields).map_err(damaged),
-        }
-    }
-}
-
-/// The authority file in the data directory. A leader's message takes effect only after its authority is
-/// stored here.
+/// The authority that this worker has accepted. It is written to the data directory before a leader's assignment takes
+/// effect. If that fails, the worker continues from memory, because the target's fence protects the data.
 #[derive(Debug)]
 pub struct AuthorityStore {
-    path: PathBuf,
-    state: Mutex<AuthorityFile>,
+    data_dir: PathBuf,
+    state: Mutex<State>,
+    /// The content on disk. Its lock is held during a write, so that a hanging disk does not block `state`.
+    stored: Mutex<AuthorityFile>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    accepted: AuthorityFile,
+    /// The recovered cluster that may take this worker over. The id is empty if its masters are too old to report it.
+    invited_successor: Option<String>,
+    storage_error: Option<String>,
 }
 
 impl AuthorityStore {
     /// Reads the authority file in `data_dir`, and creates the directory if it is missing.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
-        ensure_private_directory(data_dir)?;
-        let path = data_dir.join(FILE_NAME);
-        let state = match fs::read(&path) {
-            Ok(bytes) => AuthorityFile::parse(&bytes).map_err(|reason| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
-            })?,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => AuthorityFile::default(),
-            Err(e) => return Err(e),
-        };
-        Ok(Self { path, state: Mutex::new(state) })
+        let stored = AuthorityFile::read(data_dir)?;
+        let state = Mutex::new(State { accepted: stored.clone(), ..State::default() });
+        Ok(Self { data_dir: data_dir.to_owned(), state, stored: Mutex::new(stored) })
     }
 
     /// Returns the highest accepted authority, or `None` before the first one.
     pub fn highest(&self) -> Option<Authority> {
-        let state = self.lock();
-        (!state.cluster_id.is_empty()).then(|| Authority {
-            cluster_id: state.cluster_id.clone(),
-            term: state.term,
-            revision: state.revision,
-            former_clusters: state.former_clusters.clone(),
+        let accepted = &self.state.lock().accepted;
+        (!accepted.cluster_id.is_empty()).then(|| Authority {
+            cluster_id: accepted.cluster_id.clone(),
+            term: accepted.term,
+            revision: accepted.revision,
+            former_clusters: accepted.former_clusters.clone(),
+            history: accepted.last_entry.map(SeenEntry::to_history),
         })
     }
 
-    /// Accepts and durably stores an authority unless it is stale or from another cluster. A cluster that was
-    /// recovered from the current one supersedes it, whatever its term.
+    /// Accepts the authority of a leader's message, or returns why the worker does not follow that leader.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
-        let Some(new) = authority.filter(|a| !a.cluster_id.is_empty()) else {
-            return Err(AuthorityError::Missing);
-        };
-        let mut state = self.lock();
-        let follows = state.cluster_id.is_empty() || new.former_clusters.contains(&state.cluster_id);
-        let ours = state.cluster_id == new.cluster_id;
-        if !ours && !follows {
-            return Err(AuthorityError::ForeignCluster {
-                ours: state.cluster_id.clone(),
-                theirs: new.cluster_id.clone(),
-            });
-        }
-        let (old, greatest) = ((state.term, state.revision), (new.term, new.revision));
-        #[cfg(feature = "simulation")]
-        let old = if OBEY_STALE_LEADERS.load(std::sync::atomic::Ordering::Relaxed) { (0, 0) } else { old };
-        if ours && greatest < old {
-            return Err(AuthorityError::Stale {
-                term: new.term,
-                revision: new.revision,
-                seen_term: state.term,
-                seen_revision: state.revision,
-            });
-        }
-        if greatest > old || !ours {
-            if !ours && !state.cluster_id.is_empty() {
-                info!(former = %state.cluster_id, cluster = %new.cluster_id, "switching to the recovered cluster");
-            }
-            let next = AuthorityFile {
-                cluster_id: new.cluster_id.clone(),
-                term: new.term,
-                revision: new.revision,
-                former_clusters: new.former_clusters.clone(),
-            };
+        let new = authority.filter(|a| !a.cluster_id.is_empty()).ok_or(AuthorityError::Missing)?;
+        // A later entry alone can wait for the periodic write. Otherwise every command would delay the next ping.
+        let is_new_assignment = self.state.lock().admit(new)?;
+        if is_new_assignment {
             hold(Failpoint::BeforeAuthority);
-            write_atomically(&self.path, &next)?;
+            self.flush();
             hold(Failpoint::AfterAuthority);
-            *state = next;
         }
+        match self.storage_error() {
+            Some(error) if !Safeguard::AuthorityInMemory.is_enabled() => Err(io::Error::other(error).into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets a recovered cluster take this worker over, until a leader of the current cluster sends a message.
+    pub fn invite_successor(&self, cluster_id: Option<&str>) {
+        self.state.lock().invited_successor = cluster_id.map(str::to_owned);
+    }
+
+    /// Returns the masters' addresses according to the last leader.
+    pub fn masters(&self) -> Vec<String> {
+        self.state.lock().accepted.masters.clone()
+    }
+
+    /// Stores the masters' addresses.
+    pub fn set_masters(&self, masters: Vec<String>) {
+        if Safeguard::LearnMasters.is_enabled() && masters != self.masters() {
+            self.state.lock().accepted.masters = masters;
+            self.flush();
+        }
+    }
+
+    /// Returns the error of the last write, unless it has succeeded.
+    pub fn storage_error(&self) -> Option<String> {
+        self.state.lock().storage_error.clone()
+    }
+
+    /// Writes the file if it is outdated. [`Self::storage_error`] reports a failure.
+    pub fn flush(&self) {
+        let mut stored = self.stored.lock();
+        let accepted = self.state.lock().accepted.clone();
+        if accepted == *stored {
+            return;
+        }
+        match accepted.write(&self.data_dir) {
+            Ok(()) => {
+                *stored = accepted;
+                if self.state.lock().storage_error.take().is_some() {
+                    info!("the data directory is writable again");
+                }
+            }
+            Err(error) => {
+                let error = format!("cannot write {}: {error}", self.data_dir.join(FILE_NAME).display());
+                if self.state.lock().storage_error.replace(error.clone()).is_none() {
+                    warn!(error, "keeping the leader's authority in memory only");
+                }
+            }
+        }
+    }
+}
+
+impl State {
+    /// Checks and accepts an authority. Returns whether its cluster, term or revision is new.
+    fn admit(&mut self, new: &Authority) -> Result<bool, AuthorityError> {
+        let is_own_cluster = self.accepted.cluster_id == new.cluster_id;
+        if is_own_cluster {
+            self.check_own_leader(new)?;
+        } else {
+            self.check_other_cluster(new)?;
+            self.accepted.cluster_id.clone_from(&new.cluster_id);
+            self.accepted.former_clusters.clone_from(&new.former_clusters);
+            self.accepted.last_entry = None;
+        }
+        self.invited_successor = None;
+        let accepted = &mut self.accepted;
+        let is_new = !is_own_cluster || (new.term, new.revision) != (accepted.term, accepted.revision);
+        accepted.term = new.term;
+        accepted.revision = new.revision;
+        accepted.last_entry = new.history.as_ref().and_then(SeenEntry::last_of).or(accepted.last_entry);
+        Ok(is_new)
+    }
+
+    fn check_other_cluster(&self, new: &Authority) -> Result<(), AuthorityError> {
+        let ours = self.accepted.cluster_id.clone();
+        let theirs = new.cluster_id.clone();
+        if ours.is_empty() {
+            return Ok(());
+        }
+        if !new.former_clusters.contains(&ours) {
+            return Err(AuthorityError::ForeignCluster { ours, theirs });
+        }
+        let is_invited = self
+            .invited_successor
+            .as_ref()
+            .is_some_and(|id| *id == theirs || (id.is_empty() && new.history.is_none()));
+        if !is_invited && Safeguard::SuccessorConsent.is_enabled() {
+            return Err(AuthorityError::UninvitedSuccessor { ours, theirs });
+        }
+        info!(former = %ours, cluster = %theirs, "switching to the recovered cluster");
         Ok(())
     }
 
-    fn lock(&self) -> parking_lot::MutexGuard<'_, AuthorityFile> {
-        self.state.lock()
-    }
-}
-
-/// Creates the data directory with mode 0700, or tries to restrict an existing one to that mode.
-fn ensure_private_directory(data_dir: &Path) -> io::Result<()> {
-    const PRIVATE: u32 = 0o700;
-    if !data_dir.is_dir() {
-        if let Some(parent) = data_dir.parent() {
-            fs::create_dir_all(parent)?;
+    fn check_own_leader(&self, new: &Authority) -> Result<(), AuthorityError> {
+        #[cfg(feature = "simulation")]
+        if OBEY_STALE_LEADERS.load(std::sync::atomic::Ordering::Relaxed) {
+            return Ok(());
         }
-        return DirBuilder::new().mode(PRIVATE).create(data_dir);
-    }
-    if fs::metadata(data_dir)?.permissions().mode() & 0o077 != 0
-        && let Err(error) = fs::set_permissions(data_dir, Permissions::from_mode(PRIVATE))
-    {
-        // A mounted volume may belong to another user.
-        warn!(path = %data_dir.display(), %error, "cannot restrict the data-dir's permissions; other users can access it");
-    }
-    Ok(())
-}
-
-/// Replaces the file atomically and durably, so that a crash leaves either the old or the new content.
-fn write_atomically(path: &Path, value: &AuthorityFile) -> io::Result<()> {
-    let temporary = path.with_extension("json.new");
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(value).map_err(io::Error::other)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    match path.parent() {
-        Some(directory) => File::open(directory)?.sync_all(),
-        None => Ok(()),
+        let AuthorityFile { term: seen_term, revision: seen_revision, last_entry, .. } = self.accepted;
+        // The operator has accepted this history, whose terms may be lower.
+        if new
+            .history
+            .as_ref()
+            .is_some_and(|history| history.generation > last_entry.map_or(0, |seen| seen.generation))
+        {
+            return Ok(());
+        }
+        if (new.term, new.revision) < (seen_term, seen_revision) {
+            return Err(AuthorityError::Stale {
+                term: new.term,
+                revision: new.revision,
+                seen_term,
+                seen_revision,
+            });
+        }
+        let Some(seen) = last_entry.map(SeenEntry::to_history) else { return Ok(()) };
+        // A request outside the session has no history, and must come from the leader of the session.
+        let has_entry =
+            new.history.as_ref().map_or(new.term == seen_term, |history| history.supersedes(&seen));
+        if !has_entry && Safeguard::Witness.is_enabled() {
+            return Err(AuthorityError::LostEntry { entry: seen.describe_last_entry() });
+        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::{
+        fs::{self, Permissions},
+        os::unix::fs::PermissionsExt,
+    };
+
     use super::*;
 
     fn authority(cluster: &str, term: u64, revision: u64) -> Authority {
-        Authority { cluster_id: cluster.to_owned(), term, revision, former_clusters: Vec::new() }
+        Authority { cluster_id: cluster.to_owned(), term, revision, ..Authority::default() }
     }
 
     #[test]
@@ -213,6 +255,15 @@ mod tests {
         let store = AuthorityStore::open(dir.path()).unwrap();
         store.admit(Some(&authority("lost", 9, 900))).unwrap();
         let recovered = Authority { former_clusters: vec!["lost".into()], ..authority("new", 1, 5) };
+        let is_uninvited =
+            || matches!(store.admit(Some(&recovered)), Err(AuthorityError::UninvitedSuccessor { .. }));
+        assert!(is_uninvited());
+        store.invite_successor(Some("another"));
+        assert!(is_uninvited());
+        store.invite_successor(Some("new"));
+        store.admit(Some(&authority("lost", 9, 900))).unwrap();
+        assert!(is_uninvited(), "the worker's own leader has returned");
+        store.invite_successor(Some("new"));
         store.admit(Some(&recovered)).unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
         assert_eq!(store.highest(), Some(recovered));

@@ -3,12 +3,19 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
+/// A worker has no leader after this long without a message. An election takes much less.
+pub const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+
 #[derive(Debug, Clone, Copy)]
 struct State {
     /// The number of accepted messages.
     messages: u64,
     last: Instant,
     grace: Duration,
+    /// When `grace` began.
+    grace_start: Instant,
+    /// Whether a leader exists, but has not connected since this worker registered with it.
+    is_unusable: bool,
 }
 
 /// Counts the accepted messages of leaders, and detects when the worker has lost all masters.
@@ -19,7 +26,13 @@ pub struct LeaderContact {
 
 impl Default for LeaderContact {
     fn default() -> Self {
-        let state = State { messages: 0, last: Instant::now(), grace: Duration::from_secs(600) };
+        let state = State {
+            messages: 0,
+            last: Instant::now(),
+            grace: Duration::from_secs(600),
+            grace_start: Instant::now(),
+            is_unusable: false,
+        };
         Self { state: watch::Sender::new(state) }
     }
 }
@@ -30,7 +43,31 @@ impl LeaderContact {
         self.state.send_modify(|s| {
             s.messages += 1;
             s.last = Instant::now();
+            s.grace_start = s.last;
+            s.is_unusable = false;
         });
+    }
+
+    /// Restarts `master-loss-grace` for a leader that has lost log entries. That leader moves no source, and replication
+    /// continues until the operator has decided.
+    pub fn extend_grace(&self) {
+        self.state.send_modify(|s| s.grace_start = Instant::now());
+    }
+
+    /// Records that a leader exists but does not use this worker, unless it has sent a message since `registered_at`.
+    pub fn record_unusable(&self, registered_at: Instant) {
+        self.state.send_modify(|s| s.is_unusable = s.last < registered_at);
+    }
+
+    /// Returns whether a leader has used this worker, and no leader is known that cannot.
+    pub fn is_usable(&self) -> bool {
+        let state = self.state.borrow();
+        state.messages > 0 && !state.is_unusable
+    }
+
+    /// Returns whether no leader has sent a message for [`LEADER_SILENCE_TIMEOUT`] while this process was running.
+    pub fn is_silent(&self) -> bool {
+        self.state.borrow().last.elapsed() >= LEADER_SILENCE_TIMEOUT
     }
 
     /// Sets how long the worker runs without a leader (`master_loss_grace_ms`). 0 means forever.
@@ -65,7 +102,7 @@ impl LeaderContact {
     /// period is 0.
     pub fn is_lost(&self) -> bool {
         let state = *self.state.borrow();
-        !state.grace.is_zero() && state.last.elapsed() > state.grace
+        !state.grace.is_zero() && state.grace_start.elapsed() > state.grace
     }
 }
 

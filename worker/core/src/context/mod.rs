@@ -1,6 +1,7 @@
 //! The context of a unit: the process, its subtask and the hints from previous attempts.
 mod apply_gate;
 mod authority;
+mod authority_file;
 mod backoff;
 mod leader_contact;
 mod process;
@@ -15,6 +16,7 @@ pub use authority::AuthorityStore;
 #[cfg(feature = "simulation")]
 pub(crate) use authority::OBEY_STALE_LEADERS;
 pub use backoff::Backoff;
+pub use leader_contact::LEADER_SILENCE_TIMEOUT;
 pub(crate) use leader_contact::LeaderContact;
 pub use process::Process;
 pub use profile_cache::ProfileCache;

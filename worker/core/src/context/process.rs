@@ -9,7 +9,7 @@ use dm_binlog::BinlogPosition;
 use dm_net::Security;
 use dm_proto::{
     config::WorkerConfig,
-    worker::{Assignment, Authority, Disk},
+    worker::{Assignment, Authority, Disk, Stage, SubtaskKey},
 };
 use dm_relay::DiskSpace;
 use parking_lot::Mutex;
@@ -114,6 +114,26 @@ impl Process {
         self.assignment.subscribe()
     }
 
+    /// Returns the subtasks that the last assignment has told this worker to run.
+    pub fn running_subtasks(&self) -> Vec<SubtaskKey> {
+        let mut keys = Vec::new();
+        for source in self.assignment.borrow().iter().flat_map(|assignment| &assignment.sources) {
+            let running = source
+                .subtasks
+                .iter()
+                .filter(|s| s.desired() == Stage::Running && !s.switched && s.drain.is_none());
+            keys.extend(
+                running.map(|s| SubtaskKey { task: s.task.clone(), source_id: source.source_id.clone() }),
+            );
+        }
+        keys
+    }
+
+    /// Returns whether the leader can use this worker. A ready worker stays ready while there is no leader.
+    pub fn is_ready(&self) -> bool {
+        self.contact.is_usable() && !self.stopping()
+    }
+
     /// Returns whether this worker coordinates a switch or drains a subtask for one.
     pub fn is_switching(&self) -> bool {
         self.assignment.borrow().iter().flat_map(|assignment| &assignment.sources).any(|source| {
@@ -135,7 +155,12 @@ impl Process {
     /// from another cluster. Stores a newer authority on disk, and records the contact. On an error, the
     /// caller must close the leader's session.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), AuthorityError> {
-        self.authority.admit(authority)?;
+        self.authority.admit(authority).inspect_err(|error| {
+            // A deposed leader falls silent within its lease, so only a restored one keeps sending these.
+            if matches!(error, AuthorityError::LostEntry { .. } | AuthorityError::Stale { .. }) {
+                self.contact.extend_grace();
+            }
+        })?;
         self.contact.record_message();
         Ok(())
     }
@@ -172,7 +197,7 @@ impl Process {
             }
             differs
         });
-        self.statuses.set_applied_authority(authority);
+        self.statuses.set_applied_authority(Authority { history: None, ..authority });
         Ok(())
     }
 }
@@ -196,7 +221,7 @@ mod tests {
         let security = Security::default();
         let metrics = Metrics::new("w", security.clone()).unwrap();
         let process = Process::new(file.validate().unwrap(), authority, security, metrics);
-        let at = |term| Authority { cluster_id: "c".into(), term, revision: 1, former_clusters: vec![] };
+        let at = |term| Authority { cluster_id: "c".into(), term, revision: 1, ..Authority::default() };
         let assignment = |grace| Assignment {
             worker: "w".into(),
             incarnation: process.incarnation,

@@ -26,6 +26,8 @@ pub struct Metrics {
     security: Security,
     certificate_expires: IntGauge,
     certificate_stale: IntGauge,
+    pub ready: IntGauge,
+    pub storage_failed: IntGauge,
     pub sync: SyncMetrics,
     pub validation: ValidationMetrics,
     pub relay: RelayMetrics,
@@ -110,6 +112,11 @@ impl Metrics {
             certificate_stale: registry.add(IntGauge::new(
                 "dm_worker_certificate_stale",
                 "1 while changed certificate files cannot be loaded and the previous ones stay in use",
+            )?)?,
+            ready: registry.add(IntGauge::new("dm_worker_ready", "1 while `/ready` responds with 200")?)?,
+            storage_failed: registry.add(IntGauge::new(
+                "dm_worker_storage_failed",
+                "1 while the worker cannot write `authority.json`, and continues from memory",
             )?)?,
             sync: SyncMetrics::new(worker, &mut registry)?,
             validation: ValidationMetrics::new(&mut registry)?,

@@ -198,6 +198,7 @@ impl StatusRegistry {
             obeyed: inner.obeyed.clone(),
             leaving: inner.leaving,
             disk: None,
+            storage_error: String::new(),
             sources: inner
                 .sources
                 .iter()

@@ -1,11 +1,13 @@
 //! Progress of one sync unit.
+mod lag;
+
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use dm_binlog::{BinlogPosition, GtidSet};
@@ -15,6 +17,7 @@ use dm_worker_db::source::SourceEnd;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
+use self::lag::seconds_since;
 use super::{ReplicaLag, Unsynced, rate::Rate, slow_tables::SlowTables};
 
 /// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
@@ -448,31 +451,6 @@ impl State {
         }
     }
 
-    /// Returns the age in seconds of the oldest transaction that is read but not applied.
-    fn apply_lag(&self) -> u64 {
-        self.in_flight
-            .front()
-            .map(|m| m.timestamp)
-            .or(self.batch_timestamp)
-            .or(self.current_timestamp)
-            .map_or(0, seconds_since)
-    }
-
-    /// Returns the apply lag or, if only unread transactions remain, the time since the subtask was last
-    /// caught up.
-    fn seconds_behind(&self) -> u64 {
-        let own = match (self.apply_lag(), self.caught_up_at) {
-            (0, Some(caught_up)) if self.end.is_some() && !self.has_reached_end() => {
-                caught_up.elapsed().as_secs()
-            }
-            (lag, _) => lag,
-        };
-        // Events keep the time of the primary, so the two lags overlap.
-        let last_event_age =
-            if self.received_timestamp == 0 { 0 } else { seconds_since(self.received_timestamp) };
-        own.max(self.replica_lag.seconds(last_event_age))
-    }
-
     /// Returns whether every received event is applied.
     fn is_idle(&self) -> bool {
         self.drained
@@ -539,12 +517,6 @@ fn format_gtids(low: &ExecutedSet) -> String {
         ExecutedSet::MariaDb(set) => set.low().to_string(),
         ExecutedSet::Position(_) => String::new(),
     }
-}
-
-/// Returns the seconds since a Unix `timestamp` from the source's clock.
-fn seconds_since(timestamp: u32) -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
-    now.saturating_sub(u64::from(timestamp))
 }
 
 #[cfg(test)]

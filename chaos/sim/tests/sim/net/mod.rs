@@ -64,6 +64,8 @@ struct Net {
     ports: BTreeMap<String, Port>,
     /// The cut links (from, to), and the number of faults that cut each.
     cut: BTreeMap<(String, String), u32>,
+    /// The addresses whose new connections lead to another address, as with an outdated DNS record.
+    redirects: BTreeMap<String, String>,
     max_delay_ms: u64,
     /// The additional delay of every segment to and from the target.
     target_delay_ms: u64,
@@ -79,6 +81,7 @@ static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
         conns: BTreeMap::new(),
         ports: BTreeMap::new(),
         cut: BTreeMap::new(),
+        redirects: BTreeMap::new(),
         max_delay_ms: 3,
         target_delay_ms: 0,
     })
@@ -145,10 +148,16 @@ pub fn restore_link(from: &str, to: &str) {
     }
 }
 
-/// Restores all links and the normal delay.
+/// Makes new connections to one address lead to another.
+pub fn redirect(from: String, to: String) {
+    net().redirects.insert(from, to);
+}
+
+/// Restores all links, all addresses and the normal delay.
 pub fn heal() {
     let mut net = net();
     net.cut.clear();
+    net.redirects.clear();
     net.max_delay_ms = 3;
 }
 
@@ -211,6 +220,7 @@ pub fn deliver(now: u64) {
 /// Connects from the current host to `address`, retrying while the link is cut.
 pub async fn connect(address: String) -> io::Result<Stream> {
     let from = net().current.clone();
+    let address = net().redirects.get(&address).cloned().unwrap_or(address);
     let to = address.split(':').next().unwrap_or_default().to_owned();
     loop {
         let wait = {

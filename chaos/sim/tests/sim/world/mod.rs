@@ -1,5 +1,6 @@
 //! One simulation run: starts the hosts, injects faults, and checks the invariants after every step.
 mod faults;
+mod incidents;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -23,6 +24,8 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(90);
 /// The time without contact after which the leader considers a worker dead.
 const LEASE: Duration = Duration::from_millis(1200);
 const TARGET: &str = "target:3306";
+/// The host for a copy of a master, or for a recovered one. Workers know its address.
+const SPARE: &str = "spare";
 const WORKERS: usize = 3;
 
 /// A scheduled action that heals a fault.
@@ -45,6 +48,9 @@ pub struct World {
     operator_state: Arc<Mutex<OperatorState>>,
     lease: Duration,
     undo: Vec<(u64, Undo)>,
+    /// The masters in the workers' `join`.
+    join: Vec<String>,
+    spare: Host,
     oracle: Oracle,
     dir: tempfile::TempDir,
 }
@@ -85,6 +91,9 @@ impl World {
             connect: target_server::connect,
             adjust,
         });
+        if let Switch::Without(safeguard) = switch {
+            safeguard.disable();
+        }
         if switch == Switch::StaleLeaderObeyed {
             dm_worker_core::simulation::obey_stale_leaders();
         }
@@ -111,6 +120,8 @@ impl World {
             dice,
             now: 0,
             hosts,
+            join: masters.iter().cloned().chain([SPARE.to_owned()]).collect(),
+            spare: Host::new(SPARE),
             masters,
             logs,
             master_handles,
@@ -122,7 +133,8 @@ impl World {
         }
     }
 
-    /// Starts the cluster, injects faults, heals them all, and waits until the target has every transaction.
+    /// Starts the cluster, injects faults, heals them all, causes an incident, and waits until the target has every
+    /// transaction.
     fn run_phases(&mut self) -> Result<(), String> {
         for host in 0..self.hosts.len() {
             self.start(host);
@@ -137,7 +149,7 @@ impl World {
         }
         let until = self.now + u64::try_from(FAULT_PHASE_DURATION.as_millis()).unwrap_or(0);
         let mut next = self.now;
-        while self.now < until {
+        while self.now < until && !matches!(self.switch, Switch::Without(_)) {
             if self.now >= next {
                 next = self.now
                     + if self.is_power_failure_storm() {
@@ -151,6 +163,7 @@ impl World {
             self.step()?;
         }
         self.heal_all();
+        self.run_incident()?;
         let until = self.now + u64::try_from(CONVERGENCE_TIMEOUT.as_millis()).unwrap_or(0);
         // Transactions committed after the faults must be applied too.
         for _ in 0..500 {
@@ -182,7 +195,7 @@ impl World {
                 Undo::ResetDelay => net::set_max_delay(3),
             }
         }
-        for host in &mut self.hosts {
+        for host in self.hosts.iter_mut().chain([&mut self.spare]) {
             host.step();
         }
         if self.now.is_multiple_of(100) && self.dice.once_in(3) {
@@ -212,23 +225,29 @@ impl World {
         }
         let name = self.hosts[at].name.clone();
         let dir = self.dir.path().join(&name);
-        let masters = self.masters.clone();
-        if let Some(master) = masters.iter().position(|m| *m == name) {
-            let main = Master {
-                name,
-                dir,
-                log: self.logs[master].clone(),
-                all: masters,
-                handle: self.master_handles[master].clone(),
-                operator_state: self.operator_state.clone(),
-                lease: self.lease,
-            };
+        if at < self.masters.len() {
+            let main = self.master(at);
             return self.hosts[at].start(main.run());
         }
         match name.as_str() {
             "target" => self.hosts[at].start(target_server::serve(TARGET)),
             "source" => self.hosts[at].start(source::serve()),
-            _ => self.hosts[at].start(processes::run_worker(name, dir, masters)),
+            _ => self.hosts[at].start(processes::run_worker(name, dir, self.join.clone())),
+        }
+    }
+
+    /// Returns the settings of the master on host `at`.
+    fn master(&self, at: usize) -> Master {
+        let name = &self.masters[at];
+        Master {
+            name: name.clone(),
+            host: name.clone(),
+            dir: self.dir.path().join(name),
+            log: self.logs[at].clone(),
+            all: self.masters.clone(),
+            handle: self.master_handles[at].clone(),
+            operator_state: self.operator_state.clone(),
+            lease: self.lease,
         }
     }
 

@@ -88,6 +88,19 @@ impl MemoryLog {
         }
     }
 
+    /// Returns an independent log with the durable contents of this one, like a volume snapshot.
+    #[must_use]
+    pub fn duplicate(&self) -> Self {
+        let disk = self.disk();
+        let copy = Disk {
+            durable: disk.durable.clone(),
+            written: disk.durable.clone(),
+            max_flush_time: disk.max_flush_time,
+            ..Disk::default()
+        };
+        Self { disk: Arc::new(Mutex::new(copy)), work: Arc::default() }
+    }
+
     /// Returns `(index, term, checksum)` of every entry that would survive a power failure.
     pub fn durable(&self) -> Vec<(u64, u64, u32)> {
         let summarise = |entry: &Entry| {

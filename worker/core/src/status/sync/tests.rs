@@ -1,3 +1,5 @@
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use super::*;
 
 fn txn(pos: u64) -> TxnId {
@@ -135,7 +137,7 @@ fn synced_requires_reaching_the_polled_binlog_end() {
 fn unread_transactions_lag_since_the_last_catch_up() {
     let stats = SyncStats::default();
     stats.restart("s".to_owned());
-    stats.record_event(now(), &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
+    stats.record_event(now() - 900, &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
     stats.set_drained(true);
     stats.lock().caught_up_at = Instant::now().checked_sub(std::time::Duration::from_secs(50));
     assert_eq!(stats.lag_seconds(), 0);
@@ -143,6 +145,21 @@ fn unread_transactions_lag_since_the_last_catch_up() {
     assert!((50..60).contains(&stats.lag_seconds()));
     stats.set_end(end("s", 100, ""));
     assert_eq!(stats.lag_seconds(), 0);
+}
+
+#[test]
+fn a_stream_that_is_never_idle_does_not_lag_since_the_last_poll() {
+    let stats = SyncStats::default();
+    stats.restart("s".to_owned());
+    stats.lock().caught_up_at = Instant::now().checked_sub(std::time::Duration::from_secs(26));
+    stats.record_event(now(), &BinlogPosition::new("b.000001", 100));
+    submit_row(&stats, 100, 0);
+    stats.set_end(end("s", 300, ""));
+    assert!(stats.lag_seconds() < 26);
+    // A clock that is ahead must not hide the lag.
+    stats.restart("s".to_owned());
+    stats.record_event(now() + 3600, &BinlogPosition::new("b.000001", 110));
+    assert!(stats.lag_seconds() >= 26);
 }
 
 #[test]

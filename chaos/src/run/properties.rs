@@ -1,0 +1,44 @@
+//! The properties that a run has checked, for its verdict.
+
+use serde::Serialize;
+
+use super::{checks::Summary, nemesis::Injected};
+
+/// A property, and on how many objects or occasions it was checked. The findings list its violations.
+#[derive(Debug, Serialize)]
+pub struct Property {
+    pub name: &'static str,
+    pub count: u64,
+    pub unit: &'static str,
+}
+
+/// Returns the properties that were checked at least once.
+pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Property> {
+    let health = summary.health_checks;
+    let faults = |holds: fn(&Injected) -> bool| injected.iter().filter(|fault| holds(fault)).count() as u64;
+    let all = [
+        ("source and target are equal", summary.rows, "rows"),
+        ("each acknowledged transaction is applied once", summary.transactions, "transactions"),
+        ("epochs never decrease, and lanes have no gaps", summary.lane_writes, "lane writes"),
+        ("the masters' responses are linearizable", summary.operations.0 as u64, "responses"),
+        ("a paused or stopped task writes nothing", summary.silences, "checks"),
+        (
+            "`dmctl diff` agrees with the checker",
+            summary.diffs.as_ref().map_or(0, |diffs| diffs.final_tables as u64),
+            "tables",
+        ),
+        ("a stopped task leaks nothing", summary.leak_checks, "checks"),
+        ("the command has caused a fault", faults(|fault| fault.effect.is_some()), "faults"),
+        ("replication resumes", faults(|fault| fault.first_row.is_some()), "faults"),
+        ("all members return", health.members_returned, "checks"),
+        ("the masters' states are equal", health.states_equal, "checks"),
+        ("no false alarm is raised", health.no_false_alarm, "checks"),
+        ("`dmctl doctor` names a lasting fault", health.doctor_named_fault, "faults"),
+        ("`dmctl doctor` is quiet afterwards", health.doctor_quiet, "checks"),
+        ("an incident ends as documented", health.incidents_survived, "incidents"),
+    ];
+    all.into_iter()
+        .filter(|(_, count, _)| *count > 0)
+        .map(|(name, count, unit)| Property { name, count, unit })
+        .collect()
+}

@@ -1,0 +1,47 @@
+//! `cluster status`, `cluster accept-history` and `cluster retire`.
+
+use super::overview::{fetch_overview_or_quorum_loss, quorum_loss_failure, unsupported_command_error};
+use crate::client::{CallOptions, none_if_unimplemented};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::terminal::{Screen, escape_controls_in_json};
+use crate::{jsonpb, view};
+use dm_proto::pb::{ClusterOp, OperateClusterRequest};
+use serde_json::Value;
+
+/// The fields of the overview that describe the members.
+const STATUS_FIELDS: [&str; 8] =
+    ["result", "msg", "clusterId", "leader", "failureTolerance", "masters", "workers", "findings"];
+
+pub(super) async fn show_status(context: &mut Context) -> Result<String, Failure> {
+    let response = fetch_overview_or_quorum_loss(&mut context.masters, "", &[], context.rpc_timeout).await?;
+    let mut overview = response.ok_or_else(|| unsupported_command_error("cluster status"))?;
+    if overview.quorum_loss.is_some() {
+        return Err(quorum_loss_failure(&overview));
+    }
+    if !overview.result {
+        return Err(Failure::message(overview.msg));
+    }
+    overview.findings.retain(|finding| finding.task.is_empty() && finding.source.is_empty());
+    if context.output_or_auto().is_table() {
+        let screen = Screen::detect();
+        return Ok(screen.render(&view::render_cluster(&overview, &screen)) + "\n");
+    }
+    let json = jsonpb::format_message(&overview, "GetOverviewResponse")?;
+    let mut fields: serde_json::Map<String, Value> = serde_json::from_str(&json).map_err(Failure::message)?;
+    fields.retain(|name, _| STATUS_FIELDS.contains(&name.as_str()));
+    Ok(escape_controls_in_json(&jsonpb::format_value(&fields.into())) + "\n")
+}
+
+pub(super) async fn operate(
+    context: &mut Context,
+    op: ClusterOp,
+    cluster_id: String,
+) -> Result<String, Failure> {
+    let request = OperateClusterRequest { op: op.into(), cluster_id };
+    let call = context.masters.call(request, CallOptions::default(), async |mut c, r| {
+        none_if_unimplemented(c.operate_cluster(r).await)
+    });
+    let response = call.await?.ok_or_else(|| unsupported_command_error("cluster"))?;
+    if response.result { Ok(response.msg) } else { Err(Failure::message(response.msg)) }
+}

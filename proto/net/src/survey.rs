@@ -1,0 +1,148 @@
+//! Finds out which addresses in a list of masters respond, and to which clusters they belong.
+
+use std::{collections::BTreeMap, error::Error as _, time::Duration};
+
+use dm_proto::{
+    error::{Code, Error},
+    pb::{GetMasterStatusRequest, GetMasterStatusResponse, master_client::MasterClient},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::{Instant, timeout_at};
+use tonic::transport::{Channel, Endpoint};
+
+use crate::Security;
+
+/// The timeout for connecting to one address and querying it. DM uses the same value.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the other masters get after a sufficient response, so that a frozen master causes little delay.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(250);
+/// Pings keep a later request from waiting indefinitely for a frozen master.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A master that has responded.
+#[derive(Clone, Debug)]
+pub struct SurveyedMaster {
+    /// The address as it was listed.
+    pub address: String,
+    /// The open connection.
+    pub channel: Channel,
+    /// The default value if the master runs an earlier version.
+    pub status: GetMasterStatusResponse,
+}
+
+/// The responses of a list of masters.
+#[derive(Debug, Default)]
+pub struct MasterSurvey {
+    /// The masters that have responded, in the order of the list.
+    pub masters: Vec<SurveyedMaster>,
+    /// The other addresses, each with its error.
+    pub failures: Vec<(String, String)>,
+}
+
+impl MasterSurvey {
+    /// Queries all `addresses` concurrently. Returns shortly after the first response that `is_sufficient`.
+    pub async fn run(
+        security: &Security,
+        addresses: &[String],
+        is_sufficient: &(dyn Fn(&GetMasterStatusResponse) -> bool + Sync),
+    ) -> Self {
+        let mut pending = FuturesUnordered::new();
+        for (position, address) in addresses.iter().enumerate() {
+            pending.push(async move { (position, query_master(security, address).await) });
+        }
+        let mut outcomes = vec![Err("timed out".to_owned()); addresses.len()];
+        let mut deadline = Instant::now() + CONNECT_TIMEOUT;
+        while let Ok(Some((position, outcome))) = timeout_at(deadline, pending.next()).await {
+            if outcome.as_ref().is_ok_and(|master| is_sufficient(&master.status)) {
+                deadline = deadline.min(Instant::now() + STRAGGLER_TIMEOUT);
+            }
+            outcomes[position] = outcome;
+        }
+        let mut survey = Self::default();
+        for (address, outcome) in addresses.iter().zip(outcomes) {
+            match outcome {
+                Ok(master) => survey.masters.push(master),
+                Err(cause) => survey.failures.push((address.clone(), cause)),
+            }
+        }
+        survey
+    }
+
+    /// Returns an error that lists the masters by cluster, if there is more than one cluster.
+    pub fn several_clusters_error(&self) -> Option<Error> {
+        let clusters = self.clusters();
+        let described = clusters.iter().map(|(id, masters)| {
+            let addresses: Vec<&str> = masters.iter().map(|master| master.address.as_str()).collect();
+            let remark = match masters.iter().find_map(|master| master.status.former_clusters.last()) {
+                _ if masters.iter().any(|master| master.status.retired) => ", which is retired".to_owned(),
+                Some(former) => format!(", which was recovered from {former}"),
+                None => String::new(),
+            };
+            format!("{} in cluster {id}{remark}", addresses.join(","))
+        });
+        let list = described.collect::<Vec<_>>().join("; ");
+        (clusters.len() > 1).then(|| {
+            Code::SeveralClusters.error(format!("the listed masters belong to different clusters: {list}"))
+        })
+    }
+
+    /// Returns the cluster that a client without a cluster must use, or `None` if no master has named its cluster. Of
+    /// several clusters, exactly one must be in service.
+    pub fn choose_cluster(&self) -> Result<Option<String>, Error> {
+        let mut clusters = self.clusters();
+        if let Some(error) = self.several_clusters_error() {
+            clusters.retain(|_, masters| !masters.iter().any(|master| master.status.retired));
+            if clusters.len() > 1 {
+                clusters.retain(|_, masters| masters.iter().any(|master| master.status.has_leader));
+            }
+            if clusters.len() != 1 {
+                return Err(error);
+            }
+        }
+        Ok(clusters.into_keys().next().map(str::to_owned))
+    }
+
+    /// Returns the masters of `cluster`, followed by those whose cluster is unknown.
+    pub fn masters_of(&self, cluster: Option<&str>) -> Vec<&SurveyedMaster> {
+        let members = self.masters.iter().filter(|master| Some(master.status.cluster_id.as_str()) == cluster);
+        members.chain(self.masters.iter().filter(|master| master.status.cluster_id.is_empty())).collect()
+    }
+
+    fn clusters(&self) -> BTreeMap<&str, Vec<&SurveyedMaster>> {
+        let mut clusters: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for master in self.masters.iter().filter(|master| !master.status.cluster_id.is_empty()) {
+            clusters.entry(&master.status.cluster_id).or_default().push(master);
+        }
+        clusters
+    }
+}
+
+/// Connects to a master and queries its status. The kernel also accepts connections for a frozen process, so only a
+/// response proves that the master works.
+async fn query_master(security: &Security, address: &str) -> Result<SurveyedMaster, String> {
+    let bare = address.trim_start_matches("http://").trim_start_matches("https://");
+    let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
+    let endpoint =
+        Endpoint::from_shared(format!("http://{host}{bare}")).map_err(|error| error.to_string())?;
+    let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+    let channel = security.connect(endpoint).await.map_err(|error| root_cause_message(&error))?;
+    let status = match MasterClient::new(channel.clone())
+        .get_master_status(GetMasterStatusRequest::default())
+        .await
+    {
+        Ok(response) => response.into_inner(),
+        // The connection broke, for example because the master rejected the certificate.
+        Err(status) if status.source().is_some() => return Err(root_cause_message(&status)),
+        Err(status) if matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unauthenticated) => {
+            return Err(status.message().to_owned());
+        }
+        // An earlier version lacks the RPC. The caller's next request reports any other error.
+        Err(_) => GetMasterStatusResponse::default(),
+    };
+    Ok(SurveyedMaster { address: address.to_owned(), channel, status })
+}
+
+fn root_cause_message(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause_message)
+}

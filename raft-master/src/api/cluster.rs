@@ -1,0 +1,114 @@
+//! `cluster accept-history` and `cluster retire`, and the status by which clients tell clusters apart.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_net::Caller;
+use dm_proto::{
+    error::{Code, shell_word},
+    pb::{
+        ClusterOp, GetMasterStatusRequest, GetMasterStatusResponse, OperateClusterRequest,
+        OperateClusterResponse,
+    },
+    raft::{AcceptHistory, SetRetired, command::Body},
+    worker::{Stage, SubtaskKey},
+};
+use dm_state::{HISTORY_SINCE, State};
+use tracing::info;
+
+use crate::{context::LeaderContext, handler_error::HandlerError, leader::probe_workers, node::Node};
+
+/// Returns this master's cluster, and which of the requested workers it reaches.
+pub async fn master_status(
+    node: &Arc<Node>,
+    _: &Caller,
+    request: GetMasterStatusRequest,
+) -> GetMasterStatusResponse {
+    let workers = node.state(|state, _| {
+        let address = |name: &String| Some((name.clone(), state.workers.get(name)?.address.clone()));
+        request.probe_workers.iter().filter_map(address).collect()
+    });
+    let reached = probe_workers(&node.settings, &workers).await;
+    GetMasterStatusResponse {
+        name: node.settings.name.clone(),
+        cluster_id: node.consensus.cluster_id().unwrap_or_default(),
+        former_clusters: node.state(|state, _| state.former_clusters.clone()),
+        has_leader: node.has_leader(),
+        retired: node.state(|state, _| !state.retirement.is_empty()),
+        reached_workers: reached.into_iter().map(|probed| probed.hello.worker).collect(),
+    }
+}
+
+/// Executes the operator's decision about a restored or replaced cluster.
+pub async fn operate(
+    ctx: LeaderContext,
+    request: OperateClusterRequest,
+) -> Result<OperateClusterResponse, HandlerError> {
+    ctx.require_cluster_version(HISTORY_SINCE)?;
+    let msg = match request.op() {
+        ClusterOp::AcceptHistory => accept_history(&ctx).await?,
+        ClusterOp::RetireCluster => {
+            set_retired(&ctx, &request.cluster_id, "an operator has taken it out of service").await?;
+            format!("cluster {} is retired, and no longer contacts its workers", request.cluster_id)
+        }
+        ClusterOp::CancelRetirement => {
+            set_retired(&ctx, &request.cluster_id, "").await?;
+            format!("cluster {} is in service", request.cluster_id)
+        }
+        ClusterOp::InvalidClusterOp => {
+            return Err(Code::InvalidOperation.error("the request names no operation").into());
+        }
+    };
+    info!(who = ctx.call.caller.name, "{msg}");
+    Ok(OperateClusterResponse { result: true, msg })
+}
+
+async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Result<(), HandlerError> {
+    let own = &ctx.leader.cluster_id;
+    if cluster_id != own {
+        let error = Code::InvalidOperation
+            .error(format!("this master belongs to cluster {own}, not to {cluster_id}"));
+        return Err(error
+            .with_workaround("Set --master-addr to the masters of the replaced cluster.")
+            .into());
+    }
+    ctx.propose(Body::SetRetired(SetRetired { reason: reason.to_owned() })).await.map(drop)
+}
+
+/// Ends the alarm for a lost entry. A lost command may have stopped, paused or switched a task, so only the subtasks
+/// that a worker is still running continue.
+async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
+    if ctx.state(|state| state.lost_entry.is_none()) {
+        return Ok(
+            "no worker has seen a change that the masters lack, so there is nothing to accept".to_owned()
+        );
+    }
+    let probed = probe_workers(&ctx.node.settings, &ctx.state(State::worker_addresses)).await;
+    let keys = probed.into_iter().flat_map(|worker| worker.hello.running);
+    let running: BTreeSet<_> = keys.map(|key| (key.task, key.source_id)).collect();
+    let desired = ctx.state(running_subtasks);
+    let pause = desired.difference(&running).cloned().map(|(task, source_id)| SubtaskKey { task, source_id });
+    ctx.propose(Body::AcceptHistory(AcceptHistory { pause: pause.collect() })).await?;
+    let continuing = ctx.state(running_subtasks);
+    let mut lines =
+        vec!["accepted the masters' history; repeat the commands that `dmctl audit` lacks".to_owned()];
+    for (task, source) in desired.difference(&continuing) {
+        lines.push(format!(
+            "paused task {task} on source {source}, which a lost command may have stopped; if it should run, use \
+             `dmctl resume-task {} -s {}`",
+            shell_word(task),
+            shell_word(source)
+        ));
+    }
+    for (task, source) in running.difference(&desired) {
+        lines.push(format!(
+            "task {task} stops on source {source}, because the command that started or resumed it is lost"
+        ));
+    }
+    Ok(lines.join("\n"))
+}
+
+/// Returns the task and the source of each subtask that should run.
+fn running_subtasks(state: &State) -> BTreeSet<(String, String)> {
+    let running = state.subtasks().filter(|(_, _, subtask)| subtask.desired == Stage::Running);
+    running.map(|(task, source, _)| (task.clone(), source.clone())).collect()
+}

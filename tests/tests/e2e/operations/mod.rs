@@ -1,0 +1,61 @@
+//! What an operator sees and does in a year with a cluster. `chaos/tests/chaos/incidents.rs` has the faults that need
+//! no task.
+
+mod backups;
+mod masters;
+mod workers;
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Cluster, Member, wait_until, wait_until_value};
+use serde_json::Value as Json;
+
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Waits until `dmctl doctor` has a finding of this kind that contains `text`, and returns the finding.
+async fn wait_for_finding(cluster: &Cluster, kind: &str, text: &str) -> Result<Json> {
+    wait_until_value(TIMEOUT, format!("the finding {kind} with `{text}`"), async || {
+        let report = cluster.dmctl(&["doctor"]).await?.json()?;
+        let mut findings = report["findings"].as_array().into_iter().flatten();
+        let found = findings.find(|finding| finding["kind"] == kind && finding.to_string().contains(text));
+        found.cloned().map(Some).with_context(|| report["findings"].to_string())
+    })
+    .await
+}
+
+async fn wait_for_metric(member: &Member, name: &str, label: &str, value: f64) -> Result<()> {
+    wait_until(TIMEOUT, &format!("{name} to be {value}"), async || {
+        Ok(member.metric(name, label).await? == value)
+    })
+    .await
+}
+
+async fn wait_for_http(member: &Member, path: &str, status: u16) -> Result<()> {
+    wait_until(TIMEOUT, &format!("{path} to return {status}"), async || {
+        Ok(member.http_status(path).await? == status)
+    })
+    .await
+}
+
+async fn wait_for_log(member: &Member, text: &str) -> Result<()> {
+    wait_until(TIMEOUT, &format!("`{text}` in the log of {}", member.name()), async || {
+        Ok(member.log_text()?.contains(text))
+    })
+    .await
+}
+
+/// Returns the leader of three masters, and then its followers.
+pub async fn roles(cluster: &Cluster) -> Result<[String; 3]> {
+    let leader = cluster.leader().await?;
+    let mut masters = cluster.names(true);
+    masters.sort_by_key(|name| *name != leader);
+    masters.try_into().ok().context("three masters")
+}
+
+/// Runs a dmctl command that prints text and must succeed.
+pub async fn run(cluster: &Cluster, args: &[&str]) -> Result<String> {
+    let output = cluster.dmctl(args).await?;
+    ensure!(output.code == 0, "{output:?}");
+    Ok(output.stdout)
+}
