@@ -35,7 +35,7 @@ enum Command {
     /// and writes a report.
     Run {
         /// The faults to inject: `mixed`, a component (`leader`, `masters`, `worker`, `target`, `source`,
-        /// `disk`, `clock`), or the name of one fault.
+        /// `disk`, `clock`, `ops`), or the name of one fault.
         #[arg(long, default_value = "mixed")]
         scenario: Scenario,
         /// The seed that selects the faults, their victims and their durations. By default, a random seed is
@@ -144,14 +144,7 @@ enum Command {
     },
     /// Measures the masters with 1,000 sources, 3,000 subtasks and 50 simulated workers: CPU, traffic,
     /// memory, disk, throughput and failover.
-    BenchScale {
-        /// The number of state changes to commit. The default is one per second for a day.
-        #[arg(long, default_value_t = 86_400)]
-        changes: u64,
-        /// How many times to kill the leader.
-        #[arg(long, default_value_t = 100)]
-        kills: u32,
-    },
+    BenchScale(bench::scale::Options),
     /// Measures load and sync in rows per second, compared with mariadb-dump and a MariaDB replica.
     BenchSpeed {
         /// The number of rows to load, and of row changes to replicate.
@@ -287,9 +280,7 @@ async fn main() -> ExitCode {
         Command::BenchElections { seconds, kills, only } => {
             bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)
         }
-        Command::BenchScale { changes, kills } => {
-            bench::scale::run(bench::scale::Options { changes, kills }).await.map(|()| true)
-        }
+        Command::BenchScale(options) => bench::scale::run(options).await.map(|()| true),
         Command::BenchSpeed { rows } => bench::speed::run(rows).await.map(|()| true),
         Command::Bench { goals: Some(cases), shrink, .. } => {
             bench::goals::run(&cases, shrink).await.map(|()| true)

@@ -1,10 +1,13 @@
 //! Adapts the replicated state machine to the byte-oriented interface of the consensus layer.
+use std::collections::BTreeSet;
+
 use dm_consensus::{Incompatible, Machine, RestoreError};
 use dm_proto::{
     peer::StateDigest,
-    raft::{Command, StateImage},
+    raft::{Command, StateImage, command::Body},
 };
 use dm_state::{State, state_digest};
+use parking_lot::Mutex;
 use prost::Message;
 
 /// Busy masters are rarely at the same index, so each also hashes its state at the multiples of this index.
@@ -15,12 +18,36 @@ const DIGEST_INTERVAL_ENTRIES: u64 = 1000;
 pub struct ClusterMachine {
     state: State,
     periodic_digest: Option<StateDigest>,
+    /// The sources whose assignments may be outdated, or `None` for all.
+    changed_sources: Mutex<Option<BTreeSet<String>>>,
+    placement_version: u64,
 }
 
 impl ClusterMachine {
     /// Creates a state machine that starts with `state`.
     pub fn from_state(state: State) -> Self {
-        Self { state, periodic_digest: None }
+        Self { state, ..Self::default() }
+    }
+
+    /// Returns the sources whose assignments may have changed since the last call, or `None` for all.
+    pub fn take_changed_sources(&self) -> Option<BTreeSet<String>> {
+        self.changed_sources.lock().replace(BTreeSet::new())
+    }
+
+    /// Returns a number that changes whenever the workers, the sources or their bindings may have changed.
+    pub fn placement_version(&self) -> u64 {
+        self.placement_version
+    }
+
+    fn record_footprint(&mut self, body: &Body) {
+        self.placement_version += u64::from(dm_state::affects_placement(body));
+        let changed = self.changed_sources.get_mut();
+        let Some(sources) = changed else { return };
+        match dm_state::affected_sources(&self.state, body) {
+            // Nothing takes the set on a follower, so it needs a limit.
+            Some(affected) if sources.len() <= self.state.sources.len() / 2 => sources.extend(affected),
+            _ => *changed = None,
+        }
     }
 
     /// Returns the last periodic digest, and that of the current state at `index`.
@@ -41,6 +68,9 @@ impl Machine for ClusterMachine {
             .map_err(|e| Incompatible::new(e.to_string()))?;
         #[cfg(feature = "test-switches")]
         let command = crate::test_switches::skip_if_requested(command);
+        if let Some(body) = &command.body {
+            self.record_footprint(body);
+        }
         let outcome =
             dm_state::apply(&mut self.state, &command).map_err(|e| Incompatible::new(e.to_string()))?;
         Ok(outcome.encode_to_vec())
@@ -75,6 +105,8 @@ impl Machine for ClusterMachine {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.state = dm_state::decode(snapshot).map_err(|e| RestoreError::new(e.to_string()))?;
+        *self.changed_sources.get_mut() = None;
+        self.placement_version += 1;
         Ok(())
     }
 }

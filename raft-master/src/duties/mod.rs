@@ -89,7 +89,11 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
         () = node.stopping.cancelled() => {}
         () = wait_for_term_end(term, &mut leadership) => {}
         // Duties run until they are cancelled, so this is a failure. The caller restarts all of them.
-        ended = duties.join_next() => error!(?ended, "a leader duty stopped unexpectedly"),
+        ended = duties.join_next() => {
+            error!(?ended, "a leader duty stopped unexpectedly");
+            // The restart must not hide a failed assertion from the tests.
+            debug_assert!(!matches!(&ended, Some(Err(error)) if error.is_panic()), "a leader duty has panicked");
+        }
     }
     leader.cancel.cancel();
     node.leader.send_replace(None);

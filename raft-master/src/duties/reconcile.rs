@@ -1,13 +1,14 @@
 //! Reconciles the replicated state with the observed state of the workers. It binds sources and commits what
 //! the reports request.
 use std::{
+    collections::BTreeMap,
     fmt::{self, Write},
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use dm_proto::raft::command::Body;
-use dm_state::{Condition, State, plan};
+use dm_proto::{raft::command::Body, worker::Report};
+use dm_state::{Condition, Liveness, plan};
 use futures::{StreamExt, stream};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
@@ -17,6 +18,7 @@ use crate::{
     alarms::active_alarm,
     handler_error::HandlerError,
     leader::{LeaderState, owner_reports},
+    machine::ClusterMachine,
     node::Node,
 };
 
@@ -25,6 +27,16 @@ const TICK_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_CONCURRENT_PROPOSALS: usize = 32;
 /// Commands are truncated to this length in the log.
 const MAX_LOGGED_CHARS: usize = 300;
+
+/// The inputs that have required no command, so that a round examines only what has changed. Another command can make
+/// an examined report relevant, but a worker sends the next one within a second.
+#[derive(Default)]
+struct SettledInputs {
+    /// The placement version and the liveness of the last plan.
+    plan: Option<(u64, Liveness)>,
+    /// The last report of each worker.
+    reports: BTreeMap<String, Arc<Report>>,
+}
 
 /// Runs the scheduler until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
@@ -46,6 +58,7 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
     let mut tick = tokio::time::interval(TICK_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut backoff = Duration::ZERO;
+    let mut settled = SettledInputs::default();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -57,7 +70,9 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
             continue;
         }
         let max_command = node.settings.consensus.max_command;
-        let commands = node.state(|state, _| plan_commands(state, leader, now, max_command));
+        let commands = node
+            .consensus
+            .with_state(|machine, _| plan_commands(machine, leader, &mut settled, now, max_command));
         let cost = now.elapsed();
         backoff = match commands.is_empty() || commit_commands(node, leader, commands).await {
             true => Duration::ZERO,
@@ -69,7 +84,14 @@ async fn reconcile(node: &Node, leader: &LeaderState, clock: &LeaseClock<'_>) {
 
 /// Returns the commands that the scheduler and the workers' reports require now. No command exceeds
 /// `max_command` bytes.
-fn plan_commands(state: &State, leader: &LeaderState, now: Instant, max_command: usize) -> Vec<Body> {
+fn plan_commands(
+    machine: &ClusterMachine,
+    leader: &LeaderState,
+    settled: &mut SettledInputs,
+    now: Instant,
+    max_command: usize,
+) -> Vec<Body> {
+    let state = machine.state();
     leader.workers.set_registered(state, now);
     let mut liveness = leader.workers.liveness(now);
     let mut throttled = leader.move_limit.throttled_sources(now);
@@ -80,7 +102,10 @@ fn plan_commands(state: &State, leader: &LeaderState, now: Instant, max_command:
     });
     liveness.not_movable = throttled;
     liveness.not_movable.extend(leader.reserved.sources());
-    let reports = leader.workers.reports();
+    let mut reports = leader.workers.reports();
+    reports.retain(|last| {
+        !settled.reports.get(&last.worker).is_some_and(|seen| Arc::ptr_eq(seen, &last.report))
+    });
     let mut from_reports = Vec::new();
     for source in owner_reports(state, &reports) {
         let found = source.subtasks.iter().map(|s| s.epoch_found).max().unwrap_or(0);
@@ -89,8 +114,17 @@ fn plan_commands(state: &State, leader: &LeaderState, now: Instant, max_command:
         }
         from_reports.extend(commands_from_report(state, source, max_command));
     }
-    let mut commands = plan(state, &liveness);
+    let inputs = (machine.placement_version(), liveness);
+    let mut commands =
+        if settled.plan.as_ref() == Some(&inputs) { Vec::new() } else { plan(state, &inputs.1) };
     commands.extend(from_reports);
+    if commands.is_empty() {
+        settled.plan = Some(inputs);
+        settled.reports.extend(reports.into_iter().map(|last| (last.worker, last.report)));
+        if settled.reports.len() > state.workers.len() {
+            settled.reports.retain(|name, _| state.workers.contains_key(name));
+        }
+    }
     commands
 }
 

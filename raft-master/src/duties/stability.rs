@@ -58,11 +58,12 @@ pub fn instability_reason(
     }
     let by_source: BTreeMap<&str, &SourceReport> =
         owner_reports(state, reports).map(|source| (source.source_id.as_str(), source)).collect();
+    let mut tasks_by_source = state.tasks_by_source();
     for id in state.sources.keys() {
         let Some(source) = by_source.get(id.as_str()).filter(|source| source.error.is_none()) else {
             return Some(format!("source {id} has no worker that can connect to it"));
         };
-        for (task, subtask) in state.tasks_of(id) {
+        for (task, subtask) in tasks_by_source.remove(id).unwrap_or_default() {
             let report = source.subtasks.iter().find(|s| s.task == *task);
             if !is_subtask_stable(subtask, report) {
                 return Some(format!("task {task} on source {id} is not replicating normally"));

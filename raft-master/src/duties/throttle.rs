@@ -4,7 +4,7 @@ use std::time::Duration;
 /// The pause is this many times as long as the round.
 const PAUSE_FACTOR: u32 = 9;
 /// Caps the pause, because a slow round on a busy machine must not delay a failover.
-const MAX_PAUSE: Duration = Duration::from_millis(50);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns how long a duty sleeps after a round that took `round`. The next round handles all changes made in
 /// between.

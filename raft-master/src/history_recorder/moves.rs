@@ -17,8 +17,10 @@ const ANNOUNCEMENT_TTL_MS: u64 = 60_000;
 pub struct MoveTracker {
     /// The last binding of each source. It is kept while the source is unbound.
     bindings: BTreeMap<String, Binding>,
-    /// When each worker process last sent a message.
-    heard_ms: BTreeMap<(String, u64), u64>,
+    /// The version of the state from which `bindings` was last updated.
+    placement_version: Option<u64>,
+    /// When each worker process in `bindings` last sent a message, if it has.
+    heard_ms: BTreeMap<(String, u64), Option<u64>>,
     /// The moves whose tasks have not resumed yet, each with the start of the downtime.
     in_progress: BTreeMap<String, (ClusterEvent, u64)>,
 }
@@ -30,25 +32,11 @@ impl MoveTracker {
         let (now, now_ms) = (Instant::now(), now_ms());
         let wall_ms =
             |at: Instant| now_ms.saturating_sub(now.saturating_duration_since(at).as_millis() as u64);
-        ctx.state(|state| {
-            self.bindings.retain(|id, _| state.sources.contains_key(id));
-            self.in_progress.retain(|id, _| state.sources.contains_key(id));
-            for (id, source) in &state.sources {
-                let Some(binding) = source.binding.as_ref().filter(|b| self.bindings.get(id) != Some(b))
-                else {
-                    continue;
-                };
-                if let Some(previous) = self.bindings.insert(id.clone(), binding.clone()) {
-                    let event = self.start_move(
-                        ctx,
-                        state,
-                        id,
-                        (&previous, binding),
-                        now_ms,
-                        wall_ms(ctx.leader.started_at),
-                    );
-                    ctx.node.history.record(event);
-                }
+        ctx.node.consensus.with_state(|machine, _| {
+            let state = machine.state();
+            let version = machine.placement_version();
+            if self.placement_version.replace(version) != Some(version) {
+                self.update_bindings(ctx, state, now_ms, wall_ms(ctx.leader.started_at));
             }
             self.in_progress.retain(|id, (event, stopped_ms)| {
                 let runs = tasks_have_resumed(ctx, state, id);
@@ -59,14 +47,33 @@ impl MoveTracker {
                 !runs
             });
         });
-        let owners: BTreeMap<(&String, u64), &Binding> =
-            self.bindings.values().map(|b| ((&b.worker, b.incarnation), b)).collect();
-        self.heard_ms.retain(|(worker, incarnation), _| owners.contains_key(&(worker, *incarnation)));
-        for binding in owners.values() {
-            if let Some(heard) = ctx.owner(binding).and_then(|observation| observation.last_heard) {
-                self.heard_ms.insert((binding.worker.clone(), binding.incarnation), wall_ms(heard));
+        for ((worker, incarnation), heard_ms) in &mut self.heard_ms {
+            let observation =
+                ctx.leader.workers.get(worker).filter(|observation| observation.incarnation == *incarnation);
+            *heard_ms = observation.and_then(|observation| observation.last_heard).map(wall_ms).or(*heard_ms);
+        }
+    }
+
+    /// Records an event for each binding that has changed. `began_ms` is when this leader started.
+    fn update_bindings(&mut self, ctx: &LeaderContext, state: &State, now_ms: u64, began_ms: u64) {
+        self.bindings.retain(|id, _| state.sources.contains_key(id));
+        self.in_progress.retain(|id, _| state.sources.contains_key(id));
+        for (id, source) in &state.sources {
+            let Some(binding) = source.binding.as_ref().filter(|b| self.bindings.get(id) != Some(b)) else {
+                continue;
+            };
+            if let Some(previous) = self.bindings.insert(id.clone(), binding.clone()) {
+                let event = self.start_move(ctx, state, id, (&previous, binding), now_ms, began_ms);
+                ctx.node.history.record(event);
             }
         }
+        let owners = self.bindings.values().map(|binding| (binding.worker.clone(), binding.incarnation));
+        self.heard_ms = owners
+            .map(|owner| {
+                let heard_ms = self.heard_ms.get(&owner).copied().flatten();
+                (owner, heard_ms)
+            })
+            .collect();
     }
 
     /// Builds the event for a changed binding and starts measuring the downtime. `began_ms` is when this
@@ -97,9 +104,10 @@ impl MoveTracker {
             }
             None => {
                 event.set_cause(unplanned_move_cause(ctx, state, previous, binding));
-                let heard_ms = self.heard_ms.get(&(previous.worker.clone(), previous.incarnation));
+                let heard_ms =
+                    self.heard_ms.get(&(previous.worker.clone(), previous.incarnation)).copied().flatten();
                 event.stood_longer = heard_ms.is_none();
-                heard_ms.copied().unwrap_or(began_ms)
+                heard_ms.unwrap_or(began_ms)
             }
         };
         // The tasks have not resumed since an earlier move, so that downtime continues.

@@ -1,38 +1,53 @@
 //! Computes the sources and subtasks of each worker process from the replicated state.
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use dm_proto::{
     error::Error,
     worker::{Assignment, BoundSource, Stage, Subtask},
 };
-use dm_state::{Source, State, shard_order};
+use dm_state::{State, shard_order};
 
 use super::{assigned_cutover::CutoverAssignment, assigned_diff::AssignedDiff};
 use crate::vault::Vault;
 
 type NamedSubtask<'a> = (&'a String, &'a dm_state::Subtask);
 
-/// The sources and subtasks of one worker process. The configurations make up most of its size, so they are
-/// shared with the state.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct WorkerAssignment {
+/// The diff of each task, which all its sources share.
+type SharedDiffs<'a> = BTreeMap<&'a String, Option<Arc<AssignedDiff>>>;
+
+/// One bound source with its subtasks. The configurations make up most of its size, so they are shared with the state.
+#[derive(Debug, PartialEq)]
+struct SourceAssignment {
     /// The message without the configurations, diffs and cutovers.
-    assignment: Assignment,
-    /// The stored configurations in message order: each source, followed by its subtasks.
-    configs: Vec<Arc<str>>,
-    /// The diffs of the tasks in the message, by task name.
-    diffs: BTreeMap<String, Arc<AssignedDiff>>,
-    /// The active cutovers, each with the ID of its coordinating source.
-    cutovers: Vec<(String, CutoverAssignment)>,
+    message: BoundSource,
+    config: Arc<str>,
+    /// The stored configuration of each subtask in `message`.
+    task_configs: Vec<Arc<str>>,
+    diffs: Vec<(String, Arc<AssignedDiff>)>,
+    /// The active cutovers that this source coordinates.
+    cutovers: Vec<CutoverAssignment>,
 }
 
-impl WorkerAssignment {
-    /// Appends a bound source and its subtasks to the assignment.
-    fn add_source(&mut self, state: &State, id: &str, source: &Source, subtasks: &[NamedSubtask<'_>]) {
-        let Some(binding) = &source.binding else { return };
-        self.configs.push(source.config.clone());
-        self.configs.extend(subtasks.iter().map(|(_, s)| s.config.clone()));
-        let subtasks = subtasks.iter().map(|(task, s)| Subtask {
+/// The messages contain no floats. With `Eq`, an `Arc` compares the pointers first.
+impl Eq for SourceAssignment {}
+
+impl SourceAssignment {
+    /// Returns `None` unless the source exists and is bound.
+    fn new<'a>(
+        state: &State,
+        id: &str,
+        mut subtasks: Vec<NamedSubtask<'a>>,
+        diffs: &mut SharedDiffs<'a>,
+    ) -> Option<Self> {
+        let source = state.sources.get(id)?;
+        let epoch = source.binding.as_ref()?.epoch;
+        // Workers do not receive subtasks that were never started.
+        subtasks.retain(|(_, subtask)| subtask.desired != Stage::Stopped);
+        let messages = subtasks.iter().map(|(task, s)| Subtask {
             task: (*task).clone(),
             task_revision: s.revision,
             desired: s.desired.into(),
@@ -52,68 +67,95 @@ impl WorkerAssignment {
             start_position: s.start_position.clone(),
             ..Subtask::default()
         });
-        let coordinated = state.cutovers.values().filter(|c| c.is_active() && c.coordinating_source() == id);
-        self.cutovers
-            .extend(coordinated.map(|cutover| (id.to_owned(), CutoverAssignment::new(state, cutover))));
-        self.assignment.sources.push(BoundSource {
-            source_id: id.to_owned(),
-            epoch: binding.epoch,
-            subtasks: subtasks.collect(),
-            relay: source.relay,
-            ..BoundSource::default()
+        let own_diffs = subtasks.iter().filter_map(|(task, _)| {
+            let diff = diffs
+                .entry(*task)
+                .or_insert_with(|| AssignedDiff::new(state, state.tasks.get(*task)?).map(Arc::new));
+            diff.clone().map(|diff| ((*task).clone(), diff))
         });
+        let coordinated = state.cutovers.values().filter(|c| c.is_active() && c.coordinating_source() == id);
+        Some(Self {
+            message: BoundSource {
+                source_id: id.to_owned(),
+                epoch,
+                subtasks: messages.collect(),
+                relay: source.relay,
+                ..BoundSource::default()
+            },
+            config: source.config.clone(),
+            task_configs: subtasks.iter().map(|(_, subtask)| subtask.config.clone()).collect(),
+            diffs: own_diffs.collect(),
+            cutovers: coordinated.map(|cutover| CutoverAssignment::new(state, cutover)).collect(),
+        })
     }
 
+    fn task_config(&self, task: &str) -> Option<&Arc<str>> {
+        self.task_configs
+            .get(self.message.subtasks.binary_search_by(|subtask| subtask.task.as_str().cmp(task)).ok()?)
+    }
+
+    fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<BoundSource, Error> {
+        let text = |config: &Arc<str>, sent: Option<&Arc<str>>| match sent
+            .is_some_and(|sent| Arc::ptr_eq(sent, config) || sent == config)
+        {
+            true => Ok((String::new(), true)),
+            false => vault.open(config).map(|text| (text.into_owned(), false)),
+        };
+        let mut source = self.message.clone();
+        (source.config, source.config_as_before) =
+            text(&self.config, previous.map(|previous| &previous.config))?;
+        for (subtask, config) in source.subtasks.iter_mut().zip(&self.task_configs) {
+            (subtask.config, subtask.config_as_before) =
+                text(config, previous.and_then(|previous| previous.task_config(&subtask.task)))?;
+        }
+        source.cutovers =
+            self.cutovers.iter().map(|cutover| cutover.to_message(vault)).collect::<Result<_, _>>()?;
+        Ok(source)
+    }
+}
+
+/// The sources and subtasks of one worker process.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WorkerAssignment {
+    worker: String,
+    incarnation: u64,
+    master_loss_grace_ms: u64,
+    sources: BTreeMap<Arc<str>, Arc<SourceAssignment>>,
+}
+
+impl WorkerAssignment {
     /// Returns the number of sources in the assignment.
     pub fn source_count(&self) -> usize {
-        self.assignment.sources.len()
-    }
-
-    /// Returns the configurations by source and task. The task is empty for the configuration of the source
-    /// itself.
-    fn configs_by_key(&self) -> BTreeMap<(&str, &str), &Arc<str>> {
-        let keys = self.assignment.sources.iter().flat_map(|source| {
-            let tasks = source.subtasks.iter().map(|subtask| subtask.task.as_str());
-            std::iter::once("").chain(tasks).map(|task| (source.source_id.as_str(), task))
-        });
-        keys.zip(&self.configs).collect()
+        self.sources.len()
     }
 
     /// Builds the message for the worker, with decrypted configurations. Omits those that are unchanged from
     /// `previous`, the last assignment sent on this stream.
     pub fn to_message(&self, previous: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
-        let (texts, previous) =
-            (self.configs_by_key(), previous.map(Self::configs_by_key).unwrap_or_default());
-        let text = |source: &str, task: &str| {
-            let Some(text) = texts.get(&(source, task)) else { return Ok((String::new(), false)) };
-            match previous.get(&(source, task)) == Some(text) {
-                true => Ok((String::new(), true)),
-                false => vault.open(text).map(|text| (text.into_owned(), false)),
-            }
+        let sources = self.sources.iter().map(|(id, source)| {
+            source.to_message(previous.and_then(|previous| previous.sources.get(id)).map(Arc::as_ref), vault)
+        });
+        let mut assignment = Assignment {
+            worker: self.worker.clone(),
+            incarnation: self.incarnation,
+            master_loss_grace_ms: self.master_loss_grace_ms,
+            sources: sources.collect::<Result<_, _>>()?,
         };
-        let mut assignment = self.assignment.clone();
-        for source in &mut assignment.sources {
-            (source.config, source.config_as_before) = text(&source.source_id, "")?;
-            for (_, cutover) in self.cutovers.iter().filter(|(id, _)| *id == source.source_id) {
-                source.cutovers.push(cutover.to_message(vault)?);
-            }
-            for subtask in &mut source.subtasks {
-                (subtask.config, subtask.config_as_before) = text(&source.source_id, &subtask.task)?;
-            }
-        }
-        for (task, diff) in &self.diffs {
-            diff.add_to_message(task, &mut assignment, vault)?;
+        let diffs: BTreeMap<_, _> =
+            self.sources.values().flat_map(|source| source.diffs.iter().cloned()).collect();
+        for (task, diff) in diffs {
+            diff.add_to_message(&task, &mut assignment, vault)?;
         }
         Ok(assignment)
     }
 }
 
 /// The assignments of all registered worker processes at one Raft log index.
-#[derive(Debug, Default)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Assignments {
     /// The log index.
     pub index: u64,
-    by_process: BTreeMap<(String, u64), Arc<WorkerAssignment>>,
+    by_worker: BTreeMap<Arc<str>, Arc<WorkerAssignment>>,
 }
 
 impl Assignments {
@@ -121,44 +163,65 @@ impl Assignments {
     /// no longer registered.
     pub fn new(state: &State, index: u64, master_loss_grace: Duration) -> Self {
         let master_loss_grace_ms = u64::try_from(master_loss_grace.as_millis()).unwrap_or(u64::MAX);
-        let mut subtasks: BTreeMap<&str, Vec<NamedSubtask<'_>>> = BTreeMap::new();
-        for (name, task) in &state.tasks {
-            // Workers do not receive subtasks that were never started.
-            for (source, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
-                subtasks.entry(source).or_default().push((name, subtask));
-            }
-        }
         let registered = state.workers.iter().filter(|(_, worker)| worker.incarnation != 0);
-        let mut assignments: BTreeMap<(String, u64), WorkerAssignment> = registered
-            .map(|(name, worker)| {
-                let (worker, incarnation) = (name.clone(), worker.incarnation);
-                let assignment =
-                    Assignment { worker, incarnation, master_loss_grace_ms, ..Assignment::default() };
-                ((name.clone(), incarnation), WorkerAssignment { assignment, ..WorkerAssignment::default() })
-            })
-            .collect();
-        let diffs: BTreeMap<&String, Arc<AssignedDiff>> = state
-            .tasks
-            .iter()
-            .filter_map(|(name, task)| Some((name, Arc::new(AssignedDiff::new(state, task)?))))
-            .collect();
-        for (id, source) in &state.sources {
-            let process = source.binding.as_ref().map(|b| (b.worker.clone(), b.incarnation));
-            if let Some(assignment) = process.and_then(|process| assignments.get_mut(&process)) {
-                let subtasks = subtasks.get(id.as_str()).map_or(&[][..], Vec::as_slice);
-                assignment.add_source(state, id, source, subtasks);
-                let own = subtasks.iter().filter_map(|(task, _)| diffs.get_key_value(task));
-                assignment.diffs.extend(own.map(|(task, diff)| ((*task).clone(), Arc::clone(diff))));
+        let by_worker = registered.map(|(name, worker)| {
+            let assignment = WorkerAssignment {
+                worker: name.clone(),
+                incarnation: worker.incarnation,
+                master_loss_grace_ms,
+                sources: BTreeMap::new(),
+            };
+            (name.as_str().into(), Arc::new(assignment))
+        });
+        let mut assignments = Self { index, by_worker: by_worker.collect() };
+        let mut subtasks = state.tasks_by_source();
+        let mut diffs = SharedDiffs::new();
+        for id in state.sources.keys() {
+            if let Some(source) =
+                SourceAssignment::new(state, id, subtasks.remove(id).unwrap_or_default(), &mut diffs)
+            {
+                assignments.insert(state, source);
             }
         }
-        let by_process =
-            assignments.into_iter().map(|(process, assignment)| (process, Arc::new(assignment))).collect();
-        Self { index, by_process }
+        assignments
+    }
+
+    /// Returns the assignments for the state at `index`, in which only the `changed` sources differ.
+    #[must_use]
+    pub fn updated(&self, state: &State, index: u64, changed: &BTreeSet<String>) -> Self {
+        let mut assignments = Self { index, by_worker: self.by_worker.clone() };
+        let mut diffs = SharedDiffs::new();
+        for id in changed {
+            if let Some(owner) =
+                assignments.by_worker.values_mut().find(|worker| worker.sources.contains_key(id.as_str()))
+            {
+                Arc::make_mut(owner).sources.remove(id.as_str());
+            }
+            if let Some(source) = SourceAssignment::new(state, id, state.tasks_of(id).collect(), &mut diffs) {
+                assignments.insert(state, source);
+            }
+        }
+        assignments
+    }
+
+    fn insert(&mut self, state: &State, source: SourceAssignment) {
+        if let Some(binding) = state.binding(&source.message.source_id)
+            && let Some(owner) = self.by_worker.get_mut(binding.worker.as_str())
+            && owner.incarnation == binding.incarnation
+        {
+            Arc::make_mut(owner).sources.insert(source.message.source_id.as_str().into(), Arc::new(source));
+        }
+    }
+
+    /// Counts the subtasks of the workers whose assignments differ from `previous`. The sessions send all of those.
+    pub fn count_subtasks_to_send(&self, previous: &Self) -> usize {
+        let changed = self.by_worker.iter().filter(|(name, own)| previous.by_worker.get(*name) != Some(own));
+        changed.flat_map(|(_, own)| own.sources.values()).map(|source| source.message.subtasks.len()).sum()
     }
 
     /// Returns the assignment of a worker process, or `None` if the process is not registered.
     pub fn for_process(&self, worker: &str, incarnation: u64) -> Option<&Arc<WorkerAssignment>> {
-        self.by_process.get(&(worker.to_owned(), incarnation))
+        self.by_worker.get(worker).filter(|assignment| assignment.incarnation == incarnation)
     }
 }
 

@@ -59,7 +59,9 @@ fn add_observed(
     });
     let waiting: BTreeSet<(&String, &String)> = waiting.collect();
     let live = ctx.leader.workers.live(now);
+    let mut tasks_by_source = state.tasks_by_source();
     for id in state.sources.keys() {
+        let stored_subtasks = tasks_by_source.remove(id).unwrap_or_default();
         let observed = ObservedSource::capture(ctx, state, id);
         let observed = observed.as_ref().filter(|observed| observed.is_alive && observed.is_monitored());
         let (health, health_error) = source_health::source_health(observed);
@@ -72,7 +74,7 @@ fn add_observed(
             health: health.into(),
             health_error,
         };
-        let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
+        let has_tasks = stored_subtasks.iter().any(|(_, subtask)| subtask.desired == Stage::Running);
         // A worker that rejects the masters' history keeps its sources, and another worker would not help.
         if state.lost_entry.is_none() {
             overview.findings.extend(findings::source_finding(&source, has_tasks, || {
@@ -80,7 +82,7 @@ fn add_observed(
             }));
         }
         overview.findings.extend(source_health::health_finding(&source));
-        for (task, stored) in state.tasks_of(id) {
+        for (task, stored) in stored_subtasks {
             let mut view = subtasks::subtask_view(
                 task,
                 &source,

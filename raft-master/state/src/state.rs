@@ -215,10 +215,20 @@ impl State {
             .filter_map(move |(name, task)| task.subtasks.get(source_id).map(|subtask| (name, subtask)))
     }
 
+    /// Returns [`Self::tasks_of`] for every source that has tasks, in one pass.
+    pub fn tasks_by_source(&self) -> BTreeMap<&String, Vec<(&String, &Subtask)>> {
+        let mut by_source: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (task, source, subtask) in self.subtasks() {
+            by_source.entry(source).or_default().push((task, subtask));
+        }
+        by_source
+    }
+
     /// Returns whether an earlier `stop-task` requested that the subtask's next start delete its meta rows on
     /// the target.
     pub fn removes_meta(&self, task: &str, source_id: &str) -> bool {
-        self.meta_to_remove.contains(&(task.to_owned(), source_id.to_owned()))
+        !self.meta_to_remove.is_empty()
+            && self.meta_to_remove.contains(&(task.to_owned(), source_id.to_owned()))
     }
 
     /// Returns whether the binding refers to the worker's most recently registered process.

@@ -1,14 +1,15 @@
 //! The control plane with many workers, sources and tasks; the workers are simulated, the masters are real.
+mod growth;
 mod worker;
 
 use std::{
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Cluster, wait_until, wait_until_value};
+use dm_tests::{Cluster, ClusterOptions, wait_until, wait_until_value};
 
 use self::worker::{Traffic, Worker};
 use super::{clients, percentile, usage::ProcessUsage};
@@ -24,15 +25,24 @@ const IDLE_PERIOD: Duration = Duration::from_secs(30);
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The options of `dm-chaos bench-scale`.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, clap::Args)]
 pub struct Options {
-    /// The number of state changes to commit through Raft.
-    pub changes: u64,
+    /// The number of state changes to commit. The default is one per second for a day.
+    #[arg(long, default_value_t = 86_400)]
+    changes: u64,
     /// How many times to kill the leader.
-    pub kills: u32,
+    #[arg(long, default_value_t = 100)]
+    kills: u32,
+    /// Measure only how the cost of requests grows from 100 to 1,000 sources.
+    #[arg(long)]
+    growth: bool,
+    /// With --growth, also measure the programs in this directory, such as those of an earlier release.
+    #[arg(long, value_name = "DIR", requires = "growth")]
+    compare_with: Vec<PathBuf>,
 }
 
 struct Bench {
+    sources: usize,
     cluster: Cluster,
     workers: Vec<Worker>,
     traffic: Arc<Traffic>,
@@ -41,8 +51,10 @@ struct Bench {
 
 /// Starts the cluster, runs all measurements and prints a Markdown table.
 pub async fn run(options: Options) -> Result<()> {
-    let cluster = Cluster::start(3, 0).await?;
-    let mut bench = Bench { cluster, workers: Vec::new(), traffic: Arc::default(), started: 0 };
+    if options.growth {
+        return Box::pin(growth::run(&options.compare_with)).await;
+    }
+    let mut bench = Bench::start(None, SOURCES).await?;
     let result = bench.measure(options).await;
     if result.is_err() {
         bench.cluster.keep();
@@ -71,8 +83,8 @@ fn task_name(n: usize) -> String {
 
 /// Returns the configuration of task `n`, which has consecutive sources. Every source is in
 /// [`TASKS_PER_SOURCE`] tasks.
-fn task_file(n: usize) -> String {
-    let first = n * TASK_SOURCES % SOURCES;
+fn task_file(n: usize, sources: usize) -> String {
+    let first = n * TASK_SOURCES % sources;
     let instances: String = (first..first + TASK_SOURCES)
         .map(|s| format!("  - source-id: {}\n    block-allow-list: all\n", source_id(s)))
         .collect();
@@ -96,10 +108,26 @@ fn directory_size(dir: &Path) -> Result<u64> {
 }
 
 impl Bench {
+    /// Starts the masters and the workers of a cluster that is to have this many sources.
+    async fn start(programs: Option<PathBuf>, sources: usize) -> Result<Self> {
+        let cluster =
+            Cluster::start_with(ClusterOptions { masters: 3, programs, ..ClusterOptions::default() }).await?;
+        let mut bench = Self { sources, cluster, workers: Vec::new(), traffic: Arc::default(), started: 0 };
+        let names: Vec<String> = (0..WORKERS).map(|n| format!("worker-{n:02}")).collect();
+        bench.start_workers(&names).await?;
+        Ok(bench)
+    }
+
+    fn tasks(&self) -> usize {
+        self.sources * TASKS_PER_SOURCE / TASK_SOURCES
+    }
+
     async fn measure(&mut self, options: Options) -> Result<()> {
         println!("{SOURCES} sources, {} subtasks, {WORKERS} workers, 3 masters", SOURCES * TASKS_PER_SOURCE);
         println!("| | |\n|---|---|");
-        self.measure_setup().await?;
+        let [bound, started] = self.measure_setup().await?;
+        print_row("all sources created and bound", format!("{:.1} s", bound.as_secs_f64()));
+        print_row("all tasks started and running", format!("{:.1} s", started.as_secs_f64()));
         self.measure_idle().await?;
         self.measure_worker_failover().await?;
         self.measure_query_status().await?;
@@ -132,31 +160,29 @@ impl Bench {
     /// Waits until every source is bound to a live worker.
     async fn wait_all_bound(&self) -> Result<()> {
         wait_until(TIMEOUT, "every source to be bound to a live worker", || async {
-            Ok(self.workers.iter().map(Worker::source_count).sum::<usize>() == SOURCES)
+            Ok(self.workers.iter().map(Worker::source_count).sum::<usize>() == self.sources)
         })
         .await
     }
 
-    async fn measure_setup(&mut self) -> Result<()> {
-        let names: Vec<String> = (0..WORKERS).map(|n| format!("worker-{n:02}")).collect();
-        self.start_workers(&names).await?;
+    /// Creates the sources and starts the tasks, and returns the time of each step.
+    async fn measure_setup(&self) -> Result<[Duration; 2]> {
         let begun = Instant::now();
         let masters = self.masters();
         let files = |n: u64| (0..10).map(|i| source_file(n as usize * 10 + i)).collect();
-        clients::measure_throughput(&masters, 16, SOURCES as u64 / 10, async |c, n| {
+        clients::measure_throughput(&masters, 16, self.sources as u64 / 10, async |c, n| {
             clients::create_sources(c, files(n)).await
         })
         .await?;
         self.wait_all_bound().await?;
-        print_row("all sources created and bound", format!("{:.1} s", begun.elapsed().as_secs_f64()));
+        let bound = begun.elapsed();
         let begun = Instant::now();
-        let tasks = SOURCES * TASKS_PER_SOURCE / TASK_SOURCES;
+        let tasks = self.tasks();
         clients::measure_throughput(&masters, 16, tasks as u64, async |c, n| {
-            clients::start_task(c, task_file(n as usize)).await
+            clients::start_task(c, task_file(n as usize, self.sources)).await
         })
         .await?;
-        print_row("all tasks started and running", format!("{:.1} s", begun.elapsed().as_secs_f64()));
-        Ok(())
+        Ok([bound, begun.elapsed()])
     }
 
     /// Prints the leader's CPU usage, traffic and memory while no client sends requests.

@@ -22,8 +22,11 @@ use dm_proto::{
 use futures::Stream;
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, runtime::Runtime, sync::mpsc, time::MissedTickBehavior};
-use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
-use tonic::{Request, Response, Status, Streaming, transport::Channel};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{
+    Request, Response, Status, Streaming,
+    transport::{Channel, server::TcpIncoming},
+};
 
 /// Real workers report at least this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,7 +87,9 @@ impl Worker {
             tonic::transport::Server::builder().add_service(WorkerSessionServer::new(service.clone()));
         runtime.spawn(async move {
             let listener = TcpListener::from_std(listener)?;
-            anyhow::Ok(server.serve_with_incoming(TcpListenerStream::new(listener)).await?)
+            // Real workers set this option too. Without it, a report can wait 40 ms for a delayed ACK.
+            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+            anyhow::Ok(server.serve_with_incoming(incoming).await?)
         });
         Ok(Self { service, address, runtime: Some(runtime) })
     }

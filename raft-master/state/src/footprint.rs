@@ -1,0 +1,66 @@
+//! What a command can change, so that the leader need not recompute the rest. An unlisted command affects everything.
+
+use dm_proto::raft::{self, command::Body};
+
+use crate::State;
+
+/// Returns the sources whose assignments can change when `body` is applied to `state`, or `None` for all workers.
+pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
+    match body {
+        Body::Note(_) | Body::PutDocument(_) => Some(Vec::new()),
+        Body::Bind(raft::Bind { source_id, .. })
+        | Body::Unbind(raft::Unbind { source_id, .. })
+        | Body::SetRelay(raft::SetRelay { source_id, .. }) => Some(vec![source_id.clone()]),
+        // Diffs and cutovers carry the files of other sources.
+        Body::PutSource(raft::PutSource { source_id, replaces: false, .. })
+        | Body::RemoveSource(raft::RemoveSource { source_id })
+            if !state.cutovers.values().any(|cutover| cutover.uses_source(source_id)) =>
+        {
+            Some(vec![source_id.clone()])
+        }
+        Body::SetStage(raft::SetStage { task, sources, .. })
+        | Body::SetLoadLimit(raft::SetLoadLimit { task, sources, .. })
+        | Body::SetValidation(raft::SetValidation { task, sources, .. }) => {
+            sources_of_task(state, task, sources)
+        }
+        Body::SetMeta(raft::SetMeta { task, source_id, .. })
+        | Body::SetOperator(raft::SetOperator { task, source_id, .. })
+        | Body::RemoveOperator(raft::RemoveOperator { task, source_id, .. }) => {
+            sources_of_task(state, task, std::slice::from_ref(source_id))
+        }
+        Body::RemoveSubtasks(raft::RemoveSubtasks { task, .. })
+        | Body::SetShards(raft::SetShards { task, .. })
+        | Body::StartDiff(raft::StartDiff { task, .. })
+        | Body::EndDiff(raft::EndDiff { task, .. }) => sources_of_task(state, task, &[]),
+        Body::StartTask(c) => Some([sources_of_task(state, &c.task, &[])?, c.sources.clone()].concat()),
+        _ => None,
+    }
+}
+
+/// Returns whether a command can change the workers, the sources or their bindings, or where a source may run.
+pub fn affects_placement(body: &Body) -> bool {
+    !matches!(
+        body,
+        Body::Note(_)
+            | Body::PutDocument(_)
+            | Body::SetStage(_)
+            | Body::SetLoadLimit(_)
+            | Body::SetValidation(_)
+            | Body::SetMeta(_)
+            | Body::SetShards(_)
+    )
+}
+
+/// Returns the `selected` sources of a task, or all of them if none is selected or its shards depend on each other.
+fn sources_of_task(state: &State, name: &str, selected: &[String]) -> Option<Vec<String>> {
+    if state.cutover_of(name).is_some() || state.cutovers.contains_key(name) {
+        return None;
+    }
+    let Some(task) = state.tasks.get(name) else { return Some(Vec::new()) };
+    let is_sharded = task.subtasks.values().any(|subtask| subtask.shards.is_some());
+    Some(if selected.is_empty() || is_sharded {
+        task.subtasks.keys().cloned().collect()
+    } else {
+        selected.to_vec()
+    })
+}
