@@ -46,7 +46,7 @@ pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<Tar
             shared_targets: manifest.all_shared_targets().iter().map(|name| name.to_lowercase()).collect(),
             ..TargetHistory::default()
         };
-        for run in read_other_runs(context).await? {
+        for run in read_other_runs(context, None).await? {
             let emptied = manifest.ended_runs.get(&run.id);
             let remaining = run
                 .tables
@@ -62,8 +62,9 @@ pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<Tar
 pub struct EarlierWrites(Vec<OtherRun>);
 
 impl EarlierWrites {
-    pub async fn read(context: &SubtaskContext) -> Self {
-        let runs = Box::pin(read_other_runs(context)).await;
+    /// Reads the runs whose rules can write to one of `targets`.
+    pub async fn read(context: &SubtaskContext, targets: &[&TableName]) -> Self {
+        let runs = Box::pin(read_other_runs(context, Some(targets))).await;
         // The load can proceed without this knowledge, and then treats those tasks as writers.
         Self(
             runs.inspect_err(|failure| warn!(%failure, "cannot read the checkpoints of other tasks"))
@@ -96,30 +97,38 @@ pub async fn release_switched_tables(context: &SubtaskContext, empty: &[&TableNa
     TARGET_SCAN_TIMEOUT.query("cannot update the record of an earlier cutover on the target", releasing).await
 }
 
-async fn read_other_runs(context: &SubtaskContext) -> Result<Vec<OtherRun>, Failure> {
+/// Returns the query for the stored rules of each source of a task, with a value that changes when the source writes.
+fn rules_and_progress_sql(schema: &str, task: &str) -> String {
+    format!(
+        "SELECT source_id, table_schemas, (SELECT CONCAT_WS(' ', MAX(epoch), MAX(attempt), SUM(seq)) FROM {} AS lanes \
+         WHERE lanes.source_id = checkpoints.source_id) FROM {} AS checkpoints WHERE stream = {RULES_ROW}",
+        MetaTable::Lane.quoted(schema, task),
+        MetaTable::Checkpoint.quoted(schema, task)
+    )
+}
+
+/// Reads the runs of all other tasks, or only of those whose rules can write to one of `targets`.
+async fn read_other_runs(
+    context: &SubtaskContext,
+    targets: Option<&[&TableName]>,
+) -> Result<Vec<OtherRun>, Failure> {
     let schema = context.subtask.meta_schema.as_str();
     let mut conn = context.target_connection.clone();
+    let names: Vec<String> =
+        TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(checkpoint_tables_sql(schema))).await?;
+    let tasks = names.iter().filter_map(|name| MetaTable::Checkpoint.task_of(name));
+    let tasks: Vec<&str> = tasks.filter(|task| !task.eq_ignore_ascii_case(&context.task)).collect();
+    let statements = Vec::from_iter(tasks.iter().map(|task| rules_and_progress_sql(schema, task)));
+    let reading = conn.query_each::<(String, Vec<u8>, String)>(&statements);
     let mut runs = Vec::new();
-    for name in TARGET_SCAN_TIMEOUT
-        .query(READ_ERROR, conn.query_rows::<String>(checkpoint_tables_sql(schema)))
-        .await?
-    {
-        let Some(task) =
-            MetaTable::Checkpoint.task_of(&name).filter(|task| !task.eq_ignore_ascii_case(&context.task))
-        else {
-            continue;
-        };
-        let sql = format!(
-            "SELECT source_id, table_schemas, (SELECT CONCAT_WS(' ', MAX(epoch), MAX(attempt), SUM(seq)) FROM {} AS lanes \
-             WHERE lanes.source_id = checkpoints.source_id) FROM {} AS checkpoints WHERE stream = {RULES_ROW}",
-            MetaTable::Lane.quoted(schema, task),
-            MetaTable::Checkpoint.quoted(schema, task)
-        );
-        let sources: Vec<(String, Vec<u8>, String)> =
-            TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(sql)).await?;
+    for (task, sources) in tasks.into_iter().zip(TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?) {
         for (source_id, rules, progress) in sources {
             let Some(rules) = StoredRules::parse(&rules)? else { continue };
             let rules = parse_rules_text(&rules.rules)?;
+            // Reading a run's tables takes a new connection and a dozen requests.
+            if targets.is_some_and(|targets| !targets.iter().any(|target| rules.may_write_to(target))) {
+                continue;
+            }
             let mut tables = BTreeSet::new();
             for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
                 tables.extend(rules.target_of(&table)?.map(|target| target.folded()));

@@ -174,10 +174,11 @@ impl Reload {
                 let parents = order.prerequisites.reachable(&table.target());
                 is_named(table) || parents.into_iter().any(|parent| named.contains(parent))
             });
-            let earlier_writes = EarlierWrites::read(context).await;
+
             let mut empty = BTreeSet::new();
             let mut shared = BTreeSet::new();
             let targets: Vec<TableName> = migrated.iter().map(ManifestTable::target).collect();
+            let earlier_writes = EarlierWrites::read(context, &Vec::from_iter(&targets)).await;
             for (table, found) in
                 migrated.iter_mut().zip(target_occupancies(context, &Vec::from_iter(&targets)).await?)
             {

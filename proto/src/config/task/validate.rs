@@ -136,7 +136,12 @@ fn validate_online_ddl(
     };
     let shadow = rules(&task.shadow_table_rules, DEFAULT_SHADOW_TABLE_RULE)?;
     let trash = rules(&task.trash_table_rules, DEFAULT_TRASH_TABLE_RULE)?;
-    warnings.extend(shadow.iter().chain(&trash).filter_map(|rule| checks::online_ddl_rule_warning(rule)));
+    // Compiling the default rules would take longer than parsing the rest of the file.
+    let custom = shadow
+        .iter()
+        .chain(&trash)
+        .filter(|rule| ![DEFAULT_SHADOW_TABLE_RULE, DEFAULT_TRASH_TABLE_RULE].contains(&rule.as_str()));
+    warnings.extend(custom.filter_map(|rule| checks::online_ddl_rule_warning(rule)));
     if !scheme.is_empty() {
         warnings.push("`online-ddl-scheme` is deprecated: use `online-ddl`".to_owned());
     }

@@ -25,7 +25,8 @@ pub enum AuthorityError {
     )]
     ForeignCluster { ours: String, theirs: String },
     #[error(
-        "cluster {theirs} was recovered from this worker's cluster {ours}; the worker follows it only if {ours} has no leader, and it knows the address of a master of {theirs}"
+        "cluster {theirs} was recovered from this worker's cluster {ours}; the worker follows it only if \
+         {ours} has no leader, and it knows the address of a master of {theirs}"
     )]
     UninvitedSuccessor { ours: String, theirs: String },
     #[error("this worker has seen {entry}, which the master's log lacks; run `dmctl doctor`")]

@@ -92,7 +92,8 @@ impl AuthorityFile {
         let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
         match fields.get("format").and_then(serde_json::Value::as_u64) {
             Some(found) if found > FORMAT => Err(format!(
-                "was written by a later version: run that one (it has format {found}, and this dm-worker reads up to {FORMAT})"
+                "was written by a later version: run that one (it has format {found}, and this dm-worker \
+                 reads up to {FORMAT})"
             )),
             _ => serde_json::from_value(fields).map_err(damaged),
         }

@@ -6,6 +6,7 @@ mod backoff;
 mod leader_contact;
 mod process;
 mod profile_cache;
+mod recent_servers;
 mod retry_hints;
 mod subtask;
 mod target_spec;

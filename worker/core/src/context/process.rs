@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::{AuthorityError, AuthorityStore, LeaderContact, ProfileCache};
+use super::{AuthorityError, AuthorityStore, LeaderContact, ProfileCache, recent_servers::RecentServers};
 use crate::{metrics::Metrics, status::StatusRegistry};
 
 /// The reason why an assignment was rejected.
@@ -43,6 +43,7 @@ pub struct Process {
     pub statuses: StatusRegistry,
     pub contact: LeaderContact,
     pub profile_cache: ProfileCache,
+    pub(crate) recent_servers: RecentServers,
     /// The position up to which each idle side has had no foreign write, keyed by task and server identity.
     pub clean_idle_sides: watch::Sender<BTreeMap<(String, String), BinlogPosition>>,
     pub metrics: Metrics,
@@ -77,6 +78,7 @@ impl Process {
             statuses: StatusRegistry::default(),
             contact: LeaderContact::default(),
             profile_cache: ProfileCache::default(),
+            recent_servers: RecentServers::default(),
             clean_idle_sides: watch::Sender::default(),
             metrics,
             shutdown: CancellationToken::new(),

@@ -1,5 +1,7 @@
 //! Notices a failover that closes no connection: an address leads to another server, or a server has another role.
 
+use std::time::Instant;
+
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
@@ -95,11 +97,13 @@ pub struct RoleWatch<'a> {
     context: &'a SubtaskContext,
     /// The server to which the unit writes, once a poll has reached it.
     target: Option<ServerInfo>,
+    /// Polls of other subtasks count only from this time, so the first poll is a new one.
+    created: Instant,
 }
 
 impl<'a> RoleWatch<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        Self { context, target: None }
+        Self { context, target: None, created: Instant::now() }
     }
 
     /// Polls until the attempt has to end, so that the next attempt connects to the right servers.
@@ -115,16 +119,16 @@ impl<'a> RoleWatch<'a> {
     /// Updates the findings, and fails after a failover. The unit itself reports a server that is unreachable.
     pub fn poll(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         let context = self.context;
-        Box::pin(async move { tokio::try_join!(poll_source(context), self.poll_target()).map(drop) })
+        Box::pin(
+            async move { tokio::try_join!(poll_source(context, self.created), self.poll_target()).map(drop) },
+        )
     }
 
     async fn poll_target(&mut self) -> Result<(), Failure> {
-        let SubtaskContext { subtask, status, profile, .. } = self.context;
-        let Some(target) =
-            if_reachable(ServerInfo::locate(&subtask.target, Scope::Downstream, &profile.server).await)
-        else {
-            return Ok(());
-        };
+        let SubtaskContext { process, subtask, status, profile, .. } = self.context;
+        let located =
+            process.recent_servers.locate(&subtask.target, Scope::Downstream, &profile.server, self.created);
+        let Some(target) = if_reachable(located.await) else { return Ok(()) };
         if !target.is(&profile.server) && !self.target.as_ref().is_some_and(|own| target.is_peer_of(own)) {
             return Err(target.moved_failure(&subtask.target, Scope::Downstream));
         }
@@ -132,13 +136,14 @@ impl<'a> RoleWatch<'a> {
     }
 }
 
-async fn poll_source(context: &SubtaskContext) -> Result<(), Failure> {
+async fn poll_source(context: &SubtaskContext, since: Instant) -> Result<(), Failure> {
     if !context.subtask.task_mode.syncs() {
         return Ok(());
     }
     let address = &context.source.from;
     let expected = context.identity.server();
-    match if_reachable(ServerInfo::locate(address, Scope::Upstream, &expected).await) {
+    let located = context.process.recent_servers.locate(address, Scope::Upstream, &expected, since);
+    match if_reachable(located.await) {
         Some(source) if !source.is(&expected) => return Err(source.moved_failure(address, Scope::Upstream)),
         Some(source) => check_source(context, &source),
         None => {}

@@ -33,20 +33,30 @@ impl SwitchedTables {
     pub async fn read_all(target: &mut impl BatchQuery, meta_schema: &str) -> mysql_async::Result<Vec<Self>> {
         // Only raft-dm's own checkpoint tables, and their copies, have this column.
         let listing = format!(
-            "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND COLUMN_NAME = 'windows'",
-            quote_string(meta_schema)
+            "SELECT TABLE_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} \
+             AND (TABLE_NAME LIKE '{}' OR TABLE_NAME LIKE '{}') AND COLUMN_NAME = 'windows'",
+            quote_string(meta_schema),
+            MetaTable::Checkpoint.name("%"),
+            MetaTable::Switched.name("%")
         );
+        let mut tables: Vec<String> = target.query_rows(listing).await?;
+        tables.retain(|name| {
+            MetaTable::Checkpoint.task_of(name).or(MetaTable::Switched.task_of(name)).is_some()
+        });
+        let quoted = |name: &String| TableName::new(meta_schema, name).quoted();
+        let select =
+            |name| format!("SELECT `source_id`, `windows` FROM {} WHERE {}", quoted(name), seal_condition());
+        let queries = Vec::from_iter(tables.iter().map(select));
+        let results = target.query_each::<(String, String)>(&queries).await?;
         let mut records = Vec::new();
-        for name in target.query_rows::<String>(listing).await? {
-            let sealed = MetaTable::Checkpoint.task_of(&name);
-            let Some(task) = sealed.or(MetaTable::Switched.task_of(&name)) else { continue };
-            let table = TableName::new(meta_schema, &name).quoted();
-            let select = format!("SELECT `source_id`, `windows` FROM {table} WHERE {}", seal_condition());
-            for (source_id, names) in target.query_rows::<(String, String)>(select).await? {
+        for (name, rows) in tables.iter().zip(results) {
+            let sealed = MetaTable::Checkpoint.task_of(name);
+            let task = sealed.or(MetaTable::Switched.task_of(name)).unwrap_or_default();
+            for (source_id, names) in rows {
                 records.push(Self {
                     task: task.to_owned(),
                     tables: names.lines().map(str::to_lowercase).collect(),
-                    table: table.clone(),
+                    table: quoted(name),
                     row: format!("`source_id` = {} AND {}", quote_string(&source_id), seal_condition()),
                     is_seal: sealed.is_some(),
                 });

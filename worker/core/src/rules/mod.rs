@@ -1,6 +1,7 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
 mod lookalikes;
+mod online_names;
 pub(crate) mod row_filter;
 pub mod stored;
 use std::collections::BTreeSet;
@@ -118,7 +119,7 @@ impl Rules {
             router: Router::new(routes, case_sensitive).map_err(invalid)?,
             events: compile_event_filters(&[], case_sensitive)?,
             expressions: ExpressionRules::new(&[], case_sensitive)?,
-            online: OnlineNames::new(shadow, trash).map_err(invalid)?,
+            online: online_names::compile_online_names(shadow, trash).map_err(invalid)?,
             selection: CopySelection::default(),
             lookalikes: Lookalikes::default(),
             previous_rules: None,

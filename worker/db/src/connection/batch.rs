@@ -22,6 +22,20 @@ pub trait BatchQuery: Send {
     fn query_rows<T: FromRow>(&mut self, sql: String) -> impl Future<Output = Result<Vec<T>>> + Send {
         async { convert_rows(self.query_batch(&[sql]).await?.pop().flatten().unwrap_or_default()) }
     }
+
+    /// Like [`Self::query_rows`] for several queries, in as few round trips as possible.
+    fn query_each<T: FromRow>(
+        &mut self,
+        queries: &[String],
+    ) -> impl Future<Output = Result<Vec<Vec<T>>>> + Send {
+        async {
+            self.query_batch(queries)
+                .await?
+                .into_iter()
+                .map(|rows| convert_rows(rows.unwrap_or_default()))
+                .collect()
+        }
+    }
 }
 
 impl BatchQuery for Conn {

@@ -76,7 +76,7 @@ pub async fn add_tables(
     let existing_rows = ExistingRows::new(rules, translation::binlog_dialect(context), &removed_sources);
     let mut target_catalog = TargetCatalog::new(context);
     let mut entries = Vec::new();
-    let earlier_writes = EarlierWrites::read(context).await;
+    let earlier_writes = EarlierWrites::read(context, &plan.targets()).await;
     let occupancies = target_occupancies(context, &plan.targets()).await?;
     let mut empty = Vec::new();
     for (table, found) in plan.tables.iter().zip(occupancies) {
