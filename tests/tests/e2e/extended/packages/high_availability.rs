@@ -1,4 +1,4 @@
-//! Runs every command of docs/guides/high-availability.md on three hosts with systemd and ssh.
+//! Runs every command of docs/guides/high-availability.md and testing-your-cluster.md on three hosts with systemd and ssh.
 use std::fs;
 
 use anyhow::Result;
@@ -41,7 +41,8 @@ async fn every_command_of_the_cluster_guide_works() {
         .unwrap();
 
     let mut checked = Vec::new();
-    for (heading, blocks) in commands_by_heading("docs/guides/high-availability.md") {
+    let guides = ["docs/guides/high-availability.md", "docs/guides/testing-your-cluster.md"];
+    for (heading, blocks) in guides.into_iter().flat_map(commands_by_heading) {
         let before = dm1.run_as_root(PIDS).await.unwrap();
         let output = run_in_session(dm1, &blocks.join("\n")).await;
         println!("## {heading}\n{output}");
@@ -62,7 +63,12 @@ async fn every_command_of_the_cluster_guide_works() {
                 let files = run_in_session(dm1, "tar tzf raft-dm-backup.tar.gz").await;
                 assert_contains_all(
                     &files,
-                    &["exported/tasks/shop.yaml", "exported/sources/shop-1.yaml", "secret.key"],
+                    &[
+                        "exported/tasks/shop.yaml",
+                        "exported/sources/shop-1.yaml",
+                        "secret.key",
+                        "cluster.snapshot",
+                    ],
                 );
             }
             "Upgrade" => {
@@ -70,11 +76,12 @@ async fn every_command_of_the_cluster_guide_works() {
                 assert!(before.split_whitespace().all(|pid| !after.split_whitespace().any(|p| p == pid)));
                 assert_replicating(&source, &target, "upgraded").await;
             }
+            "The faults" => assert_contains_all(&output, &["confirmed: ", "are linearizable", "\nOK"]),
             _ => continue,
         }
         checked.push(heading);
     }
-    assert_eq!(checked.len(), 5, "{checked:?}");
+    assert_eq!(checked.len(), 6, "{checked:?}");
 
     for host in &hosts {
         let log = host.run_as_root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
