@@ -32,7 +32,7 @@ pub struct Attacker<'a> {
     pub stop: &'a CancellationToken,
 }
 
-/// What a fault has done to the cluster so far.
+/// The effects of a fault that were observed so far.
 #[derive(Default)]
 struct Effects {
     first: Option<String>,

@@ -1,4 +1,4 @@
-//! What operators and their infrastructure do to a cluster of three masters. Each incident has several steps, checks
+//! Causes operational incidents in a cluster of three masters. Each incident has several steps, checks
 //! the cluster's reaction, applies the documented remedy, and leaves the cluster with its original members.
 
 mod addresses;

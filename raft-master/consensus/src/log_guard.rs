@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::types::LogId;
 
-/// What this process has learnt from leaders about the committed entries.
+/// The commit position that leaders have reported to this process.
 #[derive(Debug, Default)]
 pub struct LogGuard(Mutex<Observed>);
 

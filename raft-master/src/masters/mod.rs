@@ -1,4 +1,4 @@
-//! What this master knows about all masters, itself included. `master_monitor` updates it every second.
+//! The observed conditions of all masters, including this one. `master_monitor` updates them every second.
 
 mod comparison;
 

@@ -1,4 +1,4 @@
-//! What a command can change, so that the leader need not recompute the rest. An unlisted command affects everything.
+//! Lists the sources that a command affects, so the leader recomputes no others. An unlisted command affects everything.
 
 use dm_proto::raft::{self, command::Body};
 

@@ -73,7 +73,7 @@ pub(crate) struct Inner<M: Machine> {
     version: u64,
 
     pub(crate) candidacy: Arc<Candidacy>,
-    /// What this member reports about itself to the others.
+    /// The health report that this member sends to the others.
     health: watch::Sender<Option<MasterHealth>>,
     peers: Arc<PeerProgress>,
     fatal_flag: FatalFlag,

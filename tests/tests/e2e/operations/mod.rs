@@ -1,4 +1,4 @@
-//! What an operator sees and does in a year with a cluster. `chaos/tests/chaos/incidents.rs` has the faults that need
+//! Tests the diagnosis, backup and repair of a cluster. `chaos/tests/chaos/incidents.rs` has the faults that need
 //! no task.
 
 mod backups;

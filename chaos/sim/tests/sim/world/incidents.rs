@@ -1,4 +1,4 @@
-//! What operators and their infrastructure do to a cluster. Each seed has one such incident after its random faults.
+//! Simulates operational incidents, such as restored disks. Each seed has one incident after its random faults.
 
 use std::{fs, path::Path, sync::Arc};
 
