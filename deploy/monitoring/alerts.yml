@@ -110,6 +110,16 @@ groups:
             Stop them, wipe their data directories, and join them to the new cluster. `dmctl cluster status` on one of
             them shows why it has retired.
 
+      - alert: DM_mixed_versions
+        expr: count by (cluster) (count by (cluster, version) (dm_master_build_info or dm_worker_info)) > 1
+        for: 24h
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: The members run {{ $value }} different versions
+          description: >-
+            Finish the upgrade, because a task that fails over to an older worker may stop. `dmctl doctor` lists the
+            members of each version.
+
       - alert: DM_worker_storage_failed
         expr: dm_worker_storage_failed == 1
         for: 5m

@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use dm_tests::{Disk, SOURCE_USER, TaskFile, replace_file};
+use dm_tests::{Disk, SOURCE_USER, TaskFile, bin_dir, previous_programs, replace_file};
 use mysql_async::prelude::Queryable as _;
 
 use super::{
@@ -29,6 +29,7 @@ async fn scenario(w: &mut MonitoredCluster) -> Result<()> {
     check_worker_loss_alerts(w).await?;
     check_master_loss_alerts(w).await?;
     master_faults::check_alarms(w).await?;
+    check_mixed_versions_alert(w).await?;
     let (rules, document) = (w.prometheus.rules().await?, read_repo_file("docs/reference/monitoring.md"));
     let names: BTreeSet<String> =
         rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
@@ -272,6 +273,20 @@ async fn check_master_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
     }
     masters.iter().try_for_each(|master| w.cluster.restart(master))?;
     w.wait_for_value("sum(dm_master_is_leader)", 1.0).await?;
+    w.wait_for_alerts(&[]).await
+}
+
+/// Adds a worker of an earlier release, and then upgrades it.
+async fn check_mixed_versions_alert(w: &mut MonitoredCluster) -> Result<()> {
+    w.programs.install("dm-worker", &previous_programs()?)?;
+    w.cluster.add_worker("w3", &[]).await?;
+    w.scrape_all()?;
+    w.wait_for_alerts(&["DM_mixed_versions"]).await?;
+    let report = w.cluster.dmctl(&["doctor"]).await?.stdout;
+    ensure!(report.contains("0.2.0: w3"), "{report}");
+
+    w.programs.install("dm-worker", &bin_dir()?)?;
+    w.cluster.restart("w3")?;
     w.wait_for_alerts(&[]).await
 }
 

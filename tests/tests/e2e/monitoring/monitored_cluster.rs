@@ -7,7 +7,8 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Scratch, SourceFile, wait_until_value,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, InstalledPrograms, Scratch, SourceFile,
+    bin_dir, wait_until_value,
 };
 use serde_json::Value as Json;
 
@@ -19,6 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct MonitoredCluster {
     pub prometheus: Prometheus,
     pub cluster: Cluster,
+    pub programs: InstalledPrograms,
     /// `s1`, with a relay log, and `s2`.
     pub sources: [Database; 2],
     pub target: Database,
@@ -36,9 +38,11 @@ impl MonitoredCluster {
     pub async fn start() -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
         let (certificates, scratch) = (Certificates::new()?, Scratch::new("relay")?);
+        let programs = InstalledPrograms::new(&bin_dir()?)?;
         let options = ClusterOptions {
             masters: 3,
             workers: 1,
+            programs: Some(programs.path().to_owned()),
             disks: Some(128),
             certificates: Some(certificates.dir().to_owned()),
             master_args: vec!["--balance-after=0".to_owned()],
@@ -57,6 +61,7 @@ impl MonitoredCluster {
         Ok(Self {
             prometheus,
             cluster,
+            programs,
             sources: [one, two],
             target,
             certificates,
