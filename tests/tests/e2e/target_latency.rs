@@ -153,6 +153,49 @@ async fn the_error_names_the_rejected_table_in_a_batch_of_create_statements() ->
     Ok(())
 }
 
+/// Under steady writes, rows are always on their way to this target. The task is never idle, yet has little lag.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_does_not_exceed_the_age_of_an_applied_row() -> Result<()> {
+    let remote = RemoteTarget::start(1).await?;
+    remote.start_task_with_one_lane().await?;
+    remote.proxy.set_round_trip(Duration::from_millis(200));
+    let mut writer = remote.source.conn().await?;
+    let writes = async {
+        let mut pace = tokio::time::interval(Duration::from_millis(20));
+        loop {
+            pace.tick().await;
+            writer
+                .query_drop("INSERT INTO shop.t0 SELECT MAX(id) + 1, UNIX_TIMESTAMP() FROM shop.t0")
+                .await?;
+        }
+    };
+    let now = || remote.query_target_number("SELECT UNIX_TIMESTAMP()");
+    let wait_for_row_after = async |time: u64| {
+        wait_until_value(TIMEOUT, "a newer row on the target", async || {
+            let newest = remote.query_target_number("SELECT MAX(v) FROM shop.t0").await?;
+            Ok((newest > time).then_some(newest))
+        })
+        .await
+    };
+    let checks = async {
+        for _ in 0..3 {
+            // Every status request polls the end of the binlog. The lag must not grow with the time between two polls.
+            let applied = wait_for_row_after(now().await? + 2).await?;
+            // The lane's next batch shows that the worker has received the confirmation for that row.
+            wait_for_row_after(applied).await?;
+            let status = remote.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
+            let lag: u64 = status["sync"]["secondsBehindMaster"].as_str().context("no lag")?.parse()?;
+            let age = now().await? - applied;
+            ensure!(lag <= age, "the lag is {lag} s, but a row that is {age} s old has been applied");
+        }
+        Ok(())
+    };
+    tokio::select! {
+        failure = writes => failure,
+        outcome = checks => outcome,
+    }
+}
+
 mod extended {
     use super::*;
 
