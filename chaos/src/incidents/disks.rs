@@ -49,8 +49,6 @@ impl Site<'_> {
         let backup = self.cluster.spare_host()?;
         self.cluster.kill9(outdated)?;
         backup.copy_from(self.cluster.member(restored)?)?;
-        // A killed master can forget that its last entry was committed, but not the one before.
-        self.commit_command().await?;
         self.commit_command().await?;
         self.cluster.kill9(&self.leader)?;
         self.cluster.kill9(restored)?;

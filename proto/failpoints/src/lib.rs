@@ -137,7 +137,7 @@ failpoints! {
     AfterAppend = "master::after_append",
     /// The commit index is about to be written.
     BeforeCommitted = "master::before_committed",
-    /// The commit index is written. It is never flushed on its own.
+    /// The commit index is written, but not flushed yet.
     AfterCommitted = "master::after_committed",
     /// Entries that a new leader does not have are about to be removed.
     BeforeTruncate = "master::before_truncate",

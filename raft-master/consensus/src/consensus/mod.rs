@@ -133,6 +133,13 @@ impl<M: Machine> Consensus<M> {
             let written = self.inner.raft.client_write(Command(command)).await;
             match written {
                 Ok(ClientWriteResponse { log_id, data, .. }) => {
+                    // If the other disks go back in time, only the commit index keeps the next leader from
+                    // overwriting this member's copy of the command.
+                    self.inner
+                        .store
+                        .sync()
+                        .await
+                        .map_err(|error| ProposeError::Unknown(error.to_string()))?;
                     Ok(Proposed { index: log_id.index, term: log_id.leader_id.term, response: data })
                 }
                 Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
@@ -265,6 +272,11 @@ impl<M: Machine> Consensus<M> {
     /// Waits for an error that requires the process to exit. Never completes after [`Self::shutdown`].
     pub fn fatal(&self) -> impl Future<Output = FatalError> + Send + 'static {
         self.inner.fatal_flag.wait()
+    }
+
+    /// Returns the error of [`Self::fatal`], if it has occurred already.
+    pub fn fatal_error(&self) -> Option<FatalError> {
+        self.inner.fatal_flag.get()
     }
 
     /// Stops the member, waiting a few seconds at most. The caller should transfer leadership first.

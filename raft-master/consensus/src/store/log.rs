@@ -110,6 +110,11 @@ impl LogStore {
         (state.last, state.purged)
     }
 
+    /// Waits until everything written so far is durable, including the commit index.
+    pub async fn sync(&self) -> io::Result<()> {
+        self.shared.flusher.sync().await
+    }
+
     /// Stops the flush thread. Later writes fail.
     pub fn close(&self) {
         self.shared.flusher.stop();
@@ -248,8 +253,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Stores the commit index without a flush. The next flush makes it durable, and a restarted member
-    /// learns a newer value from the leader.
+    /// Stores the commit index without a flush. The engine must not wait for the disk, so a proposal
+    /// calls [`LogStore::sync`] before it returns. A restarted follower learns a newer value from the leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         match committed {
             Some(committed) => {

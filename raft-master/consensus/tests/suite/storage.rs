@@ -10,7 +10,10 @@ use openraft::{
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::ledger::Ledger;
+use crate::{
+    ledger::Ledger,
+    nodes::{configs, eventually, leader, start},
+};
 
 struct Builder;
 
@@ -118,4 +121,27 @@ mod smoke {
     async fn openraft_storage_suite_passes() {
         Suite::test_all(Builder).await.unwrap();
     }
+}
+
+/// A copy of the files contains what would remain if the process were killed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_files_record_a_command_as_committed_when_it_is_acknowledged() {
+    let temp = tempfile::tempdir().unwrap();
+    let config = configs(temp.path(), &["m1"]).remove(0);
+    let node = leader(&[start(&config).await]).await;
+    // The member replaces this file once more after founding, and the copy must not meet its temporary file.
+    eventually("the member to be recorded as a voter", async || {
+        let file = std::fs::read(config.data_dir.join("member.json")).unwrap();
+        (serde_json::from_slice::<serde_json::Value>(&file).unwrap()["joined"] == true).then_some(())
+    })
+    .await;
+    let proposed = node.propose(b"stop-task".to_vec()).await.unwrap();
+    let copy = temp.path().join("copy");
+    let mut copying = std::process::Command::new("cp");
+    assert!(copying.arg("-aT").arg(&config.data_dir).arg(&copy).status().unwrap().success());
+    node.shutdown().await;
+
+    let dir = DataDir::open(&copy, "m1").unwrap();
+    let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
+    assert_eq!(store.read_committed().await.unwrap(), Some(log_id(proposed.term, proposed.index)));
 }

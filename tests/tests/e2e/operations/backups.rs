@@ -109,7 +109,7 @@ async fn a_lost_stop_task_does_not_make_the_task_write() -> Result<()> {
     let rejected = cluster.dmctl(&["pause-task", "active"]).await?;
     ensure!(rejected.stdout.contains("51170"), "{rejected:?}");
     cluster.restart(&leader)?;
-    wait_for_finding(&cluster, "state-mismatch", &leader).await?;
+    cluster.attach_logs(wait_for_finding(&cluster, "state-mismatch", &leader).await)?;
     wait_for_log(cluster.member("w1")?, "registering again").await?;
     databases.assert_only_active_writes().await?;
 

@@ -76,6 +76,14 @@ impl Log {
         }
     }
 
+    /// See [`LogStore::sync`].
+    pub async fn sync(&self) -> io::Result<()> {
+        match self {
+            Self::Sled(store) => store.sync().await,
+            Self::Memory(log) => log.sync().await,
+        }
+    }
+
     /// See [`LogStore::close`].
     pub fn close(&self) {
         if let Self::Sled(store) = self {
