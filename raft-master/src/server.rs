@@ -176,8 +176,6 @@ impl Server {
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), FatalError> {
         let fatal = self.node.consensus.fatal();
         let outcome = tokio::select! {
-            // The duties stop when consensus fails. Poll consensus first, because its error is the root
-            // cause.
             biased;
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
@@ -190,6 +188,9 @@ impl Server {
             }
             ended = &mut self.duties => Err(FatalError::Engine(format!("the leader duties stopped unexpectedly: {ended:?}"))),
         };
+        // The duties stop when consensus fails, possibly after `fatal` was polled. The exit code must be that of
+        // the root cause.
+        let outcome = outcome.map_err(|error| self.node.consensus.fatal_error().unwrap_or(error));
         if let Err(fatal) = &outcome {
             // The disk may be hanging, so exit without transferring leadership or waiting for anything.
             error!(%fatal, "exiting after a fatal error");
