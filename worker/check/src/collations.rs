@@ -51,11 +51,11 @@ async fn collation_replacements(
     target: &Profile,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the collations of the source's tables");
-    let mut used = catalog::list_default_collations(source).await.map_err(failed)?;
-    if tables.len() <= MAX_TABLES_FOR_COLUMN_SCAN {
-        used.extend(catalog::list_column_collations(source).await.map_err(failed)?);
-    }
     let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
+    let mut used = catalog::list_default_collations(source, &schemas).await.map_err(failed)?;
+    if tables.len() <= MAX_TABLES_FOR_COLUMN_SCAN {
+        used.extend(catalog::list_column_collations(source, &schemas).await.map_err(failed)?);
+    }
     let tables: BTreeSet<&TableName> = tables.iter().copied().collect();
     let concerned = |schema: &str, table: &str| match table {
         "" => schemas.contains(schema),

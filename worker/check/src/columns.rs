@@ -23,7 +23,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 use tokio::time::Instant;
 
-use super::{CheckItems, DefinitionCache, Servers};
+use super::{CatalogCache, CheckItems, Servers};
 
 const ITEM: &str = "target_columns";
 /// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
@@ -43,7 +43,7 @@ pub async fn check_columns(
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
-    source: (&mut Conn, &mut DefinitionCache),
+    source: (&mut Conn, &mut CatalogCache),
     target: (&mut Conn, Servers<'_>),
     items: &mut CheckItems,
 ) {
@@ -62,7 +62,7 @@ async fn compare_tables(
     resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
-    (source, cache): (&mut Conn, &mut DefinitionCache),
+    (source, cache): (&mut Conn, &mut CatalogCache),
     (target, servers): (&mut Conn, Servers<'_>),
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
@@ -89,7 +89,7 @@ async fn compare_tables(
         let Some((model, create)) = read_model_and_sql(source, name, Scope::Upstream).await? else {
             continue;
         };
-        cache.insert(name, &create);
+        cache.insert_definition(name, &create);
         if let Some(reason) = unsupported_table_reason(&model) {
             let rejected =
                 if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };

@@ -12,7 +12,7 @@ use dm_worker_core::{
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
-use super::{CheckItems, load_privileges, other_objects};
+use super::{CatalogCache, CheckItems, load_privileges, other_objects};
 
 /// Records the results of the checks.
 struct HazardReport<'a> {
@@ -50,12 +50,15 @@ pub async fn check_hazards(
     subtask: &SubtaskConfig,
     resumes: bool,
     source: (&mut Conn, &ServerInfo),
+    cache: &CatalogCache,
     target: Option<(&mut Conn, &ServerInfo)>,
     items: &mut CheckItems,
 ) {
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    if let Err(failure) = Box::pin(run_hazard_checks(subtask, &rules, resumes, source, target, items)).await {
+    if let Err(failure) =
+        Box::pin(run_hazard_checks(subtask, &rules, resumes, source, cache, target, items)).await
+    {
         items.fail(visibility::ITEM, &failure);
     }
 }
@@ -78,10 +81,11 @@ async fn run_hazard_checks(
     rules: &Rules,
     resumes: bool,
     (source, identity): (&mut Conn, &ServerInfo),
+    cache: &CatalogCache,
     mut target: Option<(&mut Conn, &ServerInfo)>,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let migrated = MigratedTables::read(source, rules).await?;
+    let migrated = MigratedTables::select(cache.list_tables(source).await?, rules);
     let mut report = HazardReport { items, lenient: false };
     if let Some((target, info)) = &mut target {
         let automation = TriggersAndEvents::read(*target, subtask).await?;

@@ -3,12 +3,12 @@ mod added_tables;
 mod base_privileges;
 mod binlog_db;
 mod binlog_expiry;
+mod catalog_cache;
 mod checkpoint;
 mod clusters;
 mod collations;
 mod columns;
 mod connections;
-mod definition_cache;
 mod definitions;
 pub mod doctor;
 mod dump_lock;
@@ -49,7 +49,7 @@ use dm_worker_core::{
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use futures::future::BoxFuture;
 
-use definition_cache::DefinitionCache;
+use catalog_cache::CatalogCache;
 pub(crate) use items::CheckItems;
 use items::PRE_CHECK_TIMEOUT;
 
@@ -158,7 +158,7 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     if subtask.task_mode == TaskMode::Dump {
         // A dump writes nothing to the target, which need not exist.
         if let Some(source) = source_conn.as_mut().zip(identity.as_ref()) {
-            hazards::check_hazards(&subtask, false, source, None, items).await;
+            hazards::check_hazards(&subtask, false, source, &CatalogCache::default(), None, items).await;
         }
         return ignored::apply_ignored_items(&subtask.ignore_checks, items);
     }
@@ -217,13 +217,14 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         let profile = profile.unwrap_or_default();
         loops::check_replication_loops(request, &subtask, &mut conn, (&source_info, &target_info), items)
             .await;
-        let mut cache = DefinitionCache::default();
+        let mut cache = CatalogCache::default();
         let facts = Servers { source: &source_info, target: &target_info, profile: &profile };
         tables::check_tables(&subtask, facts, resumes, (&mut conn, &mut cache), &mut target, items).await;
         hazards::check_hazards(
             &subtask,
             resumes,
             (&mut conn, &source_info),
+            &cache,
             Some((&mut target, &target_info)),
             items,
         )
@@ -247,8 +248,14 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
                 items.warn_about(long_snapshots::ITEM, &failure);
             }
             let subtasks = (&subtask, others.as_deref().unwrap_or_default());
-            Box::pin(definitions::report_shard_definitions(subtasks, facts, (&mut conn, &mut target), items))
-                .await;
+            Box::pin(definitions::report_shard_definitions(
+                subtasks,
+                facts,
+                (&mut conn, &mut target),
+                &cache,
+                items,
+            ))
+            .await;
         }
         let cached = (&mut conn, &cache);
         definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;
@@ -271,7 +278,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             .await;
         } else if request.begins_anew || !has_run {
             let servers = (&mut conn, &mut target);
-            Box::pin(target_rows::check_target_rows(&subtask, request.begins_anew, servers, items)).await;
+            Box::pin(target_rows::check_target_rows(&subtask, request.begins_anew, servers, &cache, items))
+                .await;
         }
     }
     ignored::apply_ignored_items(&subtask.ignore_checks, items);

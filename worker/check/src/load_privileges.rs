@@ -48,7 +48,7 @@ pub async fn check_load_privileges(
     if identity.can(Capability::LockTables) {
         return Ok(());
     }
-    let rows = catalog::list_non_innodb_tables(source).await;
+    let rows = catalog::list_non_innodb_tables(source, catalog::Databases::All).await;
     let rows =
         rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's storage engines"))?;
     let tables: Vec<TableName> = rows

@@ -17,7 +17,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use crate::{CheckItems, definition_cache::DefinitionCache};
+use crate::{CheckItems, catalog_cache::CatalogCache};
 
 pub const ITEM: &str = "long_snapshot";
 /// In a throttled load, this many rows may outlast a round even if they are short.
@@ -28,7 +28,7 @@ pub async fn check_long_snapshots(
     subtask: &SubtaskConfig,
     identity: &ServerInfo,
     source: &mut Conn,
-    cache: &DefinitionCache,
+    cache: &CatalogCache,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
     if subtask.task_mode != TaskMode::All {
@@ -36,10 +36,16 @@ pub async fn check_long_snapshots(
     }
     let failed = |error| from_mysql(&error, Scope::Upstream, "cannot read the keys of the source's tables");
     let rules = Rules::new(subtask)?;
-    let mut tables = catalog::list_table_sizes(source).await.map_err(failed)?;
-    tables.retain(|table| rules.load_target_of(&table.name).is_ok_and(|target| target.is_some()));
-    let definitions =
-        cache.read(source, &Vec::from_iter(tables.iter().map(|table| &table.name))).await.map_err(failed)?;
+    let is_loaded = |name: &TableName| rules.load_target_of(name).is_ok_and(|target| target.is_some());
+    let names = cache.list_tables(source).await?;
+    let schemas = names.iter().filter(|name| is_loaded(name)).map(|name| name.schema.as_str()).collect();
+    let mut tables =
+        catalog::list_table_sizes(source, catalog::Databases::Only(&schemas)).await.map_err(failed)?;
+    tables.retain(|table| is_loaded(&table.name));
+    let definitions = cache
+        .read_definitions(source, &Vec::from_iter(tables.iter().map(|table| &table.name)))
+        .await
+        .map_err(failed)?;
     // Other items report the definitions that cannot be parsed.
     let models = tables
         .iter()

@@ -15,7 +15,7 @@ use dm_worker_db::{
 use mysql_async::Conn;
 
 use super::{
-    CheckItems, DefinitionCache, Servers, binlog_db, clusters, collations, columns, expressions, sequences,
+    CatalogCache, CheckItems, Servers, binlog_db, clusters, collations, columns, expressions, sequences,
     table_map,
 };
 
@@ -27,7 +27,7 @@ pub async fn check_tables(
     subtask: &SubtaskConfig,
     servers: Servers<'_>,
     resumes: bool,
-    (source, cache): (&mut Conn, &mut DefinitionCache),
+    (source, cache): (&mut Conn, &mut CatalogCache),
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
@@ -36,12 +36,9 @@ pub async fn check_tables(
         Ok(rules) => rules,
         Err(failure) => return items.fail("table_schema", &failure),
     };
-    let tables = match catalog::list_user_tables(source).await {
+    let tables = match cache.list_tables(source).await {
         Ok(rows) => rows,
-        Err(error) => {
-            let failure = from_mysql(&error, Scope::Upstream, "cannot list the source's tables");
-            return items.fail("table_schema", &failure);
-        }
+        Err(failure) => return items.fail("table_schema", &failure),
     };
     if !resumes {
         rules.lookalikes.set(rules.find_lookalikes(&tables));
@@ -82,13 +79,15 @@ pub async fn check_tables(
         }
     }
     warn_of_online_ddl_tables(&tables, &rules, items);
-    let engines = match catalog::list_non_innodb_tables(target).await {
-        Ok(rows) => rows,
-        Err(error) => {
-            let failure = from_mysql(&error, Scope::Downstream, "cannot list the target's tables");
-            return items.fail("target_table_engine", &failure);
-        }
-    };
+    let target_schemas = pairs.iter().map(|(_, to)| to.schema.as_str()).collect();
+    let engines =
+        match catalog::list_non_innodb_tables(target, catalog::Databases::Only(&target_schemas)).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                let failure = from_mysql(&error, Scope::Downstream, "cannot list the target's tables");
+                return items.fail("target_table_engine", &failure);
+            }
+        };
     let non_transactional: Vec<String> = engines
         .into_iter()
         .filter(|(name, _)| pairs.iter().any(|(_, to)| to == name))

@@ -17,7 +17,7 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{CheckItems, switched_target};
+use super::{CatalogCache, CheckItems, switched_target};
 
 pub const ITEM: &str = "target_rows";
 
@@ -26,6 +26,7 @@ pub async fn check_target_rows(
     subtask: &SubtaskConfig,
     removes_meta: bool,
     (source, target): (&mut Conn, &mut Conn),
+    cache: &CatalogCache,
     items: &mut CheckItems,
 ) {
     if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::LoadSync) {
@@ -33,7 +34,7 @@ pub async fn check_target_rows(
     }
     // Invalid rules are reported by the check of the tables.
     let Ok(rules) = Rules::new(subtask) else { return };
-    let (migrated, existing) = match existing_tables(&rules, source, target).await {
+    let (migrated, existing) = match existing_tables(&rules, source, cache, target).await {
         Ok(found) => found,
         Err(failure) => return items.warn_about(ITEM, &failure),
     };
@@ -76,9 +77,10 @@ pub async fn check_target_rows(
 async fn existing_tables(
     rules: &Rules,
     source: &mut Conn,
+    cache: &CatalogCache,
     target: &mut Conn,
 ) -> Result<(MigratedTables, BTreeSet<TableName>), Failure> {
-    let migrated = MigratedTables::read(source, rules).await?;
+    let migrated = MigratedTables::select(cache.list_tables(source).await?, rules);
     let tables: BTreeSet<&TableName> = migrated.tables.iter().map(|table| &table.target).collect();
     let tables = Vec::from_iter(tables);
     let existing =

@@ -97,13 +97,18 @@ pub async fn release_switched_tables(context: &SubtaskContext, empty: &[&TableNa
     TARGET_SCAN_TIMEOUT.query("cannot update the record of an earlier cutover on the target", releasing).await
 }
 
-/// Returns the query for the stored rules of each source of a task, with a value that changes when the source writes.
-fn rules_and_progress_sql(schema: &str, task: &str) -> String {
+/// Returns the query for the stored rules of each source of a task.
+fn rules_sql(schema: &str, task: &str) -> String {
+    let checkpoints = MetaTable::Checkpoint.quoted(schema, task);
+    format!("SELECT source_id, table_schemas FROM {checkpoints} WHERE stream = {RULES_ROW}")
+}
+
+/// Returns the query for a value that changes whenever a source of a task writes.
+fn progress_sql(schema: &str, task: &str, source_id: &str) -> String {
     format!(
-        "SELECT source_id, table_schemas, (SELECT CONCAT_WS(' ', MAX(epoch), MAX(attempt), SUM(seq)) FROM {} AS lanes \
-         WHERE lanes.source_id = checkpoints.source_id) FROM {} AS checkpoints WHERE stream = {RULES_ROW}",
+        "SELECT CONCAT_WS(' ', MAX(epoch), MAX(attempt), SUM(seq)) FROM {} WHERE source_id = {}",
         MetaTable::Lane.quoted(schema, task),
-        MetaTable::Checkpoint.quoted(schema, task)
+        quote_string(source_id)
     )
 }
 
@@ -118,17 +123,22 @@ async fn read_other_runs(
         TARGET_SCAN_TIMEOUT.query(READ_ERROR, conn.query_rows(checkpoint_tables_sql(schema))).await?;
     let tasks = names.iter().filter_map(|name| MetaTable::Checkpoint.task_of(name));
     let tasks: Vec<&str> = tasks.filter(|task| !task.eq_ignore_ascii_case(&context.task)).collect();
-    let statements = Vec::from_iter(tasks.iter().map(|task| rules_and_progress_sql(schema, task)));
-    let reading = conn.query_each::<(String, Vec<u8>, String)>(&statements);
+    let statements = Vec::from_iter(tasks.iter().map(|task| rules_sql(schema, task)));
+    let reading = conn.query_each::<(String, Vec<u8>)>(&statements);
     let mut runs = Vec::new();
     for (task, sources) in tasks.into_iter().zip(TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?) {
-        for (source_id, rules, progress) in sources {
+        for (source_id, rules) in sources {
             let Some(rules) = StoredRules::parse(&rules)? else { continue };
             let rules = parse_rules_text(&rules.rules)?;
             // Reading a run's tables takes a new connection and a dozen requests.
             if targets.is_some_and(|targets| !targets.iter().any(|target| rules.may_write_to(target))) {
                 continue;
             }
+            let reading = conn.query_rows::<String>(progress_sql(schema, task, &source_id));
+            // The task's tables may have been removed meanwhile.
+            let Some(progress) = TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?.pop() else {
+                continue;
+            };
             let mut tables = BTreeSet::new();
             for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
                 tables.extend(rules.target_of(&table)?.map(|target| target.folded()));

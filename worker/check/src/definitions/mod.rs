@@ -39,7 +39,7 @@ use self::{
     shapes::{DefinitionGroup, DefinitionGroups, Route},
     trial::Candidate,
 };
-use super::{CheckItems, DefinitionCache, items::PRE_CHECK_TIMEOUT};
+use super::{CatalogCache, CheckItems, items::PRE_CHECK_TIMEOUT};
 
 const ITEM: &str = "target_definitions";
 /// The part of the pre-check's timeout that is reserved for the last request and for the later checks.
@@ -79,7 +79,7 @@ pub async fn check_target_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
     resumes: bool,
-    source: (&mut Conn, &DefinitionCache),
+    source: (&mut Conn, &CatalogCache),
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
@@ -118,13 +118,13 @@ pub async fn check_target_definitions(
 async fn try_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    (source, cache): (&mut Conn, &DefinitionCache),
+    (source, cache): (&mut Conn, &CatalogCache),
     target: &mut Conn,
     deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
-    let missing = missing_tables(&rules, profile, source, target).await?;
+    let missing = missing_tables(&rules, profile, cache.list_tables(source).await?, target).await?;
     report.missing = missing.len();
     if missing.is_empty() {
         return Ok(());
@@ -176,19 +176,17 @@ async fn try_definitions(
 async fn missing_tables(
     rules: &Rules,
     profile: &Profile,
-    source: &mut Conn,
+    source_tables: Vec<TableName>,
     target: &mut Conn,
 ) -> Result<Vec<Route>, Failure> {
-    let (mut routes, mut seen) = (routed_tables(rules, source).await?, HashSet::new());
+    let mut routes = routed_tables(rules, source_tables)?;
+    let mut seen = HashSet::new();
     routes.retain(|(_, to)| seen.insert(to.clone()));
     without_existing(routes, profile, target).await
 }
 
 /// Lists the migrated tables whose target table the load may create, sorted by name.
-async fn routed_tables(rules: &Rules, source: &mut Conn) -> Result<Vec<Route>, Failure> {
-    let listed = catalog::list_user_tables(source).await;
-    let mut listed =
-        listed.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
+fn routed_tables(rules: &Rules, mut listed: Vec<TableName>) -> Result<Vec<Route>, Failure> {
     listed.sort();
     let mut routes = Vec::new();
     for name in listed {
@@ -221,7 +219,7 @@ async fn without_existing(
 async fn read_definitions(
     routes: Vec<Route>,
     dialect: &Dialect,
-    (source, cache): (&mut Conn, &DefinitionCache),
+    (source, cache): (&mut Conn, &CatalogCache),
     deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<Vec<DefinitionGroup>, Failure> {
@@ -231,7 +229,7 @@ async fn read_definitions(
             break;
         }
         let names: Vec<&TableName> = batch.iter().map(|(name, _)| name).collect();
-        let results = cache.read(source, &names).await;
+        let results = cache.read_definitions(source, &names).await;
         let results =
             results.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the source's definitions"))?;
         for (route @ (_, to), result) in batch.iter().zip(results) {

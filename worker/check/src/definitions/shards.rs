@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     READ_BATCH_SIZE, TIME_RESERVE, counters::report_counters, routed_tables, shapes::Route, without_existing,
 };
-use crate::{CheckItems, Servers, items::PRE_CHECK_TIMEOUT};
+use crate::{CatalogCache, CheckItems, Servers, items::PRE_CHECK_TIMEOUT};
 
 const ITEM: &str = "schema_of_shard_tables";
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,6 +36,7 @@ pub async fn report_shard_definitions(
     (subtask, others): (&SubtaskConfig, &[SubtaskConfig]),
     servers: Servers<'_>,
     (source, target): (&mut Conn, &mut Conn),
+    cache: &CatalogCache,
     items: &mut CheckItems,
 ) {
     let can_merge = !others.is_empty() || !subtask.routes.is_empty();
@@ -43,7 +44,7 @@ pub async fn report_shard_definitions(
         return;
     }
     let read = async {
-        let shards = list_shards(subtask, others, source).await?;
+        let shards = list_shards(subtask, others, cache.list_tables(source).await?)?;
         if matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) {
             let missing = without_existing(shards.clone(), servers.profile, target).await?;
             read_distinct_definitions(&missing, source, items).await?;
@@ -61,12 +62,12 @@ fn read_deadline(items: &CheckItems) -> Instant {
 }
 
 /// Lists the tables that share their target table with another table, or may share it with another source.
-async fn list_shards(
+fn list_shards(
     subtask: &SubtaskConfig,
     others: &[SubtaskConfig],
-    source: &mut Conn,
+    source_tables: Vec<TableName>,
 ) -> Result<Vec<Route>, Failure> {
-    let mut routes = routed_tables(&Rules::new(subtask)?, source).await?;
+    let mut routes = routed_tables(&Rules::new(subtask)?, source_tables)?;
     let others = others.iter().map(Rules::new).collect::<Result<Vec<_>, _>>()?;
     let mut counts: HashMap<TableName, usize> = HashMap::new();
     for (_, to) in &routes {

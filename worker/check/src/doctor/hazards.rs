@@ -7,7 +7,7 @@ use dm_worker_core::target_server;
 use dm_worker_db::{failure::Failure, server::ServerInfo, source};
 
 use super::findings::{Findings, finding_kind};
-use crate::{CheckItems, hazards, other_objects};
+use crate::{CatalogCache, CheckItems, hazards, other_objects};
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
 /// objects.
@@ -28,6 +28,7 @@ pub async fn diagnose_hazards(
         subtask,
         true,
         (&mut source, &source_info),
+        &CatalogCache::default(),
         Some((&mut target, &target_info)),
         &mut items,
     )

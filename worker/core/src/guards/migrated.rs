@@ -27,15 +27,20 @@ impl MigratedTables {
     pub async fn read(source: &mut impl BatchQuery, rules: &Rules) -> Result<Self, Failure> {
         let rows = catalog::list_user_tables(source).await;
         let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
-        rules.lookalikes.set_if_unknown(rules.find_lookalikes(&rows));
+        Ok(Self::select(rows, rules))
+    }
+
+    /// Like [`Self::read`], for a list of all the source's tables.
+    pub fn select(listed: Vec<TableName>, rules: &Rules) -> Self {
+        rules.lookalikes.set_if_unknown(rules.find_lookalikes(&listed));
         let mut tables = Vec::new();
-        for source in rows {
+        for source in listed {
             // Ambiguous routes are reported by another check, and by the task when it meets the table.
             if let Ok(Some(target)) = rules.target_of(&source) {
                 tables.push(SourceTable { source, target });
             }
         }
-        Ok(Self { tables })
+        Self { tables }
     }
 
     pub fn source_schemas(&self) -> BTreeSet<&str> {

@@ -183,7 +183,12 @@ impl DatabaseList {
 
 /// Lists the source's base tables with their estimated sizes, sorted by name.
 pub async fn list_tables(conn: &mut Conn) -> Result<Vec<TableSize>, Failure> {
-    SCAN_TIMEOUT.query("cannot list the tables on the source", catalog::list_table_sizes(conn)).await
+    SCAN_TIMEOUT
+        .query(
+            "cannot list the tables on the source",
+            catalog::list_table_sizes(conn, catalog::Databases::All),
+        )
+        .await
 }
 
 /// Takes a table's metadata lock, which blocks DDL on the table until the connection's snapshot closes.

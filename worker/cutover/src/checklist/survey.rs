@@ -299,8 +299,11 @@ impl Survey {
                 && channels.iter().any(|channel| channel.rules.migrates(name))
         };
         self.tables = self.all_tables.iter().filter(|table| migrates(table)).cloned().collect();
-        let engines =
-            link.call("list the tables", |conn| Box::pin(catalog::list_non_innodb_tables(conn))).await?;
+        let engines = link
+            .call("list the tables", |conn| {
+                Box::pin(catalog::list_non_innodb_tables(conn, catalog::Databases::All))
+            })
+            .await?;
         self.non_transactional = engines.into_iter().map(|(table, _)| table).filter(migrates).collect();
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;

@@ -1,8 +1,10 @@
 //! The collations that a server supports, and those that its objects use.
+use std::collections::BTreeSet;
+
 use dm_dial::Query as _;
 use mysql_async::{Conn, Error, Result};
 
-use super::tables::{is_user_database, user_tables_sql};
+use super::tables::query_each_database;
 
 /// Lists the id and the name of every collation that the server supports.
 pub async fn list_collations(conn: &mut Conn) -> Result<Vec<(u16, String)>> {
@@ -18,17 +20,30 @@ pub async fn list_collations(conn: &mut Conn) -> Result<Vec<(u16, String)>> {
     }
 }
 
-/// Lists the default collations of databases and tables as (database, table, collation). The table is empty for the default of a
-/// database.
-pub async fn list_default_collations(conn: &mut Conn) -> Result<Vec<(String, String, String)>> {
-    let databases = "SELECT SCHEMA_NAME, '', DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA";
-    let tables = user_tables_sql("TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION", "TABLE_COLLATION IS NOT NULL");
-    conn.query(format!("{databases} UNION {tables}")).await
+/// Lists the default collations of some databases and of their tables as (database, table, collation). The table is empty
+/// for the default of a database.
+pub async fn list_default_collations(
+    conn: &mut Conn,
+    schemas: &BTreeSet<&str>,
+) -> Result<Vec<(String, String, String)>> {
+    let query = |schema: &str| {
+        format!(
+            "SELECT SCHEMA_NAME, '', DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {schema} \
+             UNION SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION FROM information_schema.TABLES \
+             WHERE TABLE_SCHEMA = {schema} AND TABLE_COLLATION IS NOT NULL"
+        )
+    };
+    query_each_database(conn, schemas, query).await
 }
 
-/// Lists the collations that columns use as (database, table, collation). The query is slow on a server with many tables.
-pub async fn list_column_collations(conn: &mut Conn) -> Result<Vec<(String, String, String)>> {
-    let sql = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
-         WHERE COLLATION_NAME IS NOT NULL";
-    conn.query(format!("{sql} AND {}", is_user_database("TABLE_SCHEMA"))).await
+/// Lists the collations that the columns in some databases use as (database, table, collation). The query is slow for a
+/// database with many tables.
+pub async fn list_column_collations(
+    conn: &mut Conn,
+    schemas: &BTreeSet<&str>,
+) -> Result<Vec<(String, String, String)>> {
+    let select = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME FROM information_schema.COLUMNS";
+    let query =
+        |schema: &str| format!("{select} WHERE TABLE_SCHEMA = {schema} AND COLLATION_NAME IS NOT NULL");
+    query_each_database(conn, schemas, query).await
 }

@@ -23,8 +23,8 @@ pub use self::{
         BarrierTrigger, OWN_OBJECT_PREFIX, StoredObjectKind, list_barrier_triggers, list_stored_objects,
     },
     tables::{
-        Occupancy, TableSize, count_rows, count_tables_sql, existing_tables, list_all_tables, list_columns,
-        list_non_innodb_tables, list_sequences, list_table_sizes, list_tables_using_sequences,
+        Databases, Occupancy, TableSize, count_rows, count_tables_sql, existing_tables, list_all_tables,
+        list_columns, list_non_innodb_tables, list_sequences, list_table_sizes, list_tables_using_sequences,
         list_tables_with_key, list_user_tables, query_each_table, table_comment_sql, table_create_time,
         table_names_sql, table_occupancies, table_occupancy,
     },

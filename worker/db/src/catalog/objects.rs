@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use dm_schema::{TableName, quote_string};
 use mysql_async::Result;
 
-use super::tables::user_tables_sql;
-use crate::connection::{BatchQuery, convert_rows};
+use super::tables::{query_each_database, user_tables_sql};
+use crate::connection::BatchQuery;
 
 /// The names of the objects that raft-dm creates for itself among the user's begin with this. They are never migrated.
 pub const OWN_OBJECT_PREFIX: &str = "raft_dm_";
@@ -24,14 +24,9 @@ pub async fn list_barrier_triggers(
     schemas: BTreeSet<&str>,
 ) -> Result<Vec<BarrierTrigger>> {
     let select = "SELECT EVENT_OBJECT_SCHEMA, EVENT_OBJECT_TABLE, TRIGGER_NAME, EVENT_MANIPULATION FROM information_schema.TRIGGERS";
-    // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
-    let queries: Vec<String> = schemas
-        .into_iter()
-        .map(|schema| format!("{select} WHERE EVENT_OBJECT_SCHEMA = {}", quote_string(schema)))
-        .collect();
-    let results = server.query_batch(&queries).await?;
+    let query = |schema: &str| format!("{select} WHERE EVENT_OBJECT_SCHEMA = {schema}");
     let mut rows: Vec<(String, String, String, String)> =
-        convert_rows(results.into_iter().flatten().flatten().collect())?;
+        query_each_database(server, &schemas, query).await?;
     rows.retain(|(_, _, name, _)| name.starts_with(OWN_OBJECT_PREFIX));
     Ok(rows
         .into_iter()

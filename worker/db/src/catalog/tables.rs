@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use dm_dial::Query as _;
 use dm_schema::{TableName, quote_string};
-use mysql_async::{Conn, Result};
+use mysql_async::{Conn, Result, prelude::FromRow};
 
 use crate::connection::{BatchQuery, StatementRows, convert_rows, none_if_missing};
 
@@ -36,22 +36,30 @@ fn single_table_sql(columns: &str, table: &TableName) -> String {
     tables_sql(columns, &format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"))
 }
 
+/// Runs the query that `build_sql` returns for each database's name as a string literal, and returns all rows. Without an
+/// equality on that name, MySQL 5.7 and MariaDB read the directories of all databases.
+pub(super) async fn query_each_database<T: FromRow>(
+    server: &mut impl BatchQuery,
+    schemas: &BTreeSet<&str>,
+    build_sql: impl Fn(&str) -> String,
+) -> Result<Vec<T>> {
+    let queries: Vec<String> = schemas.iter().map(|schema| build_sql(&quote_string(schema))).collect();
+    convert_rows(server.query_batch(&queries).await?.into_iter().flatten().flatten().collect())
+}
+
 /// Lists the columns in some databases whose row of `information_schema.COLUMNS` meets `condition`.
 pub async fn list_columns(
     conn: &mut Conn,
     schemas: &BTreeSet<String>,
     condition: &str,
 ) -> Result<Vec<(TableName, String)>> {
-    // Without an equality, MySQL 5.7 and MariaDB open the tables of all databases.
-    let query = |schema: &String| {
+    let query = |schema: &str| {
         format!(
-            "SELECT {NAMES}, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {} AND ({condition})",
-            quote_string(schema)
+            "SELECT {NAMES}, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = {schema} AND ({condition})"
         )
     };
-    let results = conn.query_batch(&Vec::from_iter(schemas.iter().map(query))).await?;
-    let rows: Vec<(String, String, String)> =
-        convert_rows(results.into_iter().flatten().flatten().collect())?;
+    let schemas = schemas.iter().map(String::as_str).collect();
+    let rows: Vec<(String, String, String)> = query_each_database(conn, &schemas, query).await?;
     Ok(rows.into_iter().map(|(schema, table, column)| (TableName::new(schema, table), column)).collect())
 }
 
@@ -97,13 +105,37 @@ pub struct TableSize {
     pub row_bytes: u64,
 }
 
-/// Lists the base tables outside the system databases with their estimated sizes, sorted by name.
-pub async fn list_table_sizes(conn: &mut Conn) -> Result<Vec<TableSize>> {
-    let sql = user_tables_sql(
-        &format!("{NAMES}, TABLE_ROWS, AVG_ROW_LENGTH"),
-        &format!("{IS_BASE_TABLE} ORDER BY {NAMES}"),
-    );
-    let rows: Vec<(String, String, Option<u64>, Option<u64>)> = conn.query(sql).await?;
+/// The databases that a list covers.
+#[derive(Clone, Copy)]
+pub enum Databases<'a> {
+    /// All databases except the system databases.
+    All,
+    Only(&'a BTreeSet<&'a str>),
+}
+
+/// Queries the name and further `columns` of the tables that meet `condition`, sorted by name.
+async fn query_tables<T: FromRow + Send + 'static>(
+    conn: &mut Conn,
+    databases: Databases<'_>,
+    columns: &str,
+    condition: &str,
+) -> Result<Vec<T>> {
+    let columns = format!("{NAMES}, {columns}");
+    let condition = format!("{condition} ORDER BY {NAMES}");
+    match databases {
+        Databases::All => conn.query(user_tables_sql(&columns, &condition)).await,
+        Databases::Only(schemas) => {
+            let query =
+                |schema: &str| tables_sql(&columns, &format!("TABLE_SCHEMA = {schema} AND {condition}"));
+            query_each_database(conn, schemas, query).await
+        }
+    }
+}
+
+/// Lists the base tables with their estimated sizes, sorted by name.
+pub async fn list_table_sizes(conn: &mut Conn, databases: Databases<'_>) -> Result<Vec<TableSize>> {
+    let rows: Vec<(String, String, Option<u64>, Option<u64>)> =
+        query_tables(conn, databases, "TABLE_ROWS, AVG_ROW_LENGTH", IS_BASE_TABLE).await?;
     let sizes = rows.into_iter().map(|(schema, table, rows, row_bytes)| TableSize {
         name: TableName::new(schema, table),
         rows: rows.unwrap_or(0),
@@ -112,11 +144,13 @@ pub async fn list_table_sizes(conn: &mut Conn) -> Result<Vec<TableSize>> {
     Ok(sizes.collect())
 }
 
-/// Lists the base tables outside the system databases that do not use InnoDB, each with its engine, sorted by name.
-pub async fn list_non_innodb_tables(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
-    let condition = format!("TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' ORDER BY {NAMES}");
-    let sql = user_tables_sql(&format!("{NAMES}, ENGINE"), &condition);
-    let rows: Vec<(String, String, String)> = conn.query(sql).await?;
+/// Lists the base tables that do not use InnoDB, each with its engine, sorted by name.
+pub async fn list_non_innodb_tables(
+    conn: &mut Conn,
+    databases: Databases<'_>,
+) -> Result<Vec<(TableName, String)>> {
+    let condition = "TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB'";
+    let rows: Vec<(String, String, String)> = query_tables(conn, databases, "ENGINE", condition).await?;
     Ok(rows.into_iter().map(|(schema, table, engine)| (TableName::new(schema, table), engine)).collect())
 }
 

@@ -128,7 +128,8 @@ pub async fn list_nontransactional_tables(
     wanted: impl Fn(&TableName) -> Result<bool, Failure>,
 ) -> Result<Vec<(TableName, String)>, Failure> {
     let message = "cannot list the non-transactional tables on the source";
-    let listed = SCAN_TIMEOUT.query(message, catalog::list_non_innodb_tables(conn)).await?;
+    let listed =
+        SCAN_TIMEOUT.query(message, catalog::list_non_innodb_tables(conn, catalog::Databases::All)).await?;
     let mut found = Vec::new();
     for (name, engine) in listed {
         if becomes_innodb(&engine) && wanted(&name)? {

@@ -1,0 +1,44 @@
+//! Keeps the source's table names and definitions that one check has read, so that a later check need not read them again.
+use std::collections::HashMap;
+
+use dm_proto::error::Scope;
+use dm_schema::TableName;
+use dm_worker_db::{
+    catalog::{definition_from_result, list_user_tables, show_create_table_sql},
+    connection::BatchQuery as _,
+    failure::{Failure, from_mysql},
+};
+use mysql_async::Conn;
+use tokio::sync::OnceCell;
+
+#[derive(Default)]
+pub struct CatalogCache {
+    tables: OnceCell<Vec<TableName>>,
+    definitions: HashMap<TableName, String>,
+}
+
+impl CatalogCache {
+    /// Lists the base tables outside the system databases, from the cache or else from `source`.
+    pub async fn list_tables(&self, source: &mut Conn) -> Result<Vec<TableName>, Failure> {
+        let listed = self.tables.get_or_try_init(|| list_user_tables(source)).await;
+        listed
+            .cloned()
+            .map_err(|error| from_mysql(&error, Scope::Upstream, "cannot list the source's tables"))
+    }
+
+    pub fn insert_definition(&mut self, name: &TableName, create: &str) {
+        self.definitions.insert(name.clone(), create.to_owned());
+    }
+
+    /// Returns the definition of each table, from the cache or else from `source`. A missing table has none.
+    pub async fn read_definitions(
+        &self,
+        source: &mut Conn,
+        names: &[&TableName],
+    ) -> mysql_async::Result<Vec<Option<String>>> {
+        let unknown = names.iter().copied().filter(|name| !self.definitions.contains_key(name));
+        let queries: Vec<String> = unknown.map(show_create_table_sql).collect();
+        let mut read = source.query_batch(&queries).await?.into_iter().map(definition_from_result);
+        Ok(names.iter().map(|name| self.definitions.get(name).cloned().or_else(|| read.next()?)).collect())
+    }
+}
