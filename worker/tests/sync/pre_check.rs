@@ -254,6 +254,22 @@ async fn a_mysql_target_account_without_references_is_reported() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn only_migrated_tables_need_a_transactional_engine_on_the_target() -> Result<()> {
+    for target in [Flavor::MariaDb, Flavor::MySql] {
+        let fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
+        let migrated = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
+        fixture.source.run(&migrated).await?;
+        fixture.target.run(&migrated).await?;
+        fixture.target.run(&["CREATE TABLE shop.own (id INT) ENGINE=MyISAM"]).await?;
+        assert_eq!(check_item(&fixture, "target_table_engine", "").await?.state, "success");
+        fixture.target.run(&["ALTER TABLE shop.t ENGINE=MyISAM"]).await?;
+        let item = check_item(&fixture, "target_table_engine", "`shop`.`t` (MyISAM)").await?;
+        assert_eq!(item.state, "failure", "{item:?}");
+    }
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 
