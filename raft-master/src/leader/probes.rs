@@ -19,7 +19,7 @@ use crate::settings::Settings;
 pub struct ProbedWorker {
     /// Identifies the process.
     pub incarnation: u64,
-    /// What the process has reported about itself.
+    /// The process's description of itself.
     pub hello: Hello,
 }
 
