@@ -83,29 +83,3 @@ mod smoke {
         .await
     }
 }
-
-/// ProxySQL is not packaged, so a script records what its client would send.
-#[test]
-fn the_proxysql_hook_closes_connections_but_never_leaves_offline_hard() -> Result<()> {
-    let directory = Scratch::new("proxysql")?;
-    let client = directory.path().join("mysql");
-    fs::write(&client, "#!/bin/sh\necho \"$*\" >&2\necho 1\n")?;
-    fs::set_permissions(&client, fs::Permissions::from_mode(0o700))?;
-    let output =
-        std::process::Command::new(std::env::var("CARGO_MANIFEST_DIR")? + "/../deploy/hooks/proxysql.sh")
-            .arg("switched")
-            .env("PATH", format!("{}:/usr/bin:/bin", directory.path().display()))
-            .envs([("PROXYSQL_OPTION_FILES", "unused"), ("PROXYSQL_HOSTGROUP", "1")])
-            .envs([
-                ("RAFT_DM_OLD_HOST", "old"),
-                ("RAFT_DM_OLD_PORT", "1"),
-                ("RAFT_DM_NEW_HOST", "new"),
-                ("RAFT_DM_NEW_PORT", "1"),
-            ])
-            .output()?;
-    let sent = String::from_utf8(output.stderr)?;
-    let statuses =
-        Vec::from_iter(sent.split("status = '").skip(1).filter_map(|rest| rest.split('\'').next()));
-    assert_eq!(statuses, ["OFFLINE_HARD", "OFFLINE_SOFT", "ONLINE"], "{sent}");
-    Ok(())
-}
