@@ -22,17 +22,19 @@ use crate::{
     types::{PeerNode, TypeConfig},
 };
 
+const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Checks that the leader can reach a member at its advertised address. An unreachable member would never
-/// catch up, yet would stay in the membership. Returns the incarnation of the member's process.
+/// catch up, yet would stay in the membership. Returns the member's response.
 async fn check_address(
     identity: &Identity,
     channels: &Channels,
     timeout: Duration,
     (id, node): (u64, &PeerNode),
-) -> Result<u64, Status> {
+) -> Result<pb::HelloResponse, Status> {
     let (name, addr) = (&node.name, &node.peer_addr);
     let reason = match hello(identity, channels, addr, timeout).await {
-        Ok(hello) if hello.node_id == id => return Ok(hello.incarnation),
+        Ok(hello) if hello.node_id == id => return Ok(hello),
         Ok(hello) => format!("that address belongs to `{}`", hello.node.unwrap_or_default().name),
         Err(status) => status.message().to_owned(),
     };
@@ -85,7 +87,8 @@ pub async fn admit_member<M: Machine>(
     let voter = membership.voter_ids().any(|id| id == request.node_id);
     // The leader need not be able to reach its own address.
     if node != identity.node {
-        let incarnation = check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+        let incarnation =
+            check_address(identity, channels, timeout, (request.node_id, &node)).await?.incarnation;
         if let Some(known) = known.as_ref().filter(|known| known.peer_addr != node.peer_addr)
             && let Some(reason) =
                 find_original(identity, channels, timeout, (request.node_id, incarnation), &known.peer_addr)
@@ -103,12 +106,34 @@ pub async fn admit_member<M: Machine>(
         None => tracing::info!(name = %node.name, id = request.node_id, "admitting a new member"),
     }
     if !voter {
-        // Returns once the new member has caught up; the caller bounds the wait.
-        raft.add_learner(request.node_id, node, true).await.map_err(change_failed)?;
+        let added = raft.add_learner(request.node_id, node.clone(), false).await.map_err(change_failed)?;
+        // openraft's own wait tolerates a lag of thousands of entries, and would promote a member that has died.
+        // The caller bounds this wait.
+        loop {
+            let hello = check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+            if has_caught_up(raft, &hello, added.log_id.index) {
+                break;
+            }
+            tokio::time::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
         let voters = ChangeMembers::AddVoterIds(BTreeSet::from([request.node_id]));
         raft.change_membership(voters, true).await.map_err(change_failed)?;
     }
     Ok(pb::JoinResponse { cluster_id, ..Default::default() })
+}
+
+/// Returns whether the member that sent `hello` has applied the log up to `index`.
+fn has_caught_up<M: Machine>(
+    raft: &Raft<TypeConfig, AppliedState<M>>,
+    hello: &pb::HelloResponse,
+    index: u64,
+) -> bool {
+    if hello.incarnation != 0 {
+        return hello.applied_index >= index;
+    }
+    // Releases up to 0.3.0 do not report what they have applied.
+    let replication = raft.metrics().borrow_watched().replication.clone().unwrap_or_default();
+    replication.get(&hello.node_id).copied().flatten().is_some_and(|matched| matched.index >= index)
 }
 
 fn change_failed(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Status {

@@ -2,14 +2,15 @@
 //!
 //! To found a cluster, the first member of initial-cluster (by name) collects the random data directory ids
 //! of all the others, generates the cluster id and initialises the Raft group. All initial members must be
-//! running. A member whose directory was wiped has a new id, finds that the cluster exists without it, and
-//! refuses to start: it must use `--join`.
+//! running. If any of them already belongs to a cluster, a member with a new directory joins that cluster
+//! instead. The leader admits it only if its name is free.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::{
     pb::{ListMemberRequest, master_client::MasterClient, members},
     peer as pb,
 };
+use futures::future::join_all;
 use openraft::{
     Raft, RaftMetrics,
     async_runtime::watch::WatchReceiver,
@@ -44,6 +45,7 @@ pub struct Bootstrap<M: Machine> {
     pub candidacy: Arc<Candidacy>,
     pub initial_cluster: Vec<(String, String)>,
     pub join: Vec<String>,
+    pub wait_for_name: bool,
     pub timeout: Duration,
     /// Timeout of a join request, which waits until this member has caught up.
     pub admission_timeout: Duration,
@@ -57,6 +59,23 @@ enum Progress {
     Done,
     /// The step must be retried, for the given reason.
     Retry(String),
+    /// The step can succeed only after the operator has removed the member that has this name.
+    NameTaken(String),
+}
+
+/// Another master in `initial-cluster`, and the response from its address.
+struct ListedMaster<'a> {
+    name: &'a str,
+    addr: &'a str,
+    response: Result<pb::HelloResponse, Status>,
+}
+
+impl ListedMaster<'_> {
+    /// Returns the master's cluster. An outdated address can lead to a master of an unrelated cluster, so the name must match.
+    fn cluster_id(&self) -> Option<&str> {
+        let hello = self.response.as_ref().ok()?;
+        (hello.initialized && hello.node.as_ref()?.name == self.name).then_some(&hello.cluster_id)
+    }
 }
 
 impl<M: Machine> Bootstrap<M> {
@@ -88,6 +107,12 @@ impl<M: Machine> Bootstrap<M> {
             }
             let pause = match step {
                 Progress::Done => MEMBERSHIP_CHECK_INTERVAL,
+                Progress::NameTaken(reason) => {
+                    if dm_net::should_log(&self.identity.node.name, "name taken") {
+                        tracing::error!(why = %reason, "waiting for the operator to free this master's name");
+                    }
+                    MEMBERSHIP_CHECK_INTERVAL
+                }
                 Progress::Retry(reason) => {
                     if logged.is_none_or(|at| at.elapsed() > LOG_INTERVAL) {
                         logged = Some(std::time::Instant::now());
@@ -122,8 +147,7 @@ impl<M: Machine> Bootstrap<M> {
             "The data directory {} is new. Was `{name}` started elsewhere before? A relative data-dir \
              depends on the working directory: start the master in its previous working directory, or set \
              an absolute path. Only if its previous data is lost, remove the member (`dmctl \
-             offline-member --master --name {name}`), then start this master with --join and without \
-             --initial-cluster",
+             offline-member --master --name {name}`), after which this master can join",
             self.identity.path().display(),
             name = self.identity.node.name
         )
@@ -172,7 +196,7 @@ impl<M: Machine> Bootstrap<M> {
         if !self.join.is_empty() {
             return self.request_join(self.join.clone()).await;
         }
-        self.found_cluster().await
+        self.found_or_join().await
     }
 
     /// Returns the peer addresses from `initial-cluster` and `join`.
@@ -192,31 +216,53 @@ impl<M: Machine> Bootstrap<M> {
         }
     }
 
-    /// Checks that all initial members agree on `initial-cluster`, then initialises the Raft group if this
-    /// member is the first by name. If the cluster already exists, requests to join it, or fails if it does
-    /// not know this data directory. Returns `Retry` even on success.
-    async fn found_cluster(&self) -> Result<Progress, FatalError> {
+    /// Joins the cluster to which the masters in `initial-cluster` belong, or founds one if none of them has a cluster.
+    async fn found_or_join(&self) -> Result<Progress, FatalError> {
+        let others = self.initial_cluster.iter().filter(|(name, _)| *name != self.identity.node.name);
+        let listed = join_all(others.map(|(name, addr)| async move {
+            ListedMaster {
+                name,
+                addr,
+                response: hello(&self.identity, &self.channels, addr, self.timeout).await,
+            }
+        }))
+        .await;
+        let mut clusters: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for master in &listed {
+            if let Some(cluster_id) = master.cluster_id() {
+                clusters.entry(cluster_id).or_default().push(master.addr.to_owned());
+            }
+        }
+        if clusters.len() > 1 {
+            return Ok(Progress::Retry(format!(
+                "the masters in initial-cluster belong to different clusters, {clusters:?}; stop those of the replaced cluster"
+            )));
+        }
+        let members = clusters.into_values().next();
+        match members {
+            Some(members) => self.request_join(members).await,
+            None => self.found_cluster(listed).await,
+        }
+    }
+
+    /// Checks that all initial members respond and agree on `initial-cluster`, then initialises the Raft group if this
+    /// member is the first by name. Returns `Retry` even on success.
+    async fn found_cluster(&self, others: Vec<ListedMaster<'_>>) -> Result<Progress, FatalError> {
         let founder = self.initial_cluster.first().is_some_and(|(name, _)| *name == self.identity.node.name);
         let mut nodes = BTreeMap::from([(self.identity.node_id, self.identity.node.clone())]);
-        for (name, addr) in self.initial_cluster.iter().filter(|(name, _)| *name != self.identity.node.name) {
-            let hello = match hello(&self.identity, &self.channels, addr, self.timeout).await {
+        for ListedMaster { name, addr, response } in others {
+            let hello = match response {
                 Ok(hello) => hello,
                 Err(status) => return Ok(Progress::Retry(format!("{name} at {addr}: {}", status.message()))),
             };
             let node = codec::node_from_pb(hello.node.unwrap_or_default());
-            let own = self.identity.cluster_id();
-            if hello.initialized && !hello.knows_you {
-                return Err(FatalError::Refused(format!(
-                    "{name} belongs to cluster {}, which does not know this data directory. {}",
-                    hello.cluster_id,
-                    self.new_directory_hint()
+            if node.name != name {
+                return Ok(Progress::Retry(format!(
+                    "initial-cluster lists {name} at {addr}, but master `{}` responds there",
+                    node.name
                 )));
             }
-            if hello.initialized {
-                // The cluster was founded with this member but cannot reach it: the membership may hold an
-                // outdated address.
-                return self.request_join(self.configured_addresses().cloned().collect()).await;
-            }
+            let own = self.identity.cluster_id();
             if let Some(own) = &own
                 && !hello.cluster_id.is_empty()
                 && *own != hello.cluster_id
@@ -226,7 +272,7 @@ impl<M: Machine> Bootstrap<M> {
                     hello.cluster_id
                 )));
             }
-            if node.name != *name || hello.bootstrap_digest != self.identity.digest {
+            if hello.bootstrap_digest != self.identity.digest {
                 return Ok(Progress::Retry(format!(
                     "master `{}` at {addr} has a different initial-cluster; it must be the same on all \
                      members",
@@ -251,7 +297,8 @@ impl<M: Machine> Bootstrap<M> {
             let listen = if listens { self.contact_time } else { Duration::ZERO };
             if let Some(cluster_id) = self.identity.wait_for_misdirected_request(listen).await {
                 return Err(FatalError::Refused(format!(
-                    "members of cluster {cluster_id} expect a different data directory at {}. {}. See \
+                    "members of cluster {cluster_id} expect a different data directory at {}, and none of them is in \
+                     initial-cluster; add them there, or use --join. {}. See \
                      docs/reference/recovery.md if a majority is lost",
                     self.identity.node.peer_addr,
                     self.new_directory_hint()
@@ -276,6 +323,15 @@ impl<M: Machine> Bootstrap<M> {
             Err(error) => return Err(FatalError::Engine(format!("cannot initialise the cluster: {error}"))),
         }
         Ok(Progress::Retry("waiting for the first election".into()))
+    }
+
+    /// Decides whether a rejected join is fatal. The leader rejects a new data directory only because its name is taken.
+    fn handle_rejection(&self, reason: String) -> Result<Progress, FatalError> {
+        if self.identity.cluster_id().is_some() {
+            return Err(FatalError::Refused(reason));
+        }
+        let message = format!("{reason}. {}", self.new_directory_hint());
+        if self.wait_for_name { Ok(Progress::NameTaken(message)) } else { Err(FatalError::Refused(message)) }
     }
 
     /// Sends a join request to `addrs` one by one, following redirects to the leader. Returns `Retry` even
@@ -334,10 +390,7 @@ impl<M: Machine> Bootstrap<M> {
                 Ok(Ok(response)) => {
                     let response = response.into_inner();
                     if !response.refused.is_empty() {
-                        let new = self.identity.cluster_id().is_none();
-                        let more =
-                            if new { format!(". {}", self.new_directory_hint()) } else { String::new() };
-                        return Err(FatalError::Refused(format!("{}{more}", response.refused)));
+                        return self.handle_rejection(response.refused);
                     }
                     if !response.cluster_id.is_empty() {
                         let adopted = self.identity.adopt_cluster(&response.cluster_id).await;

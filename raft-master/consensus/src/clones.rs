@@ -24,7 +24,7 @@ pub async fn find_original(
     (is_other_process && Safeguard::RejectClones.is_enabled()).then(|| {
         format!(
             "master `{}` is already running at {address} with a copy of this data directory. To move the master, stop \
-             that process first. To add a master, use another name, an empty data directory and --join",
+             that process first. To add a master, use another name and an empty data directory",
             response.node.unwrap_or_default().name
         )
     })

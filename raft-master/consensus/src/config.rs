@@ -18,11 +18,13 @@ pub struct ConsensusConfig {
     pub advertise_peer: String,
     /// Address at which clients reach this member; it is part of the membership.
     pub advertise_client: String,
-    /// The initial members as (name, peer address), including this member. The list must be the same on all
-    /// of them. It is empty when joining. If `join` is empty too, this member forms a single-member cluster.
+    /// The initial members as (name, peer address). They found a cluster if all have the same list, and any other
+    /// member joins through them. If the list and `join` are empty, this member forms a single-member cluster.
     pub initial_cluster: Vec<(String, String)>,
     /// Peer or client addresses of members of the cluster to join. Empty when the cluster is founded.
     pub join: Vec<String>,
+    /// Whether a new member waits while its name is taken, instead of failing.
+    pub wait_for_name: bool,
     /// This member's certificates. Only masters and workers may connect.
     pub security: Security,
     /// Time between heartbeats of the leader.
@@ -66,6 +68,7 @@ impl ConsensusConfig {
             advertise_client: "127.0.0.1:8261".into(),
             initial_cluster: Vec::new(),
             join: Vec::new(),
+            wait_for_name: false,
             security: Security::default(),
             heartbeat: Duration::ZERO,
             election_min: Duration::ZERO,
@@ -154,11 +157,13 @@ impl ConsensusConfig {
             self.initial_cluster = vec![(self.name.clone(), self.advertise_peer.clone())];
         }
         self.initial_cluster.sort();
-        if !self.initial_cluster.is_empty()
-            && !self.initial_cluster.iter().any(|(name, _)| *name == self.name)
+        // An unlisted master joins later, but the founders would wait for ever for one with a misspelled name.
+        if !self.initial_cluster.iter().any(|(name, _)| *name == self.name)
+            && let Some((listed, _)) =
+                self.initial_cluster.iter().find(|(_, addr)| *addr == self.advertise_peer)
         {
             return Err(StartError::Config(format!(
-                "initial-cluster does not name this member, `{}`",
+                "initial-cluster does not name this member, `{}`, but lists its address as `{listed}`",
                 self.name
             )));
         }
@@ -198,6 +203,8 @@ mod tests {
         assert!(config.validated().is_err());
         let mut config = ConsensusConfig::new("a", "/nowhere");
         config.initial_cluster = vec![("b".into(), "h:1".into())];
+        assert!(config.clone().validated().is_ok());
+        config.advertise_peer = "h:1".into();
         assert!(config.validated().is_err());
     }
 }

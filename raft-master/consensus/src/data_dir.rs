@@ -15,7 +15,7 @@ const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
 /// The workaround for a data directory that must not be used.
 pub const REJOIN_ADVICE: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, and restart \
- it with --join and without --initial-cluster, which gives it a new id. If a majority of the members \
+ it with another master in --initial-cluster or --join. It then gets a new id. If a majority of the members \
  refuse to start, or this is the only member, see docs/reference/recovery.md.";
 
 /// The content of `member.json`.

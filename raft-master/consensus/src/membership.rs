@@ -13,32 +13,12 @@ use openraft::{
     metrics::SerdeInstant,
 };
 
-use crate::{
-    Consensus, Machine, Member, MembershipError, ReadError,
-    consensus::ADMISSION_TIMEOUT,
-    types::{PeerNode, TypeConfig},
-};
+use crate::{Consensus, Machine, MembershipError, ReadError, types::TypeConfig};
 
 impl<M: Machine> Consensus<M> {
     /// Returns how long a member may go without acknowledging a heartbeat before it counts as unreachable.
     fn unreachable_timeout(&self) -> Duration {
         self.inner.config.election_max.max(Duration::from_secs(1))
-    }
-
-    /// Adds a running member as a learner and waits until it has caught up, then promotes it if
-    /// `member.voter` is set. A member started with `join` requests this itself.
-    pub async fn add_member(&self, member: Member) -> Result<(), MembershipError> {
-        let node =
-            PeerNode { name: member.name, peer_addr: member.peer_addr, client_addr: member.client_addr };
-        let adding = async {
-            self.inner.raft.add_learner(member.id, node, true).await?;
-            if member.voter {
-                let voters = ChangeMembers::AddVoterIds(BTreeSet::from([member.id]));
-                self.inner.raft.change_membership(voters, true).await?;
-            }
-            Ok(())
-        };
-        self.run_membership_change(ADMISSION_TIMEOUT, adding).await
     }
 
     /// Removes a member permanently; its data directory cannot rejoin. This member must be the leader. It
@@ -78,7 +58,7 @@ impl<M: Machine> Consensus<M> {
             false => ChangeMembers::RemoveNodes(ids),
         };
         let removing = async { self.inner.raft.change_membership(change, false).await.map(drop) };
-        self.run_membership_change(self.inner.config.request_timeout, removing).await
+        self.run_membership_change(removing).await
     }
 
     /// Returns whether the set of members that acknowledge a heartbeat satisfies `enough` within
@@ -138,7 +118,6 @@ impl<M: Machine> Consensus<M> {
     /// Runs a membership change with a timeout, and translates openraft's errors.
     async fn run_membership_change(
         &self,
-        timeout: Duration,
         change: impl Future<Output = Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>>>,
     ) -> Result<(), MembershipError> {
         // openraft rejects the change until this leader has committed an entry of its own term.
@@ -147,7 +126,7 @@ impl<M: Machine> Consensus<M> {
             ReadError::NoQuorum(reason) => MembershipError::Unknown(reason),
             ReadError::Fatal(reason) => MembershipError::Fatal(reason),
         })?;
-        match tokio::time::timeout(timeout, change).await {
+        match tokio::time::timeout(self.inner.config.request_timeout, change).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_)))) => {
                 Err(MembershipError::NotLeader { leader: self.other_leader() })

@@ -70,7 +70,7 @@ impl RemovalDetector {
             let leader = hello.node.unwrap_or_default().name;
             return Some(FatalError::Refused(format!(
                 "`{}` was removed from cluster {own}, according to the leader `{leader}`. To add it \
-                 again, wipe its data directory {} and start it with --join and without --initial-cluster",
+                 again, wipe its data directory {} and start it with another master in --initial-cluster or --join",
                 identity.node.name,
                 identity.path().display()
             )));

@@ -42,7 +42,7 @@ use crate::{
 };
 
 /// Timeout for admitting a new member, which includes waiting for it to catch up.
-pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of the entire shutdown: a hung disk must not keep the process alive.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -208,6 +208,11 @@ impl<M: Machine> Consensus<M> {
     /// Returns all members, sorted by name.
     pub fn members(&self) -> Vec<Member> {
         leadership::members(&self.inner.raft.metrics().borrow_watched())
+    }
+
+    /// Returns whether this member counts towards a majority, according to its own log.
+    pub fn is_voter(&self) -> bool {
+        self.inner.raft.voter_ids().any(|id| id == self.node_id())
     }
 
     /// Queries each voter for the newest command version that it supports, and returns the lowest with that

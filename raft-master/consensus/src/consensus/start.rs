@@ -160,6 +160,7 @@ impl<M: Machine> Consensus<M> {
             channels: channels.clone(),
             initial_cluster: config.initial_cluster.clone(),
             join: config.join.clone(),
+            wait_for_name: config.wait_for_name,
             timeout: config.peer_timeout,
             admission_timeout: ADMISSION_TIMEOUT,
             contact_time: (network::MIN_CONNECT_TIMEOUT + config.election_max)

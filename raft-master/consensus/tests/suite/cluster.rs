@@ -35,7 +35,10 @@ async fn a_whole_cluster_restarts_and_a_wiped_member_is_refused() {
     std::fs::remove_dir_all(&configs[0].data_dir).unwrap();
     let wiped = start(&configs[0]).await;
     let fatal = tokio::time::timeout(crate::nodes::WAIT_TIMEOUT, wiped.fatal()).await.unwrap();
-    assert!(matches!(&fatal, FatalError::Refused(text) if text.contains("--join")), "{fatal}");
+    assert!(
+        matches!(&fatal, FatalError::Refused(text) if text.contains("offline-member --master --name a")),
+        "{fatal}"
+    );
     assert_eq!(fatal.exit_code(), 78);
     wiped.shutdown().await;
     drop(wiped);

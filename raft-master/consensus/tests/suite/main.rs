@@ -8,6 +8,7 @@ mod cut_off;
 mod disk_full;
 mod disk_hung;
 mod failover;
+mod joining;
 mod ledger;
 mod lifecycle;
 mod membership;

@@ -217,8 +217,7 @@ async fn a_wiped_founder_does_not_found_a_second_cluster() {
         .await;
     }
     // The founder lists m3 as a voter before the other members have received that change.
-    let last = nodes[0].members().into_iter().find(|member| member.name == "m3").unwrap();
-    eventually("the end of the change", async || nodes[0].add_member(last.clone()).await.ok()).await;
+    put_everywhere(&nodes).await;
     nodes.remove(0).shutdown().await;
     std::fs::remove_dir_all(&founder.data_dir).unwrap();
     let wiped = start(&founder).await;
