@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::interrupts::Interrupts;
 use crate::private_cluster::{DataDir, PrivateCluster};
+use crate::profile::Profile;
 use crate::terminal::Progress;
 use dm_net::Security;
 use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, parse_duration};
@@ -13,6 +14,9 @@ use dm_proto::error::{Code, Error};
 use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
+use tokio::time::Instant;
+
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The cluster that a command is meant for.
 pub enum ClusterChoice {
@@ -20,6 +24,8 @@ pub enum ClusterChoice {
     Masters,
     /// The private cluster of a migration has this data directory.
     Private(PathBuf),
+    /// `migrate` starts a private cluster, and other commands use the profile. A profile is set once and then forgotten,
+    /// so it must not move a migration and its passwords to a shared cluster.
     Unspecified,
 }
 
@@ -59,12 +65,14 @@ impl ClusterGuard {
 }
 
 /// Connects to the cluster. Starts a stopped private cluster only if `may_start`, because its task then resumes.
+/// Waits for other masters until `deadline`.
 pub async fn connect(
     flags: &ConnectionArgs,
     may_start: bool,
+    deadline: Option<Instant>,
 ) -> Result<(ClusterClient, ClusterGuard), Failure> {
     let ClusterChoice::Private(path) = ClusterChoice::new(flags)? else {
-        return Ok((connect_to_masters(flags).await?, ClusterGuard::default()));
+        return Ok((connect_to_masters(flags, deadline).await?, ClusterGuard::default()));
     };
     let directory = DataDir::new(&path)?;
     if let Some(lock) = directory.register_client().await? {
@@ -80,33 +88,46 @@ pub async fn connect(
     Ok((cluster.directory().connect().await?, ClusterGuard { _client_lock: None, started: Some(cluster) }))
 }
 
-/// Connects to a master with the addresses, certificates and join token from the flags and the environment.
-pub async fn connect_to_masters(flags: &ConnectionArgs) -> Result<ClusterClient, Failure> {
+/// Connects to a master with the addresses, certificates and join token that [`Profile`] resolves.
+pub async fn connect_to_masters(
+    flags: &ConnectionArgs,
+    deadline: Option<Instant>,
+) -> Result<ClusterClient, Failure> {
     if let Some(path) = &flags.config {
         // As in DM, the addresses in the file are ignored, but an unreadable file is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
     }
-    let keys = TlsKeys {
-        ca: flags.ssl_ca.clone(),
-        cert: flags.ssl_cert.clone(),
-        key: flags.ssl_key.clone(),
-        ..TlsKeys::default()
-    };
+    let profile = Profile::resolve(flags)?;
+    let keys =
+        TlsKeys { ca: profile.ssl_ca, cert: profile.ssl_cert, key: profile.ssl_key, ..TlsKeys::default() };
     let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::for_client(tls.as_ref()));
     let security =
         tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
-    let token = flags.join_token_path.clone().or_else(|| std::env::var("DM_JOIN_TOKEN_PATH").ok());
     // The token is optional because scripts are configured with it before the cluster is.
-    let token = token
+    let token = profile
+        .join_token_path
         .filter(|path| !path.is_empty())
         .map(|path| JoinTokenConfig { path: path.into(), optional: true });
     let security = security.with_join_token(token.as_ref())?;
-    let given = flags.master_addr.clone().filter(|a| !a.is_empty());
-    let addresses = given.or_else(|| std::env::var("DM_MASTER_ADDR").ok()).unwrap_or_default();
-    let addresses = client::parse_addresses(&addresses)?;
+    let addresses = client::parse_addresses(&profile.master_addr.unwrap_or_default())?;
     // An invalid flag is reported even if no master responds.
     rpc_timeout(flags)?;
-    ClusterClient::connect(security, addresses).await
+    retry_until(deadline, async || ClusterClient::connect(security.clone(), addresses.clone()).await).await
+}
+
+/// Repeats `attempt` until it succeeds or the deadline has passed. Without a deadline, there is one attempt.
+pub async fn retry_until<T>(
+    deadline: Option<Instant>,
+    mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    loop {
+        match attempt().await {
+            Err(_) if deadline.is_some_and(|deadline| Instant::now() < deadline) => {
+                tokio::time::sleep(RETRY_DELAY).await
+            }
+            result => return result,
+        }
+    }
 }
 
 fn rpc_timeout(flags: &ConnectionArgs) -> Result<Duration, Failure> {

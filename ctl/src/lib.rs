@@ -2,6 +2,7 @@
 
 pub mod args;
 pub mod client;
+mod cluster_files;
 pub mod commands;
 mod connection;
 pub mod context;
@@ -20,6 +21,7 @@ mod output;
 mod parse_error;
 mod passwords;
 mod private_cluster;
+mod profile;
 mod query_log;
 mod shell_words;
 mod table;
@@ -134,6 +136,7 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
         return Some(Ok(String::new()));
     }
     if words.is_empty()
+        && profile::Profile::path(&root.connection).is_none()
         && matches!(
             connection::ClusterChoice::new(&root.connection),
             Ok(connection::ClusterChoice::Unspecified)
@@ -149,10 +152,12 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.
 async fn run_command(root: Root, interrupts: Interrupts) -> Result<String, Failure> {
     let ends_cutover = matches!(&root.command, Some(Command::Cutover(args)) if args.finish || args.undo);
-    let (progress, connect) = (
-        Progress::new("connecting to the masters"),
-        Box::pin(connection::connect(&root.connection, ends_cutover)),
-    );
+    let deadline = match &root.command {
+        Some(Command::Cluster(args::ClusterCommand::Status { wait })) => *wait,
+        _ => None,
+    };
+    let progress = Progress::new("connecting to the masters");
+    let connect = Box::pin(connection::connect(&root.connection, ends_cutover, deadline));
     let (masters, guard) = progress.show_during(shows_progress(root.output), connect).await?;
     let mut context = connection::new_context(masters, &root.connection, root.output, interrupts)?;
     let stdout = match root.command {

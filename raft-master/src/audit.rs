@@ -134,6 +134,7 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::AcceptHistory(_) => "cluster accept-history".to_owned(),
         Body::SetRetired(c) if c.reason.is_empty() => "cluster retire --cancel".to_owned(),
         Body::SetRetired(_) => "cluster retire".to_owned(),
+        Body::Reencrypt(_) => "cluster rotate-key".to_owned(),
         Body::InitCluster(_)
         | Body::ReportLostEntry(_)
         | Body::RegisterWorker(_)

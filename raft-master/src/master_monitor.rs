@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn monitor_masters(node: &Node) -> Infallible {
     let mut health = MasterHealth {
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        key_fingerprint: node.settings.vault.key_fingerprint(),
+        key_fingerprints: node.settings.vault.key_fingerprints(),
         ..MasterHealth::default()
     };
     let mut logged = Vec::new();

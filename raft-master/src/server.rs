@@ -3,9 +3,9 @@ use std::{future::Future, io, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn_with_state;
 use dm_consensus::{Consensus, ConsensusConfig, FatalError, StartError};
-use dm_net::{Authentication, Listener, Peer, Security, unknown_path};
+use dm_net::{Authentication, Listener, Peer, Security, unknown_path, with_probes};
 use dm_proto::{
-    config::{MasterConfig, Role, SecretKey},
+    config::{KeyRing, MasterConfig, Role},
     error::Error,
     etcd::kv_server::KvServer,
     pb::master_server::MasterServer,
@@ -81,6 +81,7 @@ impl Settings {
         consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
         consensus.advertise_client.clone_from(&config.advertise_addr);
         consensus.security = security.clone();
+        consensus.wait_for_name = config.wait_for_name;
         consensus.set_heartbeat(config.heartbeat_interval);
         consensus.force_exit = Some(|code| std::process::exit(code.into()));
         if config.join.is_empty() {
@@ -106,7 +107,7 @@ impl Settings {
             openapi: config.openapi,
             gateway: config.gateway,
             allowed_origins: config.allowed_origins.clone(),
-            vault: Vault::new(config.secret_key_path.as_deref().map(SecretKey::read).transpose()?),
+            vault: Vault::new(config.secret_key_path.as_deref().map(KeyRing::read).transpose()?),
             file: config.to_toml()?,
         })
     }
@@ -161,6 +162,8 @@ impl Server {
             required_role: |_| Role::Viewer,
         };
         let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
+        let probed = node.clone();
+        let app = with_probes(app, move || http::is_ready(&probed));
         let port = tokio::spawn(dm_net::serve(listener, app, close_port.clone()));
         let duties = tokio::spawn(duties::run(node.clone()));
         info!(name = %node.settings.name, listen = %node.settings.listen, "dm-master is serving");

@@ -1,39 +1,62 @@
 //! Encrypts the configurations in the replicated state.
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use dm_proto::{
-    config::{SecretKey, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files},
+    config::{KeyRing, SecretKey, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files},
     error::{Code, Error},
 };
 use dm_state::State;
+use parking_lot::Mutex;
 
 /// The prefix of an encrypted configuration in format 1. Later formats use `sealed2:` and so on.
 const SEALED_PREFIX: &str = "sealed:";
 /// The first cluster version that supports encrypted configurations.
 const SEALED_MIN_VERSION: u64 = 4;
+/// An encrypted configuration starts with a MAC of its plaintext, so these bytes identify both the file and its key.
+const SEALED_HEADER_BYTES: usize = SEALED_PREFIX.len() + 22;
 
 /// Encrypts configurations with the key in `secret-key-path`, if set, so that the Raft log and snapshots
 /// contain no plaintext passwords. The encryption is deterministic, so that the state machine recognises a
 /// retried command.
 #[derive(Clone, Debug, Default)]
 pub struct Vault {
-    key: Option<SecretKey>,
+    keys: Option<KeyRing>,
+    /// The headers of the configurations that have passed [`Self::check_key`], which runs after every change.
+    checked: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl Vault {
     /// Creates a vault. Without a key, configurations are stored in plaintext.
-    pub fn new(key: Option<SecretKey>) -> Self {
-        Self { key }
+    pub fn new(keys: Option<KeyRing>) -> Self {
+        Self { keys, checked: Arc::default() }
     }
 
     /// Returns true if `secret-key-path` is set.
     pub fn has_key(&self) -> bool {
-        self.key.is_some()
+        self.keys.is_some()
     }
 
-    /// Returns a number that is equal for equal keys, or 0 without a key.
-    pub fn key_fingerprint(&self) -> u32 {
-        self.key.as_ref().map_or(0, |key| crc32fast::hash(key.encrypt("fingerprint").as_bytes()).max(1))
+    /// Returns a hash of each key, the oldest first.
+    pub fn key_fingerprints(&self) -> Vec<u32> {
+        self.keys.iter().flat_map(KeyRing::iter).map(fingerprint).collect()
+    }
+
+    /// Returns whether a master with these keys agrees with this master on how configurations are stored.
+    pub fn is_compatible(&self, state: &State, fingerprints: &[u32]) -> bool {
+        match self.active_key(state) {
+            Some(key) => fingerprints.contains(&fingerprint(key)),
+            None => fingerprints.is_empty(),
+        }
+    }
+
+    /// Returns the key of the stored configurations. A newer key must wait for `rotate-key`, because other masters may
+    /// lack it.
+    fn active_key(&self, state: &State) -> Option<&SecretKey> {
+        let keys = self.keys.as_ref()?;
+        let stored = state.assigned_configs().find_map(|config| config.strip_prefix(SEALED_PREFIX));
+        keys.iter().find(|key| {
+            *key == keys.newest() || stored.is_some_and(|sealed| key.decrypt_verified(sealed).is_some())
+        })
     }
 
     /// Prepares a submitted configuration file: inlines the certificate files that dmctl could not read, and
@@ -44,8 +67,8 @@ impl Vault {
 
     /// Decrypts the passwords in a configuration file. Without a key, returns the file unchanged.
     pub fn decrypt_passwords(&self, file: &str) -> Result<String, Error> {
-        match &self.key {
-            Some(key) => decrypt_secrets(file, key),
+        match &self.keys {
+            Some(keys) => decrypt_secrets(file, keys),
             None => Ok(file.to_owned()),
         }
     }
@@ -53,12 +76,15 @@ impl Vault {
     /// Converts a configuration to its stored form. It is encrypted if there is a key and all masters support
     /// encryption.
     pub fn seal(&self, state: &State, file: &str) -> String {
-        match &self.key {
-            Some(key) if state.cluster_version >= SEALED_MIN_VERSION => {
-                format!("{SEALED_PREFIX}{}", key.encrypt(file))
-            }
+        match self.active_key(state) {
+            Some(key) if state.cluster_version >= SEALED_MIN_VERSION => seal_with(key, file),
             _ => file.to_owned(),
         }
+    }
+
+    /// Returns a stored configuration, encrypted with the newest key.
+    pub fn reencrypt(&self, config: &str) -> Result<String, Error> {
+        Ok(seal_with(self.require_keys("encrypt the configuration")?.newest(), &self.open(config)?))
     }
 
     /// Decrypts a stored configuration, or returns it unchanged if it is not encrypted. Fails if the key is
@@ -72,12 +98,12 @@ impl Vault {
         }
         let Some(sealed) = config.strip_prefix(SEALED_PREFIX) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
-        let key = self.key.as_ref().ok_or_else(|| {
+        let keys = self.keys.as_ref().ok_or_else(|| {
             missing(
                 "cannot decrypt the stored configurations: this master was started without `secret-key-path`",
             )
         })?;
-        key.decrypt_verified(sealed).map(Cow::Owned).ok_or_else(|| {
+        keys.iter().find_map(|key| key.decrypt_verified(sealed)).map(Cow::Owned).ok_or_else(|| {
             missing(
                 "cannot decrypt the stored configurations: they were encrypted with another key than the one \
              in this master's `secret-key-path`",
@@ -85,23 +111,30 @@ impl Vault {
         })
     }
 
-    /// Checks this master's key against one encrypted configuration in the state, if there is any. Also fails
-    /// if a configuration has a later format. A master that fails this check must not lead.
+    /// Checks that this master can decrypt every source and task. A master that fails this check must not lead.
     pub fn check_key(&self, state: &State) -> Result<(), Error> {
-        let mut configs = stored_configs(state);
-        let later = configs.clone().find(|config| later_format(config).is_some());
-        match later.or_else(|| configs.find(|config| config.starts_with(SEALED_PREFIX))) {
-            Some(config) => self.open(config).map(drop),
-            None => Ok(()),
+        if let Some(later) = state.assigned_configs().find(|config| later_format(config).is_some()) {
+            return self.open(later).map(drop);
         }
+        let mut checked = self.checked.lock();
+        let mut current = BTreeSet::new();
+        for config in state.assigned_configs().filter(|config| config.starts_with(SEALED_PREFIX)) {
+            let header = config.get(..SEALED_HEADER_BYTES).unwrap_or(config);
+            if current.insert(header) && !checked.contains(header) {
+                self.open(config)?;
+                checked.insert(header.to_owned());
+            }
+        }
+        checked.retain(|header| current.contains(header.as_str()));
+        Ok(())
     }
 
     /// Returns a stored configuration with its passwords encrypted. Without a key, the passwords are masked,
     /// or in plaintext if `with_passwords` is set.
     pub fn export(&self, config: &str, with_passwords: bool) -> Result<String, Error> {
         let file = self.open(config)?;
-        match &self.key {
-            Some(key) => encrypt_secrets(&file, key),
+        match &self.keys {
+            Some(keys) => encrypt_secrets(&file, keys),
             None if with_passwords => Ok(file.into_owned()),
             None => redact_secrets(&file),
         }
@@ -109,26 +142,34 @@ impl Vault {
 
     /// Encrypts a password for use in a configuration file.
     pub fn encrypt(&self, text: &str) -> Result<String, Error> {
-        let missing = "cannot encrypt the password: secret key not initialized";
-        self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| {
-            Code::SecretKeyMissing.error(missing).with_workaround(
-                "Set `secret-key-path` to the same key file on every master, then restart the \
+        Ok(self.require_keys("encrypt the password")?.newest().encrypt(text))
+    }
+
+    /// Returns the keys, or an error that names the `action` that needs them.
+    pub fn require_keys(&self, action: &str) -> Result<&KeyRing, Error> {
+        self.keys.as_ref().ok_or_else(|| {
+            Code::SecretKeyMissing
+                .error(format!("cannot {action}: secret key not initialized"))
+                .with_workaround(
+                    "Set `secret-key-path` to the same key file on every master, then restart the \
                  masters. If the cluster has no key yet, generate one with `openssl rand -hex \
                  32`.",
-            )
+                )
         })
     }
 }
 
 /// Returns whether the state has a configuration that was stored without a key.
 pub fn has_plaintext_configs(state: &State) -> bool {
-    stored_configs(state).any(|config| !config.starts_with(SEALED_PREFIX))
+    state.assigned_configs().any(|config| !config.starts_with(SEALED_PREFIX))
 }
 
-fn stored_configs(state: &State) -> impl Iterator<Item = &str> + Clone {
-    let subtasks =
-        state.tasks.values().flat_map(|task| task.subtasks.values()).map(|subtask| &*subtask.config);
-    state.sources.values().map(|source| &*source.config).chain(subtasks)
+fn seal_with(key: &SecretKey, file: &str) -> String {
+    format!("{SEALED_PREFIX}{}", key.encrypt(file))
+}
+
+fn fingerprint(key: &SecretKey) -> u32 {
+    crc32fast::hash(key.encrypt("fingerprint").as_bytes())
 }
 
 /// Returns the encryption format of a stored configuration if it is newer than format 1.
@@ -143,8 +184,32 @@ mod tests {
 
     const FILE: &str = "source-id: s\nfrom: {host: h, port: 1, user: u, password: hunter2}\n";
 
-    fn vault(digit: &str) -> Vault {
-        Vault::new(Some(SecretKey::parse(&digit.repeat(64)).unwrap()))
+    /// Creates a vault with one key for each digit.
+    fn vault(digits: &str) -> Vault {
+        let file: String = digits.chars().map(|digit| digit.to_string().repeat(64) + "\n").collect();
+        Vault::new(Some(KeyRing::parse(&file).unwrap()))
+    }
+
+    fn store(state: &mut State, id: &str, config: &str) {
+        let source = dm_state::Source { config: config.into(), binding: None, created_at_ms: 0, relay: None };
+        state.sources.insert(id.into(), source);
+    }
+
+    #[test]
+    fn a_new_key_is_used_only_after_a_rotation_and_every_file_is_checked() {
+        let mut state = State { cluster_version: SEALED_MIN_VERSION, ..State::default() };
+        let old = vault("1").seal(&state, FILE);
+        store(&mut state, "a", &old);
+        assert_eq!(vault("12").seal(&state, FILE), old);
+        let new = vault("12").reencrypt(&old).unwrap();
+        store(&mut state, "a", &new);
+        assert_eq!(vault("12").seal(&state, FILE), new);
+
+        let without_old_key = vault("2");
+        without_old_key.check_key(&state).unwrap();
+        store(&mut state, "b", &old);
+        without_old_key.check_key(&state).unwrap_err();
+        vault("12").check_key(&state).unwrap();
     }
 
     #[test]
@@ -166,11 +231,8 @@ mod tests {
     fn a_later_format_is_reported_as_such() {
         let mut state = State { cluster_version: SEALED_MIN_VERSION, ..State::default() };
         let sealed = vault("1").seal(&state, FILE);
-        for (id, config) in [("a", sealed.clone()), ("b", sealed.replacen("sealed:", "sealed2:", 1))] {
-            let source =
-                dm_state::Source { config: config.into(), binding: None, created_at_ms: 0, relay: None };
-            state.sources.insert(id.into(), source);
-        }
+        store(&mut state, "a", &sealed);
+        store(&mut state, "b", &sealed.replacen("sealed:", "sealed2:", 1));
         for vault in [vault("1"), Vault::default()] {
             let error = vault.check_key(&state).unwrap_err();
             assert!(error.to_string().contains("written by a later version: run that one"), "{error}");

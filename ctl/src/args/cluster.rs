@@ -2,12 +2,27 @@
 
 use std::path::PathBuf;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use dm_proto::config::parse_duration;
+use tokio::time::Instant;
 
 #[derive(Subcommand, Debug)]
 pub enum ClusterCommand {
+    #[command(flatten)]
+    Files(ClusterFilesCommand),
     /// Show each master's role, term, lag, version and free disk space, and how many more masters can fail
-    Status,
+    Status {
+        /// First wait until all masters and workers are ready, and fail after this time (2m if omitted)
+        #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2m", value_parser = parse_deadline)]
+        wait: Option<Instant>,
+    },
+    /// Make a master the leader; replication continues
+    TransferLeader {
+        /// Name of the master
+        master: String,
+    },
+    /// Encrypt the stored configurations with the last key in the masters' `secret-key-path`
+    RotateKey,
     /// Continue without the changes that the masters have lost; pauses the tasks that no worker is running
     AcceptHistory,
     /// Take a cluster out of service after a recovered cluster has replaced it
@@ -18,6 +33,58 @@ pub enum ClusterCommand {
         #[arg(long)]
         cancel: bool,
     },
+}
+
+/// The commands that only write local files.
+#[derive(Subcommand, Debug)]
+pub enum ClusterFilesCommand {
+    /// Write the certificates, keys and configuration files for each host of a new cluster, and a profile for dmctl
+    Init {
+        /// Names or IP addresses by which the hosts reach each other; each runs a master and a worker
+        #[arg(required = true, value_delimiter = ',')]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        files: ClusterFilesArgs,
+    },
+    /// Write the files for a further host, and add its master to the other files
+    AddHost {
+        /// Name or IP address of the host
+        host: String,
+        /// Run no master on this host
+        #[arg(long)]
+        worker_only: bool,
+        #[command(flatten)]
+        files: ClusterFilesArgs,
+    },
+    /// Write a certificate and a profile for a user or a tool, and add its role to the hosts' files
+    AddUser {
+        /// Name of the user, as the audit log shows it
+        user: String,
+        /// Role of the user
+        #[arg(long, value_parser = PossibleValuesParser::new(["viewer", "operator", "admin"]))]
+        role: String,
+        #[command(flatten)]
+        files: ClusterFilesArgs,
+    },
+    /// Renew the certificates of all hosts and users; their keys stay the same
+    RenewCerts(ClusterFilesArgs),
+}
+
+#[derive(Args, Debug)]
+pub struct ClusterFilesArgs {
+    /// Directory with the cluster's files
+    #[arg(long, value_name = "DIR", default_value = "cluster")]
+    pub dir: PathBuf,
+    /// Number of days for which new certificates are valid, at most 3650
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    pub days: u32,
+}
+
+/// Converts a duration to a deadline, which the connection and the command then share.
+fn parse_deadline(text: &str) -> Result<Instant, &'static str> {
+    parse_duration(text)
+        .and_then(|timeout| Instant::now().checked_add(timeout))
+        .ok_or("expected a duration, such as 30s")
 }
 
 #[derive(Subcommand, Debug)]

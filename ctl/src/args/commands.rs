@@ -272,9 +272,12 @@ pub struct OfflineMember {
     /// Remove a worker, which must be offline
     #[arg(short, long)]
     pub worker: bool,
-    /// Name of the member
-    #[arg(short, long)]
-    pub name: String,
+    /// Name of the member; repeat the flag to remove several members in turn
+    #[arg(short, long, required = true)]
+    pub name: Vec<String>,
+    /// Skip a name that is not a member
+    #[arg(long)]
+    pub if_exists: bool,
 }
 
 /// `transfer-source`.

@@ -90,6 +90,10 @@ pub struct ConnectionArgs {
     /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
+    /// File with defaults for the masters' addresses, the certificates and the join token; `cluster init` writes one.
+    /// Default: the environment variable `DM_PROFILE`.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub profile: Option<String>,
     /// Directory with the state of a `migrate` that runs without a cluster; other commands connect to that migration.
     /// Default: the environment variable `DM_DATA_DIR`; for `migrate`, else a directory in `~/.local/state/raft-dm`.
     #[arg(long, global = true, value_name = "DIR")]
@@ -100,13 +104,13 @@ pub struct ConnectionArgs {
     /// No effect: the file must exist, but its content is ignored
     #[arg(long, global = true, hide = true, value_name = "FILE")]
     pub config: Option<String>,
-    /// File with the CA certificates that verify the masters. Enables TLS.
+    /// File with the CA certificates that verify the masters. Enables TLS. Default: the environment variable `DM_SSL_CA`.
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_ca: Option<String>,
-    /// File with the client certificate
+    /// File with the client certificate. Default: the environment variable `DM_SSL_CERT`.
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_cert: Option<String>,
-    /// File with the private key of the client certificate
+    /// File with the private key of the client certificate. Default: the environment variable `DM_SSL_KEY`.
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_key: Option<String>,
     /// File with the join token of a cluster without TLS; required for commands that make changes. Default:
@@ -180,7 +184,7 @@ pub enum Command {
     /// Older name of `binlog-schema`
     #[command(hide = true)]
     OperateSchema(OperateSchema),
-    /// Show the health of the masters, or decide how a restored cluster continues
+    /// Set up a cluster, show its health, move its leader, or rotate its key
     #[command(subcommand, arg_required_else_help = true)]
     Cluster(ClusterCommand),
     /// Back up the state of the cluster

@@ -6,7 +6,9 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::MemberKind;
-use dm_proto::pb::{LeaderOp, ListMemberRequest, OfflineMemberRequest, OperateLeaderRequest};
+use dm_proto::pb::{
+    LeaderOp, ListMemberRequest, OfflineMemberRequest, OfflineMemberResponse, OperateLeaderRequest,
+};
 
 pub(super) async fn list_members(context: &mut Context, args: ListMember) -> Result<String, Failure> {
     let ListMember { leader, master, worker, name: names } = args;
@@ -22,13 +24,15 @@ pub(super) async fn list_members(context: &mut Context, args: ListMember) -> Res
 /// it.
 pub(super) async fn offline_member(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
     let kind = if args.master { MemberKind::Master } else { MemberKind::Worker };
-    let request = OfflineMemberRequest { r#type: kind.into(), name: args.name };
-    let response = context
-        .masters
-        .call(request, CallOptions::default(), async |mut c, r| c.offline_member(r).await)
-        .await?;
-    if !response.result {
-        return Err(Failure::message(format!("offline member failed:{}", response.msg)));
+    let mut response = OfflineMemberResponse { result: true, msg: String::new() };
+    for name in args.name {
+        let request = OfflineMemberRequest { r#type: kind.into(), name, if_exists: args.if_exists };
+        let call =
+            context.masters.call(request, CallOptions::default(), async |mut c, r| c.offline_member(r).await);
+        response = call.await?;
+        if !response.result {
+            return Err(Failure::message(format!("offline member failed:{}", response.msg)));
+        }
     }
     jsonpb::format_message(&response, "OfflineMemberResponse")
 }

@@ -39,7 +39,7 @@ use crate::args::{BinlogCommand, ClusterCommand, Command, LockCommand, OutputFor
 use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
 use crate::terminal::{Progress, escape_controls_in_json};
-use crate::{jsonpb, manual, table};
+use crate::{cluster_files, jsonpb, manual, table};
 use serde_json::{Value, json};
 use std::io::IsTerminal;
 
@@ -98,7 +98,7 @@ async fn dispatch_command(
     command: Command,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    use dm_proto::pb::{ClusterOp, RelayOp, RelayOpV2, TaskOp};
+    use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
     if !sources.is_empty() && ignores_sources(&command) {
         // A closed standard error must not fail the command.
         let _ = writeln!(
@@ -127,14 +127,10 @@ async fn dispatch_command(
         Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
             return status::show_status(context, args, sources).await;
         }
-        Command::Cluster(ClusterCommand::Status) => return cluster::show_status(context).await,
-        Command::Cluster(ClusterCommand::AcceptHistory) => {
-            cluster::operate(context, ClusterOp::AcceptHistory, String::new()).await
+        Command::Cluster(ClusterCommand::Status { wait }) => {
+            return cluster::show_status(context, wait).await;
         }
-        Command::Cluster(ClusterCommand::Retire { cluster_id, cancel }) => {
-            let op = if cancel { ClusterOp::CancelRetirement } else { ClusterOp::RetireCluster };
-            cluster::operate(context, op, cluster_id).await
-        }
+        Command::Cluster(command) => cluster::operate(context, command).await,
         Command::Snapshot(command) => snapshot::save(context, command).await,
         Command::OperateSource(args) => source::operate_source(context, args, sources).await,
         Command::StartTask(args) => task::start_task(context, args, sources).await,
@@ -198,6 +194,9 @@ pub fn run_locally(command: &Command, output: Option<OutputFormat>) -> Option<Re
         Command::Completion { shell } => return Some(manual::completion_script(*shell)),
         Command::OperateSource(args) if args.print_sample_config => {
             return Some(Ok(source::SAMPLE_SOURCE_FILE.to_owned()));
+        }
+        Command::Cluster(ClusterCommand::Files(command)) => {
+            cluster_files::run(command).map_err(Failure::from)
         }
         Command::Man { dir } => manual::write_man_pages(dir),
         _ => secret::run_locally(command)?,

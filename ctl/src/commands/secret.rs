@@ -4,7 +4,7 @@ use crate::args::{Command, SecretText};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
-use dm_proto::config::SecretKey;
+use dm_proto::config::KeyRing;
 use dm_proto::pb::EncryptRequest;
 
 /// Encrypts a password with the masters' key.
@@ -18,8 +18,8 @@ pub(super) async fn encrypt(context: &mut Context, text: SecretText) -> Result<S
 /// Runs `encrypt` or `decrypt` with a local key file. Returns `None` for other commands, and for `encrypt`
 /// without a key file.
 pub(super) fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
-    let with = |text: &SecretText, change: fn(&SecretKey, &str) -> Option<String>| {
-        let key = SecretKey::read(text.secret_key_path.as_deref()?);
+    let with = |text: &SecretText, change: fn(&KeyRing, &str) -> Option<String>| {
+        let key = KeyRing::read(text.secret_key_path.as_deref()?);
         let changed = key.map_err(Failure::from).map(|key| change(&key, &text.text));
         Some(changed.and_then(|text| {
             text.ok_or_else(|| {
@@ -28,7 +28,7 @@ pub(super) fn run_locally(command: &Command) -> Option<Result<String, Failure>> 
         }))
     };
     match command {
-        Command::Encrypt(text) => with(text, |key, text| Some(key.encrypt(text))),
+        Command::Encrypt(text) => with(text, |key, text| Some(key.newest().encrypt(text))),
         Command::Decrypt(text) => with(text, |key, text| key.decrypt(text)).or_else(|| {
             let message =
                 "decrypt requires --secret-key-path, because masters do not decrypt passwords for clients";

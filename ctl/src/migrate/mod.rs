@@ -87,7 +87,7 @@ async fn run_on_cluster(
     let cluster = start_private_cluster(&plan, choice).await?;
     let masters = match &cluster {
         Some(cluster) => cluster.directory().connect().await?,
-        None => connection::connect_to_masters(flags).await?,
+        None => connection::connect_to_masters(flags, None).await?,
     };
     let output = if json.is_some() { OutputFormat::Json } else { OutputFormat::Table };
     let mut migration = Migration {

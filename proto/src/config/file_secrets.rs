@@ -3,7 +3,7 @@ use std::cell::Cell;
 
 use serde::Serialize;
 
-use super::{SecretKey, node::YamlNode, secret::REDACTED};
+use super::{KeyRing, node::YamlNode, secret::REDACTED};
 use crate::error::Error;
 
 /// Returns the YAML `file` with every secret replaced by `******`. Key order is preserved, but comments are
@@ -30,18 +30,18 @@ pub fn with_stored_tls(file: &str, stored: &str) -> Result<String, Error> {
 }
 
 /// Returns the YAML `file` with every non-empty secret encrypted.
-pub fn encrypt_secrets(file: &str, key: &SecretKey) -> Result<String, Error> {
+pub fn encrypt_secrets(file: &str, keys: &KeyRing) -> Result<String, Error> {
     rewrite_secrets(file, |secret| match secret {
         "" => String::new(),
-        secret => key.encrypt(secret),
+        secret => keys.newest().encrypt(secret),
     })
 }
 
-/// Returns the YAML `file` with every secret decrypted that `key` can decrypt. If there is none, the text is
+/// Returns the YAML `file` with every secret decrypted that `keys` can decrypt. If there is none, the text is
 /// unchanged.
-pub fn decrypt_secrets(file: &str, key: &SecretKey) -> Result<String, Error> {
+pub fn decrypt_secrets(file: &str, keys: &KeyRing) -> Result<String, Error> {
     let found = Cell::new(false);
-    let opened = rewrite_secrets(file, |password| match key.decrypt(password) {
+    let opened = rewrite_secrets(file, |password| match keys.decrypt(password) {
         Some(plain) => {
             found.set(true);
             plain
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn encrypted_passwords_round_trip() {
-        let key = SecretKey::parse(&"7".repeat(64)).unwrap();
+        let key = KeyRing::parse(&"7".repeat(64)).unwrap();
         for password in ["s3cret", "0123", "true", "it's", "a: b"] {
             let file = format!("name: t\ntarget-database: {{user: u, password: {password:?}}}\n");
             let secret = encrypt_secrets(&file, &key).unwrap();

@@ -39,13 +39,17 @@ pub struct MasterFile {
     /// Address that the other masters use to reach this master. Default: the value of `peer-urls`.
     #[arg(long, value_name = "URL")]
     pub advertise_peer_urls: Option<String>,
-    /// Comma-separated `name=http://host:port` of all masters of a new cluster. Use the same list on every
-    /// master. Default: this master alone.
+    /// Comma-separated `name=http://host:port` of the first masters; use the same list on every master. They found a
+    /// cluster once all of them are up. Later, a master with an empty `data-dir` joins through them. Default: this master alone.
     #[arg(long, value_name = "LIST")]
     pub initial_cluster: Option<String>,
     /// Addresses (`master-addr`) of a running cluster that this master joins, separated by commas.
     #[arg(long, value_name = "ADDRS")]
     pub join: Option<String>,
+    /// With an empty `data-dir` and the name of an existing member, wait for `dmctl offline-member` and then join,
+    /// instead of exiting with code 78. Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub wait_for_name: Option<bool>,
     /// Directory for the Raft log and state. Default: `default.` followed by the name of this master.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
@@ -59,7 +63,8 @@ pub struct MasterFile {
     #[arg(short = 'L', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
     /// File with the cluster's secret key (64 hexadecimal digits), identical on every master. The key
-    /// encrypts stored configurations and decrypts passwords from `dmctl encrypt`.
+    /// encrypts stored configurations and decrypts passwords from `dmctl encrypt`. During a rotation, the new key is on a
+    /// further line.
     #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<String>,
     /// File with the cluster's join token, identical on every master and worker. Without TLS, the token is
@@ -120,7 +125,7 @@ pub struct MasterFile {
     /// Refused: sources of DM 1.0 are not imported.
     #[arg(skip)]
     pub v1_sources_path: Option<String>,
-    /// No effect: a master joins an existing cluster if `join` is set. The value must be `new` or `existing`.
+    /// No effect: a master detects whether its cluster exists. The value must be `new` or `existing`.
     #[arg(skip)]
     pub initial_cluster_state: Option<String>,
     /// No effect: the log is rotated at 512 MiB, and seven old files are kept.
@@ -173,10 +178,12 @@ pub struct MasterConfig {
     pub peer_addr: String,
     /// `host:port` by which members reach this master.
     pub advertise_peer_addr: String,
-    /// The name and peer `host:port` of each initial member, including this master.
+    /// The name and peer `host:port` of each initial member.
     pub initial_cluster: Vec<(String, String)>,
     /// Client addresses of the cluster to join. Empty for a bootstrap or restart.
     pub join: Vec<String>,
+    /// Whether a new member waits while its name is taken, instead of exiting.
+    pub wait_for_name: bool,
     /// The directory for the Raft log and state.
     pub data_dir: PathBuf,
     pub log: LogConfig,
@@ -196,7 +203,7 @@ pub struct MasterConfig {
     pub gateway: bool,
     /// Additional origins that may make changes, in lower case.
     pub allowed_origins: Vec<String>,
-    /// File with the cluster's [`SecretKey`](super::SecretKey).
+    /// File with the cluster's [`KeyRing`](super::KeyRing).
     pub secret_key_path: Option<PathBuf>,
     /// Authenticates members if TLS is not used.
     pub join_token: Option<JoinTokenConfig>,
@@ -224,6 +231,7 @@ impl MasterConfig {
             advertise_peer_urls: Some(format!("http://{}", self.advertise_peer_addr)),
             initial_cluster: Some(members.join(",")),
             join: Some(self.join.join(",")),
+            wait_for_name: self.wait_for_name.then_some(true),
             data_dir: Some(self.data_dir.display().to_string()),
             log_level: text(&self.log.level),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
@@ -329,6 +337,7 @@ impl MasterFile {
         }
         let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {
+            wait_for_name: self.wait_for_name.unwrap_or(false),
             data_dir_is_empty: self.data_dir.as_deref() == Some(""),
             data_dir: non_empty(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::MasterConfigToml)?,

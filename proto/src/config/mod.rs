@@ -13,6 +13,7 @@ mod endpoint;
 mod file_secrets;
 mod filters;
 mod join_token;
+mod key_ring;
 mod long_flags;
 pub mod master;
 mod node;
@@ -48,6 +49,7 @@ pub use file_secrets::{
 };
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};
 pub use join_token::{JoinTokenConfig, JoinTokens, TokenMac};
+pub use key_ring::KeyRing;
 pub use long_flags::normalize_long_flags;
 pub use master::{MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};
@@ -64,6 +66,7 @@ pub use task::{
 };
 pub use tls::{Role, Roles, TlsConfig, TlsKeys};
 pub use tls_files::with_tls_files;
+pub use toml_text::decode as decode_toml;
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};
 pub use validator::{ValidationMode, ValidatorConfig};
 pub use worker::{WorkerConfig, WorkerFile};

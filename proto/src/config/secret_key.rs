@@ -1,5 +1,5 @@
 //! Encrypts and decrypts text with the key from `secret-key-path`.
-use std::{fmt, path::Path};
+use std::fmt;
 
 use aes::Aes256;
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -31,21 +31,14 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// Parses the contents of a key file.
+    /// Parses one line of a key file.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut key = [0; 32];
-        match hex::decode_to_slice(text.trim_start_matches('\u{feff}').trim(), &mut key) {
+        match hex::decode_to_slice(text.trim(), &mut key) {
             Ok(()) => Ok(Self(key)),
             // Omit the cause, which would reveal part of the key.
             Err(_) => Err(Code::SecretKeyInvalid.error("the key must be 64 hexadecimal digits")),
         }
-    }
-
-    /// Reads the key from a file.
-    pub fn read(path: &Path) -> Result<Self, Error> {
-        let unreadable = |e| Code::SecretKeyInvalid.error("cannot read the file").with_cause(e);
-        let key = std::fs::read_to_string(path).map_err(unreadable).and_then(|text| Self::parse(&text));
-        key.map_err(|error| error.annotate(format!("secret-key-path {}", path.display())))
     }
 
     /// Encrypts `text`. Equal plaintexts produce equal ciphertexts.
@@ -105,7 +98,7 @@ impl SecretKey {
     }
 }
 
-fn is_printable(text: &str) -> bool {
+pub(super) fn is_printable(text: &str) -> bool {
     !text.contains(char::is_control)
 }
 
@@ -168,7 +161,5 @@ mod tests {
             assert_eq!(error.code, 20067);
             assert!(text.is_empty() || !error.to_string().contains(text), "{error}");
         }
-        let error = SecretKey::read(Path::new("/nowhere/key")).unwrap_err();
-        assert!(error.message.contains("/nowhere/key"), "{error}");
     }
 }

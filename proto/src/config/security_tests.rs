@@ -5,7 +5,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use rcgen::{CertifiedKey, generate_simple_self_signed};
 
 use super::{
-    SecretKey, SourceConfig, TaskConfig, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files,
+    KeyRing, SourceConfig, TaskConfig, decrypt_secrets, encrypt_secrets, redact_secrets, with_tls_files,
 };
 use crate::error::{Code, Error};
 
@@ -77,7 +77,7 @@ fn the_private_key_is_a_secret() {
     let plain = STANDARD.encode(&key);
     let bytes: Vec<String> = key.bytes().map(|b| b.to_string()).collect();
     let certificates = base64("ssl-ca", &cert) + &base64("ssl-cert", &cert);
-    let secret = SecretKey::parse(&"7".repeat(64)).unwrap();
+    let secret = KeyRing::parse(&"7".repeat(64)).unwrap();
     for written in [base64("ssl-key", &key), format!("    ssl-key-bytes: [{}]\n", bytes.join(", "))] {
         let file = source(&(certificates.clone() + &written));
         let seen = redact_secrets(&file).unwrap();

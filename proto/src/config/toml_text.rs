@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 
 /// Decodes TOML. An error has the given `code`, starts with `label` and names the line, but never quotes a
 /// value.
-pub(crate) fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -> Result<T, Error> {
+pub fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -> Result<T, Error> {
     toml::from_str(text).map_err(|error| {
         let line = error.span().map(|span| 1 + text[..span.start.min(text.len())].matches('\n').count());
         let at = line.map_or(String::new(), |line| format!("line {line}: "));

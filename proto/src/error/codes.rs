@@ -620,4 +620,13 @@ codes! {
     SeveralClusters 51173 "dm-master" Internal High NeedsPerson,
         "A list of masters contains the addresses of different clusters.",
         "List the masters of one cluster only. If a recovered cluster has replaced the other, run `dmctl cluster retire ID` on the replaced one.";
+    MemberNotReady 51174 "dm-master" Internal Medium NeedsPerson,
+        "A master or a worker is offline, or cannot do its work yet.",
+        "Run `dmctl doctor` for the cause.";
+    ClusterFiles 51175 "dmctl" Internal Medium NeedsPerson,
+        "`dmctl cluster` cannot create or change the files of a cluster.",
+        "Correct the names, or set --dir. `dmctl cluster --help` has examples.";
+    ProfileInvalid 51176 "dmctl" Internal Medium NeedsPerson,
+        "The profile cannot be read, or is invalid.",
+        "Correct the file that --profile or DM_PROFILE names.";
 }

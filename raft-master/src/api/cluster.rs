@@ -1,4 +1,4 @@
-//! `cluster accept-history` and `cluster retire`, and the status by which clients tell clusters apart.
+//! The commands of `dmctl cluster`, and the status by which clients tell clusters apart.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -15,6 +15,10 @@ use dm_proto::{
 use dm_state::{HISTORY_SINCE, State};
 use tracing::info;
 
+use super::{
+    member_readiness::{check_members, transfer_leader},
+    rotate_key::rotate_key,
+};
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::probe_workers, node::Node};
 
 /// Returns this master's cluster, and which of the requested workers it reaches.
@@ -38,13 +42,18 @@ pub async fn master_status(
     }
 }
 
-/// Executes the operator's decision about a restored or replaced cluster.
+/// Executes an operation on the cluster as a whole.
 pub async fn operate(
     ctx: LeaderContext,
     request: OperateClusterRequest,
 ) -> Result<OperateClusterResponse, HandlerError> {
-    ctx.require_cluster_version(HISTORY_SINCE)?;
     let msg = match request.op() {
+        ClusterOp::CheckMembers => {
+            check_members(&ctx).await?;
+            return Ok(OperateClusterResponse { result: true, msg: String::new() });
+        }
+        ClusterOp::TransferLeader => transfer_leader(&ctx, &request.master).await?,
+        ClusterOp::RotateKey => rotate_key(&ctx).await?,
         ClusterOp::AcceptHistory => accept_history(&ctx).await?,
         ClusterOp::RetireCluster => {
             set_retired(&ctx, &request.cluster_id, "an operator has taken it out of service").await?;
@@ -63,6 +72,7 @@ pub async fn operate(
 }
 
 async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Result<(), HandlerError> {
+    ctx.require_cluster_version(HISTORY_SINCE)?;
     let own = &ctx.leader.cluster_id;
     if cluster_id != own {
         let error = Code::InvalidOperation
@@ -77,6 +87,7 @@ async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Res
 /// Ends the alarm for a lost entry. A lost command may have stopped, paused or switched a task, so only the subtasks
 /// that a worker is still running continue.
 async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
+    ctx.require_cluster_version(HISTORY_SINCE)?;
     if ctx.state(|state| state.lost_entry.is_none()) {
         return Ok(
             "no worker has seen a change that the masters lack, so there is nothing to accept".to_owned()

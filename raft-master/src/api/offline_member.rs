@@ -1,7 +1,7 @@
 //! `offline-member`.
 use std::time::Instant;
 
-use dm_consensus::MembershipError;
+use dm_consensus::{Member, MembershipError};
 use dm_proto::{
     MemberKind,
     error::{Code, Error},
@@ -19,6 +19,9 @@ pub async fn handle(
     request: OfflineMemberRequest,
 ) -> Result<OfflineMemberResponse, HandlerError> {
     match MemberKind::parse(&request.r#type) {
+        Some(MemberKind::Worker)
+            if request.if_exists && !ctx.state(|state| state.workers.contains_key(&request.name)) => {}
+        Some(MemberKind::Master) if request.if_exists && find_master(&ctx, &request.name).is_err() => {}
         Some(MemberKind::Worker) => remove_worker(&ctx, &request.name).await?,
         Some(MemberKind::Master) => remove_master(&ctx, &request.name).await?,
         None => {
@@ -46,12 +49,16 @@ async fn remove_worker(ctx: &LeaderContext, name: &str) -> Result<(), HandlerErr
     Ok(())
 }
 
-async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
-    let Some(member) = ctx.node.consensus.members().into_iter().find(|m| m.name == name) else {
-        return Err(Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists"))
+/// Returns the master with this name.
+pub fn find_master(ctx: &LeaderContext, name: &str) -> Result<Member, Error> {
+    ctx.node.consensus.members().into_iter().find(|member| member.name == name).ok_or_else(|| {
+        Error::new(Code::InvalidOperation, format!("dm-master with name {name} not exists"))
             .with_workaround("Check the name with `dmctl list-member --master`.")
-            .into());
-    };
+    })
+}
+
+async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
+    let member = find_master(ctx, name)?;
     match ctx.node.consensus.remove_member(member.id).await {
         Ok(()) => {
             info!(master = %name, "removed the master");

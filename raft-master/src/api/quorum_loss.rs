@@ -25,7 +25,7 @@ pub async fn no_leader_status(node: &Node) -> Status {
         let message = format!("{NO_LEADER}: master {} is shutting down", node.consensus.name());
         return Status::unknown(Code::NotLeader.error(message).to_string());
     }
-    if !node.consensus.members().iter().any(|member| member.voter && member.id == node.consensus.node_id()) {
+    if !node.consensus.is_voter() {
         let message =
             format!("{NO_LEADER}: master {} has not formed or joined a cluster yet", node.consensus.name());
         let advice = "Start the other masters in its `initial-cluster` or `join` setting.";

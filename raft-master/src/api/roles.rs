@@ -4,9 +4,10 @@ use dm_net::Caller;
 use dm_proto::{
     config::Role,
     pb::{
-        CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, GetMasterStatusRequest, HandleErrorRequest,
-        InspectSourceRequest, InspectTaskRequest, OperateCutoverRequest, OperateDocumentRequest,
-        OperateSchemaRequest, OperateSourceRequest, SchemaOp, SourceOp,
+        ClusterOp, CutoverOp, DocumentOp, ErrorOp, GetDiffRequest, GetMasterStatusRequest,
+        HandleErrorRequest, InspectSourceRequest, InspectTaskRequest, OperateClusterRequest,
+        OperateCutoverRequest, OperateDocumentRequest, OperateSchemaRequest, OperateSourceRequest, SchemaOp,
+        SourceOp,
     },
 };
 use tonic::{Request, Status};
@@ -34,6 +35,11 @@ pub fn node<Q>(_: &Q) -> Role {
 /// Requires a viewer to identify a master, and another master to make it connect to workers.
 pub fn master_status(request: &GetMasterStatusRequest) -> Role {
     if request.probe_workers.is_empty() { Role::Viewer } else { Role::Node }
+}
+
+/// Requires a viewer to check the members, and an admin to change the cluster.
+pub fn cluster(request: &OperateClusterRequest) -> Role {
+    if request.op() == ClusterOp::CheckMembers { Role::Viewer } else { Role::Admin }
 }
 
 /// Requires a viewer to list binlog operators, and an operator to change them.

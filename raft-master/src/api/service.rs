@@ -111,7 +111,7 @@ rpcs! {
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
-    reload(ReloadRequest) -> ReloadResponse, operator("reload"), reload::handle;
+        reload(ReloadRequest) -> ReloadResponse, operator("reload"), reload::handle;
         handle_error(HandleErrorRequest) -> HandleErrorResponse, error_operator("binlog"), handle_error::handle;
         operate_schema(OperateSchemaRequest) -> OperateSchemaResponse, table_definition("binlog-schema"), binlog_schema::handle;
         operate_document(OperateDocumentRequest) -> OperateDocumentResponse, document("changing a template"), operate_document::handle;
@@ -132,7 +132,7 @@ rpcs! {
         operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
-        operate_cluster(OperateClusterRequest) -> OperateClusterResponse, admin("cluster accept-history, retire"), cluster::operate;
+        operate_cluster(OperateClusterRequest) -> OperateClusterResponse, cluster("changing the cluster"), cluster::operate;
         save_snapshot(SaveSnapshotRequest) -> SaveSnapshotResponse, admin("snapshot save"), snapshot::save;
         // These return complete files. Without a secret key, `--with-passwords` reveals the passwords.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;

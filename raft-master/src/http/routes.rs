@@ -80,12 +80,20 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
     }
 }
 
+/// Returns whether this master could replace the leader, so that a rolling restart can continue with the next one.
+pub fn is_ready(node: &Node) -> bool {
+    unhealthy_reason(node).is_none() && node.state(|state, _| node.settings.vault.check_key(state)).is_ok()
+}
+
 fn unhealthy_reason(node: &Node) -> Option<&'static str> {
     if node.state(|state, _| !state.retirement.is_empty()) {
         return Some("the cluster is retired");
     }
     if !node.has_leader() {
         return Some("no leader");
+    }
+    if !node.consensus.is_voter() {
+        return Some("not a voter");
     }
     let id = node.consensus.node_id();
     let masters = node.masters.lock();

@@ -135,7 +135,8 @@ fn follower_findings(ctx: &LeaderContext, master: &ObservedMaster) -> Vec<Findin
              it has caught up.";
         findings.push(warning(FindingKind::MasterBehind, summary, advice));
     }
-    if health.key_fingerprint != ctx.node.settings.vault.key_fingerprint() {
+    let has_key = ctx.state(|state| ctx.node.settings.vault.is_compatible(state, &health.key_fingerprints));
+    if !has_key || health.key_error.is_some() {
         let summary = format!("master {name} does not have the leader's secret key");
         let advice = "Set `secret-key-path` to the same key on every master, and restart those that change. A master \
                       cannot lead without the key of the stored configurations.";

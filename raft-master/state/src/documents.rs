@@ -49,6 +49,10 @@ impl Documents {
         done(before.as_ref() != Some(&c.text), 0)
     }
 
+    pub(crate) fn texts_mut(&mut self) -> impl Iterator<Item = &mut String> {
+        self.0.values_mut()
+    }
+
     pub(crate) fn to_image(&self) -> Vec<PutDocument> {
         let document = |((kind, name), text): (&(String, String), &String)| PutDocument {
             kind: kind.clone(),

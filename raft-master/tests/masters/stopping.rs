@@ -202,7 +202,11 @@ async fn a_live_master_is_not_removed_if_the_majority_would_be_lost() {
     cluster.masters[dead].kill9();
     let mut rpc = cluster.masters[leader].rpc().await.unwrap();
     let mut offline = async |master: usize| {
-        let request = OfflineMemberRequest { r#type: "master".to_owned(), name: format!("m{}", master + 1) };
+        let request = OfflineMemberRequest {
+            r#type: "master".to_owned(),
+            name: format!("m{}", master + 1),
+            if_exists: false,
+        };
         rpc.offline_member(request).await.unwrap().into_inner()
     };
     // Try immediately, while the dead master's last heartbeat is still recent.
@@ -231,7 +235,7 @@ async fn a_lost_disk_is_replaced_under_a_new_id() {
     std::fs::remove_dir_all(&cluster.masters[lost].data).unwrap();
     let leader = cluster.leader().await;
     let mut rpc = cluster.masters[leader].rpc().await.unwrap();
-    let request = OfflineMemberRequest { r#type: "master".to_owned(), name: name.clone() };
+    let request = OfflineMemberRequest { r#type: "master".to_owned(), name: name.clone(), if_exists: false };
     let answer = rpc.offline_member(request).await.unwrap().into_inner();
     assert!(answer.result, "{}", answer.msg);
     cluster.replace(lost).await;

@@ -102,6 +102,10 @@ impl Cluster {
         let (program, prefix) = words.split_first().context("no command")?;
         let mut command = tokio::process::Command::new(program);
         command.args(prefix).arg(format!("--master-addr={masters}"));
+        // The demo and dm-chaos may run in a shell that is set up for a production cluster.
+        for variable in ["DM_PROFILE", "DM_SSL_CA", "DM_SSL_CERT", "DM_SSL_KEY"] {
+            command.env_remove(variable);
+        }
         command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
         let output = output.context("dmctl timed out")?.context("cannot run dmctl")?;

@@ -180,11 +180,7 @@ impl Cluster {
     /// Removes a master that has lost its disk from the cluster, and starts it again to join as a new member.
     pub async fn replace_master(&mut self, name: &str) -> Result<()> {
         self.dmctl(&["offline-member", "--master", "--name", name]).await?.success()?;
-        let others = self.members.iter().filter(|m| m.is_master() && m.name() != name);
-        let others = others.map(Member::addr).collect::<Vec<_>>().join(",");
-        let member = self.member_mut(name)?;
-        member.join(&others);
-        member.start()
+        self.member_mut(name)?.start()
     }
 
     /// Simulates disaster recovery: wipes all other masters, forces a new cluster from the data directory of

@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{middleware::from_fn_with_state, serve::Listener};
-use dm_net::{Authentication, HostNames, Peer, unknown_path};
+use dm_net::{Authentication, HostNames, Peer, unknown_path, with_probes};
 use dm_proto::{
     config::Role, pb::worker_server::WorkerServer, worker::worker_session_server::WorkerSessionServer,
 };
@@ -29,9 +29,12 @@ where
         allowed_origins: process.settings.allowed_origins.clone(),
     });
     let authentication = Authentication { security: process.security.clone(), names, required_role };
-    let app = Routes::new(service).add_service(worker_api).into_axum_router().merge(http::router(process));
+    let app = Routes::new(service)
+        .add_service(worker_api)
+        .into_axum_router()
+        .merge(http::router(Arc::clone(&process)));
     let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
-    dm_net::serve(listener, app, closed).await;
+    dm_net::serve(listener, with_probes(app, move || process.is_ready()), closed).await;
 }
 
 /// Returns the role that a request for `path` requires. The leader's calls carry database passwords; all

@@ -150,7 +150,7 @@ async fn list_workers(
 }
 
 async fn remove_member(client: &Client, kind: dm_proto::MemberKind, name: &str) -> Result<Removed, ApiError> {
-    let request = OfflineMemberRequest { r#type: kind.into(), name: name.to_owned() };
+    let request = OfflineMemberRequest { r#type: kind.into(), name: name.to_owned(), if_exists: false };
     let response = client.service.offline_member(client.request(request)).await?.into_inner();
     check_response(response.result, &response.msg, &[]).map(|()| Removed)
 }

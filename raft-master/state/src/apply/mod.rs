@@ -24,6 +24,7 @@ use crate::{
     history,
     incompatible::Incompatible,
     outcome::{code, done, refused},
+    reencryption::reencrypt,
     state::State,
     versions::known_version,
 };
@@ -101,6 +102,7 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::SetRetired(c) => {
             Ok(done(std::mem::replace(&mut state.retirement, c.reason.clone()) != c.reason, 0))
         }
+        Body::Reencrypt(c) => Ok(reencrypt(state, c)),
         Body::Note(_) => Ok(done(true, 0)),
         Body::PutDocument(c) => Ok(state.documents.put(c)),
         Body::RaiseVersion(c) => raise_version(state, c.version),

@@ -84,6 +84,10 @@ fn body() -> impl Strategy<Value = Body> {
         }),
         1 => (task(), source()).prop_map(|(task, source_id)|
             Body::AcceptHistory(raft::AcceptHistory { pause: vec![SubtaskKey { task, source_id }] })),
+        1 => ("[ab]", "[ab]").prop_map(|(previous, config)| {
+            let file = raft::ReencryptedConfig { previous_hash: dm_state::config_hash(&previous), config };
+            Body::Reencrypt(raft::Reencrypt { configs: vec![file] })
+        }),
         1 => "[ab]{0,1}".prop_map(|reason| Body::SetRetired(raft::SetRetired { reason })),
         1 => (source(), 0..9i32).prop_map(|(source_id, stage)| Body::SetRelay(raft::SetRelay { source_id, stage })),
         1 => (task(), source(), 0..9u64, 1..4u64).prop_map(|(task, source_id, id, pos)| Body::RemoveOperator(

@@ -73,6 +73,28 @@ async fn an_evicted_master_leads_only_while_no_other_can() -> Result<()> {
 }
 
 #[tokio::test]
+async fn leadership_moves_only_to_a_master_that_can_lead() -> Result<()> {
+    let mut cluster = Cluster::start(3, 0).await?;
+    // The request arrives at the leader, at its successor, and at the third master.
+    for receiver in 0..3 {
+        let masters = roles(&cluster).await?;
+        let output =
+            cluster.dmctl_via(&[&masters[receiver]], &["cluster", "transfer-leader", &masters[1]]).await?;
+        ensure!(output.code == 0 && cluster.leader().await? == masters[1], "{output:?}");
+    }
+    let [leader, evicted, dead] = roles(&cluster).await?;
+    ensure!(run(&cluster, &["audit"]).await?.contains(&format!("cluster transfer-leader {leader}")));
+    cluster.dmctl_via(&[&evicted], &["operate-leader", "evict"]).await?.success()?;
+    cluster.kill9(&dead)?;
+    for (name, reason) in [(evicted.as_str(), "is evicted"), (&dead, "is offline"), ("m9", "not exists")] {
+        let output = cluster.dmctl(&["cluster", "transfer-leader", name]).await?;
+        ensure!(output.code == 1 && output.stderr.contains(reason), "{output:?}");
+    }
+    ensure!(cluster.leader().await? == leader);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_wrong_secret_key_is_named_before_and_after_it_matters() -> Result<()> {
     let keys = Scratch::new("keys")?;
     let [right, wrong] = ["1", "2"].map(|digit| keys.path().join(digit));

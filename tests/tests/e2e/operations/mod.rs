@@ -2,6 +2,8 @@
 //! no task.
 
 mod backups;
+mod cluster_files;
+mod key_rotation;
 mod masters;
 mod workers;
 

@@ -1,0 +1,116 @@
+//! Edits the configuration files and profiles in place, so that the operator's own keys and comments remain.
+
+use dm_proto::config::{MasterConfig, MasterFile, WorkerFile};
+use dm_proto::error::{Code, Error};
+use toml_edit::{Array, DocumentMut, value};
+
+use super::authority::Holder;
+use super::directory::Directory;
+
+pub const MASTER_FILE: &str = "dm-master.toml";
+pub const WORKER_FILE: &str = "dm-worker.toml";
+pub const PROFILE_FILE: &str = "profile.toml";
+
+/// Returns the path of the file `name` of each host that has it.
+pub fn host_files(directory: &Directory, hosts: &[String], name: &str) -> Vec<String> {
+    hosts.iter().map(|host| Holder::Host(host).file(name)).filter(|file| directory.has(file)).collect()
+}
+
+/// Adds the file `name` of a new host, with the ports and all other settings of `template`.
+pub fn add_host_file(
+    directory: &mut Directory,
+    host: &str,
+    name: &str,
+    template: String,
+) -> Result<(), Error> {
+    let file = Holder::Host(host).file(name);
+    let is_ipv6 = host.contains(':');
+    let advertised = if is_ipv6 { format!("[{host}]") } else { host.to_owned() };
+    let wildcard = if is_ipv6 { "[::]" } else { "0.0.0.0" };
+    let addresses: &[_] = match name {
+        MASTER_FILE => &[
+            ("master-addr", "advertise-addr", "", "8261"),
+            ("peer-urls", "advertise-peer-urls", "http://", "8291"),
+        ],
+        _ => &[("worker-addr", "advertise-addr", "", "8262")],
+    };
+    directory.write(&file, template);
+    edit(directory, &file, |config| {
+        config["name"] = value(host);
+        for (listen_key, advertise_key, scheme, default_port) in addresses {
+            let listen = config.get(listen_key).and_then(|address| address.as_str()?.rsplit_once(':'));
+            let port = listen.map_or(*default_port, |(_, port)| port).to_owned();
+            // Debian resolves a host's own name to a loopback address, so a member cannot listen on that name.
+            config[listen_key] = value(format!("{scheme}{wildcard}:{port}"));
+            config[advertise_key] = value(format!("{scheme}{advertised}:{port}"));
+        }
+    })
+}
+
+/// Reads the configuration of every master.
+pub fn read_masters(directory: &Directory, hosts: &[String]) -> Result<Vec<MasterConfig>, Error> {
+    let read = |file: String| {
+        let config = MasterFile::parse(&directory.read(&file)?).and_then(MasterFile::validate);
+        config.map_err(|error| error.annotate(directory.path(&file).display().to_string()))
+    };
+    host_files(directory, hosts, MASTER_FILE).into_iter().map(read).collect()
+}
+
+/// Fails if a program would reject the keys of a host's file.
+pub fn check_hosts(directory: &Directory, hosts: &[String]) -> Result<(), Error> {
+    for file in host_files(directory, hosts, WORKER_FILE) {
+        WorkerFile::parse(&directory.read(&file)?)
+            .map_err(|error| error.annotate(directory.path(&file).display().to_string()))?;
+    }
+    read_masters(directory, hosts).map(drop)
+}
+
+/// Writes the addresses of `masters` into the files of these hosts and users.
+pub fn set_masters(
+    directory: &mut Directory,
+    masters: &[MasterConfig],
+    hosts: &[String],
+    users: &[String],
+) -> Result<(), Error> {
+    let peers: Vec<_> = masters
+        .iter()
+        .map(|master| format!("{}=http://{}", master.name, master.advertise_peer_addr))
+        .collect();
+    let clients: Vec<_> = masters.iter().map(|master| master.advertise_addr.clone()).collect();
+    let profiles = users.iter().map(|user| Holder::User(user).file(PROFILE_FILE)).collect();
+    for (files, key, addresses) in [
+        (host_files(directory, hosts, MASTER_FILE), "initial-cluster", &peers),
+        (host_files(directory, hosts, WORKER_FILE), "join", &clients),
+        (profiles, "master-addr", &clients),
+    ] {
+        for file in files {
+            edit(directory, &file, |config| config[key] = value(addresses.join(",")))?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives `user` the role on all hosts, whose files must have passed [`check_hosts`].
+pub fn grant_role(directory: &mut Directory, hosts: &[String], user: &str, role: &str) -> Result<(), Error> {
+    for file in [MASTER_FILE, WORKER_FILE].map(|name| host_files(directory, hosts, name)).concat() {
+        edit(directory, &file, |config| {
+            if let Some(names) = config["roles"][role].or_insert(value(Array::new())).as_array_mut()
+                && !names.iter().any(|name| name.as_str() == Some(user))
+            {
+                names.push(user);
+            }
+        })?;
+    }
+    Ok(())
+}
+
+fn edit(directory: &mut Directory, file: &str, change: impl FnOnce(&mut DocumentMut)) -> Result<(), Error> {
+    let mut document = directory.read(file)?.parse::<DocumentMut>().map_err(|error| {
+        let error =
+            Code::ClusterFiles.error(format!("{}: {}", directory.path(file).display(), error.message()));
+        error.with_workaround("Correct the file, which must be valid TOML.")
+    })?;
+    change(&mut document);
+    directory.write(file, document.to_string());
+    Ok(())
+}

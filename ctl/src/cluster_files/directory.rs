@@ -1,0 +1,98 @@
+//! The directory of `cluster init`. Changes stay in memory until all of them are known to be valid.
+
+use crate::files::read_file;
+use dm_proto::error::{Code, Error};
+use std::collections::BTreeMap;
+use std::fs::{self, DirBuilder};
+use std::io::{self, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
+
+/// A directory and its pending changes. Files are named by their relative paths.
+pub struct Directory {
+    root: PathBuf,
+    changes: BTreeMap<String, String>,
+}
+
+impl Directory {
+    /// Prepares the directory of a new cluster. Fails unless it is empty or absent.
+    pub fn create(root: &Path) -> Result<Self, Error> {
+        match fs::read_dir(root).map(Iterator::count) {
+            Ok(1..) => {
+                let error = Code::ClusterFiles
+                    .error(format!("{} is not empty, and nothing is overwritten", root.display()));
+                Err(error.with_workaround(
+                    "For another cluster, set --dir. To extend this one, run `dmctl cluster add-host HOST`.",
+                ))
+            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(access_error(root, &error)),
+            _ => Ok(Self::open(root)),
+        }
+    }
+
+    pub fn open(root: &Path) -> Self {
+        Self { root: root.to_owned(), changes: BTreeMap::new() }
+    }
+
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.root.join(file)
+    }
+
+    pub fn has(&self, file: &str) -> bool {
+        self.changes.contains_key(file) || self.path(file).exists()
+    }
+
+    /// Returns the sorted names of the saved directories in `parent`.
+    pub fn list(&self, parent: &str) -> Result<Vec<String>, Error> {
+        let path = self.path(parent);
+        let entries: io::Result<Vec<_>> = fs::read_dir(&path).and_then(Iterator::collect);
+        let entries = entries.map_err(|error| access_error(&path, &error))?;
+        let directories = entries.iter().filter(|entry| entry.path().is_dir());
+        let mut names: Vec<_> =
+            directories.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+        names.sort();
+        Ok(names)
+    }
+
+    pub fn read(&self, file: &str) -> Result<String, Error> {
+        if let Some(text) = self.changes.get(file) {
+            return Ok(text.clone());
+        }
+        read_file(&self.path(file).to_string_lossy()).map_err(|failure| {
+            Code::ClusterFiles
+                .error(failure.text())
+                .with_workaround("Set --dir to the directory with the cluster's files, including ca.key.")
+        })
+    }
+
+    pub fn write(&mut self, file: &str, text: String) {
+        self.changes.insert(file.to_owned(), text);
+    }
+
+    /// Writes each changed file atomically, with access for its owner only.
+    pub fn save(&self) -> Result<(), Error> {
+        // New files come last, so that an interrupted command does not find its host or user already present.
+        let mut changes: Vec<_> = self.changes.iter().map(|(file, text)| (self.path(file), text)).collect();
+        changes.sort_by_key(|(path, _)| !path.exists());
+        for (path, text) in changes {
+            replace_file(&path, text).map_err(|error| access_error(&path, &error))?;
+        }
+        Ok(())
+    }
+}
+
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    let parent = path.parent().unwrap_or(Path::new("."));
+    DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+    let mut file = NamedTempFile::new_in(parent)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+fn access_error(path: &Path, error: &io::Error) -> Error {
+    let error = Code::ClusterFiles.error(format!("cannot access {}: {error}", path.display()));
+    error.with_workaround("Check the path in --dir, its permissions and its free space.")
+}

@@ -1,0 +1,191 @@
+//! `cluster init`, `add-host`, `add-user` and `renew-certs`. They write local files, and contact nothing.
+//!
+//! The directory is the only record of the cluster: `hosts/NAME` has a host's `/etc/raft-dm`, and `users/NAME` has a profile.
+
+mod authority;
+mod configs;
+mod directory;
+
+use crate::args::{ClusterFilesArgs, ClusterFilesCommand};
+use authority::{Authority, Holder, NODE_COMMON_NAME};
+use configs::{MASTER_FILE, PROFILE_FILE, WORKER_FILE};
+use directory::Directory;
+use dm_proto::error::{Code, Error, shell_word};
+use std::net::IpAddr;
+
+const FIRST_USER: &str = "admin";
+const BOTH_SERVICES: &str = "dm-master dm-worker";
+const SECRET_KEY_FILE: &str = "secret.key";
+/// The limit of a common name in X.509.
+const MAX_USER_CHARS: usize = 64;
+const MAX_HOST_CHARS: usize = 253;
+
+/// Runs a command, and returns the next steps for the operator.
+pub fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
+    match command {
+        ClusterFilesCommand::Init { hosts, files } => init(files, hosts),
+        ClusterFilesCommand::AddHost { host, worker_only, files } => add_host(files, host, *worker_only),
+        ClusterFilesCommand::AddUser { user, role, files } => add_user(files, user, role),
+        ClusterFilesCommand::RenewCerts(files) => renew_certificates(files),
+    }
+}
+
+fn init(args: &ClusterFilesArgs, hosts: &[String]) -> Result<String, Error> {
+    let mut directory = Directory::create(&args.dir)?;
+    let authority = Authority::create(&mut directory, args.days)?;
+    let secret_key = hex::encode(rand::random::<[u8; 32]>()) + "\n";
+    for (index, host) in hosts.iter().enumerate() {
+        check_new_host(host, &hosts[..index])?;
+        authority.enrol(&mut directory, Holder::Host(host))?;
+        directory.write(&Holder::Host(host).file(SECRET_KEY_FILE), secret_key.clone());
+        configs::add_host_file(&mut directory, host, MASTER_FILE, include_str!("dm-master.toml").into())?;
+        configs::add_host_file(&mut directory, host, WORKER_FILE, include_str!("dm-worker.toml").into())?;
+    }
+    let profile = add_profile(&mut directory, &authority, FIRST_USER)?;
+    let masters = configs::read_masters(&directory, hosts)?;
+    configs::set_masters(&mut directory, &masters, hosts, &[FIRST_USER.to_owned()])?;
+    directory.save()?;
+    let warning =
+        if hosts.len() < 3 { "The cluster needs three hosts to survive the loss of one.\n" } else { "" };
+    Ok(format!(
+        "Wrote {}, which holds the cluster's keys.\nKeep it private, and back it up.\n{warning}\
+         Install the package on each host, then start the cluster:\n\n{}\n  export DM_PROFILE={profile}\n  \
+         dmctl cluster status --wait",
+        args.dir.display(),
+        install_command(&directory, hosts, Some(BOTH_SERVICES)),
+    ))
+}
+
+fn add_host(args: &ClusterFilesArgs, host: &str, worker_only: bool) -> Result<String, Error> {
+    let mut directory = Directory::open(&args.dir);
+    let authority = Authority::open(&directory, args.days)?;
+    let mut hosts = directory.list("hosts")?;
+    check_new_host(host, &hosts)?;
+    configs::check_hosts(&directory, &hosts)?;
+    authority.enrol(&mut directory, Holder::Host(host))?;
+    let worker = read_template(&directory, &hosts, WORKER_FILE)?;
+    configs::add_host_file(&mut directory, host, WORKER_FILE, worker)?;
+    if !worker_only {
+        let master = read_template(&directory, &hosts, MASTER_FILE)?;
+        configs::add_host_file(&mut directory, host, MASTER_FILE, master)?;
+        let secret_key = read_template(&directory, &hosts, SECRET_KEY_FILE)?;
+        directory.write(&Holder::Host(host).file(SECRET_KEY_FILE), secret_key);
+        hosts.push(host.to_owned());
+        let masters = configs::read_masters(&directory, &hosts)?;
+        let users = directory.list("users")?;
+        configs::set_masters(&mut directory, &masters, &hosts, &users)?;
+    }
+    directory.save()?;
+    let services = if worker_only { "dm-worker" } else { BOTH_SERVICES };
+    Ok(format!(
+        "Install the package on {host}, then start it.\nThe other hosts need no restart.\n\n{}",
+        install_command(&directory, &[host.to_owned()], Some(services))
+    ))
+}
+
+fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, Error> {
+    let mut directory = Directory::open(&args.dir);
+    let authority = Authority::open(&directory, args.days)?;
+    check_new_user(user, &directory.list("users")?)?;
+    let hosts = directory.list("hosts")?;
+    configs::check_hosts(&directory, &hosts)?;
+    configs::grant_role(&mut directory, &hosts, user, role)?;
+    add_profile(&mut directory, &authority, user)?;
+    let masters = configs::read_masters(&directory, &hosts)?;
+    configs::set_masters(&mut directory, &masters, &[], &[user.to_owned()])?;
+    directory.save()?;
+    Ok(format!(
+        "Give {user} the directory {}.\nMembers read the roles at start-up. Install the files, then restart\n\
+         the hosts' services one at a time.\n\n{}",
+        directory.path(&Holder::User(user).file("")).display(),
+        install_command(&directory, &hosts, None)
+    ))
+}
+
+fn renew_certificates(args: &ClusterFilesArgs) -> Result<String, Error> {
+    let mut directory = Directory::open(&args.dir);
+    let authority = Authority::open(&directory, args.days)?;
+    let hosts = directory.list("hosts")?;
+    let users = directory.list("users")?;
+    for holder in
+        hosts.iter().map(|host| Holder::Host(host)).chain(users.iter().map(|user| Holder::User(user)))
+    {
+        authority.issue(&mut directory, holder)?;
+    }
+    directory.save()?;
+    Ok(format!(
+        "Renewed all certificates for {} days.\nEach user needs the new user.pem: {}.\n\
+         Install the hosts' files, which needs no restart:\n\n{}",
+        args.days,
+        users.join(", "),
+        install_command(&directory, &hosts, None)
+    ))
+}
+
+/// Adds a user's files, and returns the absolute path of the profile as a shell word.
+fn add_profile(directory: &mut Directory, authority: &Authority, user: &str) -> Result<String, Error> {
+    authority.enrol(directory, Holder::User(user))?;
+    let file = Holder::User(user).file(PROFILE_FILE);
+    directory.write(&file, include_str!("profile.toml").into());
+    let path = directory.path(&file);
+    let base = if path.is_relative() { "\"$PWD\"/" } else { "" };
+    Ok(format!("{base}{}", shell_word(&path.to_string_lossy())))
+}
+
+/// Reads the file `name` of the first host that has it.
+fn read_template(directory: &Directory, hosts: &[String], name: &str) -> Result<String, Error> {
+    match configs::host_files(directory, hosts, name).first() {
+        Some(file) => directory.read(file),
+        None => Err(Code::ClusterFiles
+            .error(format!("no host in {} has the file {name}", directory.path("hosts").display()))),
+    }
+}
+
+/// Returns a shell loop that copies each host's files, and starts `services`.
+fn install_command(directory: &Directory, hosts: &[String], services: Option<&str>) -> String {
+    let start = services
+        .map(|services| format!(" &&\n        sudo systemctl enable --now {services}"))
+        .unwrap_or_default();
+    let hosts: Vec<_> = hosts.iter().map(|host| shell_word(host)).collect();
+    format!(
+        "  for host in {}; do\n    tar -cC {}/$host --owner root --group raft-dm --mode g+rX . |\n      \
+         ssh $host 'sudo tar -xC /etc/raft-dm{start}'\n  done",
+        hosts.join(" "),
+        shell_word(&directory.path("hosts").to_string_lossy()),
+    )
+}
+
+fn check_new_host(host: &str, existing: &[String]) -> Result<(), Error> {
+    let is_valid = match host.parse::<IpAddr>() {
+        Ok(address) => !address.is_unspecified(),
+        Err(_) => host.len() <= MAX_HOST_CHARS && host.split('.').all(|label| is_plain_name(label, "-_")),
+    };
+    if !is_valid {
+        return Err(Code::ClusterFiles
+            .error(format!("`{host}` is not a host name or an IP address, without a user or a port")));
+    }
+    check_unused(host, existing)
+}
+
+fn check_new_user(user: &str, existing: &[String]) -> Result<(), Error> {
+    if user == NODE_COMMON_NAME || user.len() > MAX_USER_CHARS || !is_plain_name(user, "-_.@") {
+        return Err(Code::ClusterFiles.error(format!(
+            "`{user}` cannot name a user: use up to {MAX_USER_CHARS} ASCII letters, digits and `-_.@`, start with a \
+             letter or digit, and leave `{NODE_COMMON_NAME}` to the masters and workers"
+        )));
+    }
+    check_unused(user, existing)
+}
+
+/// Returns whether `name` is safe as a directory, as an argument of ssh and in a list of addresses.
+fn is_plain_name(name: &str, punctuation: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
+}
+
+fn check_unused(name: &str, existing: &[String]) -> Result<(), Error> {
+    if existing.iter().any(|other| other.eq_ignore_ascii_case(name)) {
+        return Err(Code::ClusterFiles.error(format!("the cluster already has `{name}`")));
+    }
+    Ok(())
+}
