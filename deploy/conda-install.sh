@@ -1,6 +1,6 @@
 #!/bin/sh
 # Installs programs from conda-forge into ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/NAME. Needs no root.
-#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4, nextest; the three servers without an argument
+#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4 (the default), nextest, helm, kubernetes
 # Uses micromamba or conda if one is on PATH, otherwise py-rattler from PyPI. Safe to run again, and concurrently.
 set -eu
 
@@ -23,7 +23,7 @@ create_environment() {
 }
 
 install_packages() {
-    prefix=$base/$1 program=$2
+    prefix=$base/$1 check=$2
     shift 2
     exec 9>"$prefix.lock"
     flock 9
@@ -33,7 +33,7 @@ install_packages() {
     echo "installing $* in $prefix"
     rm -rf "$prefix"
     create_environment "$prefix" "$@"
-    "$prefix/bin/$program" --version
+    "$prefix/bin/${check% *}" "${check#* }"
     # An environment contains its own path, so it cannot be renamed into place. This file marks it as complete.
     echo "$*" >"$prefix/installed"
 }
@@ -41,11 +41,16 @@ install_packages() {
 [ $# -gt 0 ] || set -- mysql-5.7 mysql-8.0 mysql-8.4
 for name; do
     case $name in
-        mysql-5.7) install_packages "$name" mysqld mysql=5.7.20 ;;
+        mysql-5.7) install_packages "$name" 'mysqld --version' mysql=5.7.20 ;;
         # The client package has mysqlbinlog, with which dm-chaos audits a target.
-        mysql-8.0) install_packages "$name" mysqld mysql-server=8.0.33 mysql-client=8.0.33 ;;
-        mysql-8.4) install_packages "$name" mysqld mysql-server=8.4.2 mysql-client=8.4.2 ;;
-        nextest) install_packages "$name" cargo-nextest 'cargo-nextest>=0.9.132' ;;
-        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4 or nextest" >&2; exit 2 ;;
+        mysql-8.0) install_packages "$name" 'mysqld --version' mysql-server=8.0.33 mysql-client=8.0.33 ;;
+        mysql-8.4) install_packages "$name" 'mysqld --version' mysql-server=8.4.2 mysql-client=8.4.2 ;;
+        nextest) install_packages "$name" 'cargo-nextest --version' 'cargo-nextest>=0.9.132' ;;
+        helm) install_packages "$name" 'helm version' kubernetes-helm=3 ;;
+        kubernetes)
+            install_packages "$name" 'kubelet --version' kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 \
+                etcd coredns
+            ;;
+        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4, nextest, helm or kubernetes" >&2; exit 2 ;;
     esac
 done

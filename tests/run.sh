@@ -70,6 +70,8 @@ fi
 
 export RAFT_DM_CACHE=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$RAFT_DM_CACHE/target}
+# The tests' dmctl must not use the settings for a real cluster.
+unset DM_PROFILE DM_SSL_CA DM_SSL_CERT DM_SSL_KEY
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 export PATH=$PATH:$RAFT_DM_CACHE/conda/nextest/bin
 mkdir -p "$RAFT_DM_CACHE"
@@ -122,6 +124,7 @@ trap 'exit 143' TERM HUP
 if [ -n "$install" ]; then
     begin 'install'
     [ -z "$lint" ] || ./deploy/install-deps.sh --lint
+    [ -z "$lint" ] || ./deploy/conda-install.sh helm
     if [ -n "$test" ]; then
         ./deploy/install-deps.sh ${full:+--full}
         # Downloads leave the cores idle, so they run during the build. Unlike a background job, this obeys Ctrl-C.
@@ -136,6 +139,9 @@ if [ -n "$install" ]; then
         ./deploy/earlier-build.sh f0aa9b84
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
+        ./deploy/conda-install.sh helm kubernetes
+        # Installing containerd would enable its service.
+        ./deploy/unpack-packages.sh "$RAFT_DM_CACHE/containerd-root" containerd runc containernetworking-plugins
     fi
     end
 fi
@@ -148,6 +154,7 @@ if [ -n "$lint" ]; then
         exit 1
     fi
     git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced
+    ./deploy/helm/render.sh --check
     ruff=$(./deploy/python-tool.sh ruff)
     "$ruff" check --no-cache --quiet --extend-select ANN deploy
     "$ruff" format --no-cache --quiet --check --line-length 110 deploy/*.py

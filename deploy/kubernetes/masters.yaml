@@ -1,11 +1,21 @@
-# Three masters. They need the secrets raft-dm-key and raft-dm-token: see docs/reference/install.md.
+# deploy/helm/render.sh generates this file from the chart. See docs/guides/kubernetes.md.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dm-master
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+---
 apiVersion: v1
 kind: Service
 metadata:
   name: dm-master
+  labels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
 spec:
   clusterIP: None
-  # A master is ready only once there is a leader, so the masters must find each other before they are ready.
+  # A pod becomes ready only after the leader has reached it by its name.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
   ports:
@@ -28,9 +38,8 @@ metadata:
   name: dm-master
 spec:
   serviceName: dm-master
-  # This must match --initial-cluster.
   replicas: 3
-  # The cluster forms only when all three masters are up.
+  # No pod is ready until the cluster has a leader, so the pods cannot start in order.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
@@ -40,8 +49,6 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The graceful shutdown has a timeout of 20 s.
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -49,6 +56,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # The graceful shutdown has a timeout of 20 s.
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -60,6 +69,7 @@ spec:
       containers:
         - name: dm-master
           image: localhost/raft-dm:0.3.0
+          imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -68,7 +78,7 @@ spec:
             - name: POD
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            # For `kubectl exec dm-master-0 -- dmctl ...`.
+            # For `kubectl exec service/raft-dm -- dmctl ...`.
             - {name: DM_MASTER_ADDR, value: "127.0.0.1:8261"}
             - {name: DM_JOIN_TOKEN_PATH, value: /etc/raft-dm-token/join.token}
           command:
@@ -79,32 +89,38 @@ spec:
             - --peer-urls=http://0.0.0.0:8291
             - --advertise-peer-urls=http://$(POD).dm-master:8291
             - --initial-cluster=dm-master-0=http://dm-master-0.dm-master:8291,dm-master-1=http://dm-master-1.dm-master:8291,dm-master-2=http://dm-master-2.dm-master:8291
-            - --data-dir=/var/lib/raft-dm/master
+            - --wait-for-name
             - --secret-key-path=/etc/raft-dm/secret.key
+            - --data-dir=/var/lib/raft-dm/master
             - --join-token-path=/etc/raft-dm-token/join.token
           ports:
             - {name: client, containerPort: 8261}
             - {name: peer, containerPort: 8291}
+          # Rollouts and evictions wait for this probe, so they never take the last pod that works.
           readinessProbe:
-            httpGet: {path: /health, port: client}
+            httpGet: {path: /readyz, port: client, scheme: HTTP}
             periodSeconds: 2
-          # /health would kill masters that have no leader, so none could ever be elected.
           livenessProbe:
-            httpGet: {path: /status, port: client}
+            httpGet: {path: /livez, port: client, scheme: HTTP}
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: 250m, memory: 256Mi}
-            limits: {memory: 1Gi}
+            limits:
+              memory: 1Gi
+            requests:
+              cpu: 100m
+              memory: 256Mi
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-dm}
+            - {name: tmp, mountPath: /tmp}
             - {name: key, mountPath: /etc/raft-dm, readOnly: true}
             - {name: token, mountPath: /etc/raft-dm-token, readOnly: true}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: key
-          secret: {secretName: raft-dm-key, defaultMode: 288} # 0440
+          secret: {secretName: "raft-dm-key", defaultMode: 288} # 0440
         - name: token
-          secret: {secretName: raft-dm-token, defaultMode: 288} # 0440
+          secret: {secretName: "raft-dm-token", defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -112,12 +128,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 1Gi}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: dm-master
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}

@@ -1,5 +1,6 @@
-# These pods do not use TLS. The join token prevents changes, but any client can read tasks and sources. This policy
-# admits only the cluster's own pods, and pods of this namespace with the label raft-dm/client=true, such as Prometheus.
+# deploy/helm/render.sh generates this file from the chart. See docs/guides/kubernetes.md.
+# Without TLS, the join token prevents changes, but any client can read tasks and sources. This policy admits only the
+# cluster's own pods, and pods of this namespace with the label raft-dm/client=true, such as Prometheus.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

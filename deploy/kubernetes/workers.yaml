@@ -1,12 +1,21 @@
-# Run at least two workers, so that sources can fail over.
-# They need the secret raft-dm-token: see docs/reference/install.md.
+# deploy/helm/render.sh generates this file from the chart. See docs/guides/kubernetes.md.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dm-worker
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
+---
 apiVersion: v1
 kind: Service
 metadata:
   name: dm-worker
+  labels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
 spec:
   clusterIP: None
-  # The leader connects to a worker as soon as it has registered.
+  # A pod becomes ready only after the leader has reached it by its name.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
   ports:
@@ -19,6 +28,7 @@ metadata:
 spec:
   serviceName: dm-worker
   replicas: 2
+  # No pod is ready until the cluster has a leader, so the pods cannot start in order.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
@@ -28,8 +38,6 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # The graceful shutdown has a timeout of 20 s.
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -37,6 +45,8 @@ spec:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # The graceful shutdown has a timeout of 20 s.
+      terminationGracePeriodSeconds: 30
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -48,6 +58,7 @@ spec:
       containers:
         - name: dm-worker
           image: localhost/raft-dm:0.3.0
+          imagePullPolicy: IfNotPresent
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -62,28 +73,33 @@ spec:
             - --worker-addr=0.0.0.0:8262
             - --advertise-addr=$(POD).dm-worker:8262
             - --join=dm-master-0.dm-master:8261,dm-master-1.dm-master:8261,dm-master-2.dm-master:8261
+            - --spool-limit-mb=16384
             - --data-dir=/var/lib/raft-dm/worker
             - --join-token-path=/etc/raft-dm-token/join.token
-            # Large transactions spill to the volume. Relay logs and dump files need additional space.
-            - --spool-limit-mb=16384
           ports:
             - {name: worker, containerPort: 8262}
+          # Rollouts and evictions wait for this probe, so they never take the last pod that works.
           readinessProbe:
-            httpGet: {path: /ready, port: worker}
+            httpGet: {path: /readyz, port: worker, scheme: HTTP}
             periodSeconds: 2
           livenessProbe:
-            httpGet: {path: /health, port: worker}
+            httpGet: {path: /livez, port: worker, scheme: HTTP}
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: "1", memory: 512Mi}
-            limits: {memory: 2Gi}
+            limits:
+              memory: 2Gi
+            requests:
+              cpu: 500m
+              memory: 512Mi
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-dm}
+            - {name: tmp, mountPath: /tmp}
             - {name: token, mountPath: /etc/raft-dm-token, readOnly: true}
       volumes:
+        - {name: tmp, emptyDir: {}}
         - name: token
-          secret: {secretName: raft-dm-token, defaultMode: 288} # 0440
+          secret: {secretName: "raft-dm-token", defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -91,12 +107,3 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 20Gi}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: dm-worker
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}

@@ -21,11 +21,14 @@ make_tree() {
 
     # These files are not under share/doc, which minimal systems exclude.
     cp -r deploy/{samples,kubernetes,hooks} "$share/raft-dm"
+    mkdir "$share/raft-dm/helm"
+    cp -r deploy/helm/raft-dm "$share/raft-dm/helm"
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
     "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
     "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
     "$tree/bin/dmctl" operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
-    sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/kubernetes/*.yaml
+    sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/{kubernetes,samples}/*.yaml
+    sed -i -E "s/^(version|appVersion): .*/\\1: $version/" "$share/raft-dm/helm/raft-dm/Chart.yaml"
 
     cp -r README.md CHANGELOG.md docs "$work/copyright" "$doc"
     chmod -R u=rwX,go=rX "$tree"
@@ -66,15 +69,33 @@ make_image() {
         echo "The image is not built, because it needs buildah: sudo apt-get install buildah"
         return
     fi
-    # A separate store leaves the machine's images unchanged.
-    local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
-    mkdir -p "$work/image/data"
+    mkdir -p "$work"/image/{data,root/tmp}
+    chmod 1777 "$work/image/root/tmp"
     cp -rl "$work/bin" "$work/copyright" "$work/image"
     # `dm-chaos attack` runs shell commands, and the image has no shell.
     rm -f "$work/image/bin/dm-chaos"
-    "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "localhost/raft-dm:$version" \
+    build_image programs ''
+
+    local command root=$work/image/hooks-root
+    if ! deploy/unpack-packages.sh "$root" busybox socat mariadb-client-core; then
+        echo "The image for hooks is not built, because it needs Debian's packages: sudo apt-get update"
+        return
+    fi
+    for command in $("$root/usr/bin/busybox" --list); do
+        [ -e "$root/usr/bin/$command" ] || ln -s busybox "$root/usr/bin/$command"
+    done
+    install -D --target-directory "$root/usr/share/raft-dm/hooks" deploy/hooks/*
+    build_image hooks -hooks
+}
+
+# Builds a stage of the Containerfile. The suffix ends the tag and the name of the archive.
+build_image() {
+    local stage=$1 suffix=$2
+    local tag=localhost/raft-dm:$version$suffix
+    # A separate store leaves the machine's images unchanged.
+    local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
+    "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "$tag" --target "$stage" \
         --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
     # The archive has the format of `docker save`. Older versions of buildah cannot read it compressed.
-    "${buildah[@]}" push --quiet "localhost/raft-dm:$version" \
-        "docker-archive:$work/out/$name-image.tar:localhost/raft-dm:$version"
+    "${buildah[@]}" push --quiet "$tag" "docker-archive:$work/out/$name-image$suffix.tar:$tag"
 }

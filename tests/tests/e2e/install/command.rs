@@ -1,5 +1,5 @@
 //! Runs commands that must succeed within a timeout.
-use std::{path::Path, process::Stdio};
+use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_tests::{Network, Program, within};
@@ -10,9 +10,14 @@ use super::TIMEOUT;
 /// Runs `command`, and returns its standard output followed by its standard error. Fails on a non-zero exit
 /// status or a timeout.
 pub async fn run_command(command: &mut Command) -> Result<String> {
+    run_command_within(TIMEOUT, command).await
+}
+
+/// Like [`run_command`], with another timeout.
+pub async fn run_command_within(timeout: Duration, command: &mut Command) -> Result<String> {
     let description = format!("{:?}", command.as_std());
     let output =
-        within(TIMEOUT, &description, command.stdin(Stdio::null()).kill_on_drop(true).output()).await?;
+        within(timeout, &description, command.stdin(Stdio::null()).kill_on_drop(true).output()).await?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success(), "{description} exited with {}:\n{text}", output.status);
     Ok(text)

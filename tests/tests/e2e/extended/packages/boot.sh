@@ -11,6 +11,7 @@ mount -t tmpfs tmpfs /run
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
     [ -f $hierarchy/cgroup.procs ] || continue
     mkdir "$hierarchy/$cgroup"
+    echo "$hierarchy/$cgroup" >>"$dir/cgroups"
     echo 0 >"$hierarchy/$cgroup/cgroup.procs"
 done
 exec systemd-nspawn --quiet --boot --directory "$dir/root" --machine "$name" --register=no --keep-unit \

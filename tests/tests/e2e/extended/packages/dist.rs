@@ -21,6 +21,10 @@ impl Dist {
         self.0.join(format!("raft-dm-{VERSION}-linux-{}.tar.gz", env::consts::ARCH))
     }
 
+    pub fn hooks_image(&self) -> PathBuf {
+        self.0.join(format!("raft-dm-{VERSION}-linux-{}-image-hooks.tar", env::consts::ARCH))
+    }
+
     pub fn image(&self) -> PathBuf {
         self.0.join(format!("raft-dm-{VERSION}-linux-{}-image.tar", env::consts::ARCH))
     }

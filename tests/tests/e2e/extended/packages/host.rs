@@ -2,13 +2,14 @@
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{ChildProcess, Network, Scratch, cache_dir, wait_until_value};
 use tokio::process::Command;
 
+use super::cgroups::Cgroups;
 use crate::install::{
     TIMEOUT,
     command::{isolated_program, run_command},
@@ -23,7 +24,7 @@ pub struct Host {
     init_pid: u32,
     // The drop order matters: the processes must exit before their directories are removed.
     _running: ChildProcess,
-    _cgroup: Cgroup,
+    _cgroups: Cgroups,
     _scratch: Scratch,
 }
 
@@ -41,11 +42,11 @@ impl Host {
         // Like Debian's installer, map the host's own name to a loopback address.
         fs::write(etc.join("hosts"), format!("127.0.0.1 localhost\n127.0.1.1 {name}\n{hosts}"))?;
 
-        let cgroup = Cgroup(format!("raft-dm-{}-{name}", std::process::id()));
+        let cgroups = Cgroups::new(scratch.path(), name);
         let running = isolated_program(network, member)?
             .args([&workspace_dir().join("tests/tests/e2e/extended/packages/boot.sh"), &root, scratch.path()]
                 as [&Path; 3])
-            .args([name, &cgroup.0])
+            .args([name, &cgroups.name])
             .output_to(&log)
             .start()?;
         let init_pid = wait_until_value(TIMEOUT, format!("systemd of {name}"), async || {
@@ -54,7 +55,7 @@ impl Host {
             Ok((fs::read_to_string(format!("/proc/{init_pid}/comm"))? == "systemd\n").then_some(init_pid))
         })
         .await?;
-        let host = Self { init_pid, _running: running, _cgroup: cgroup, _scratch: scratch };
+        let host = Self { init_pid, _running: running, _cgroups: cgroups, _scratch: scratch };
         host.retry_as_root("grep -Ex 'running|degraded' <(systemctl is-system-running --wait)").await?;
         host.run_as_root(
             "useradd -m -s /bin/bash admin; echo 'admin ALL=NOPASSWD: ALL' > /etc/sudoers.d/admin",
@@ -107,38 +108,7 @@ impl Host {
     }
 }
 
-fn first_child_pid(pid: u32) -> Result<u32> {
+pub fn first_child_pid(pid: u32) -> Result<u32> {
     let children = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
     Ok(children.split_whitespace().next().context("no child")?.parse()?)
-}
-
-/// The control group that `boot.sh` creates. It is removed on drop.
-struct Cgroup(String);
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        let deadline = Instant::now() + TIMEOUT;
-        for hierarchy in ["", "unified", "systemd"] {
-            let dir = Path::new("/sys/fs/cgroup").join(hierarchy).join(&self.0);
-            // The group is busy until its last process has exited.
-            while dir.exists()
-                && let Err(error) = remove_directory_tree(&dir)
-            {
-                if Instant::now() >= deadline {
-                    return eprintln!("cannot remove {}: {error}", dir.display());
-                }
-                std::thread::sleep(Duration::from_millis(20));
-            }
-        }
-    }
-}
-
-fn remove_directory_tree(dir: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            remove_directory_tree(&entry.path())?;
-        }
-    }
-    fs::remove_dir(dir)
 }

@@ -6,7 +6,10 @@ use dm_tests::Scratch;
 use tokio::process::Command;
 
 use super::dist::Dist;
-use crate::install::{VERSION, command::run_command};
+use crate::install::{
+    PROGRAMS, VERSION,
+    command::{assert_contains_all, run_command, run_shell},
+};
 
 pub struct Image {
     store: Scratch,
@@ -48,5 +51,19 @@ impl Image {
         command.arg("--root").arg(self.store.path().join("root"));
         command.arg("--runroot").arg(self.store.path().join("run"));
         run_command(command.args(["--storage-driver", "vfs"]).args(args)).await
+    }
+}
+
+#[tokio::test]
+async fn the_image_has_only_the_programs_and_runs_without_root() {
+    let image = Image::load(&Dist::from_env()).await.unwrap();
+    let root = image.mount_root().await.unwrap();
+    let files =
+        run_shell(&root, "find . -type f | sort; stat -c %u var/lib/raft-dm; stat -c %a tmp").await.unwrap();
+    let expected = "./usr/bin/dm-master ./usr/bin/dm-worker ./usr/bin/dmctl ./usr/share/doc/raft-dm/copyright 65532 1777";
+    assert_eq!(files.split_whitespace().collect::<Vec<_>>().join(" "), expected);
+    assert_eq!(image.setting("User").await.unwrap(), "65532:65532");
+    for program in PROGRAMS {
+        assert_contains_all(&image.run(&[program, "-V"]).await.unwrap(), &[VERSION]);
     }
 }

@@ -1,5 +1,6 @@
 //! Tests the release files that `deploy/release.sh` wrote to `RAFT_DM_DIST`.
 
+mod cgroups;
 mod databases;
 mod dist;
 mod high_availability;
@@ -9,7 +10,6 @@ mod kubernetes;
 mod migrate;
 mod package;
 mod page;
-mod pod;
 mod readme;
 mod release;
 mod tarball;

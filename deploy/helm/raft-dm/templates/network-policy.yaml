@@ -1,0 +1,25 @@
+{{- if .Values.networkPolicy.enabled }}
+# Without TLS, the join token prevents changes, but any client can read tasks and sources. This policy admits only the
+# cluster's own pods, and pods of this namespace with the label raft-dm/client=true, such as Prometheus.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: raft-dm
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: raft-dm}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: raft-dm}
+    - from:
+        - podSelector:
+            matchLabels: {raft-dm/client: "true"}
+        {{- range .Values.networkPolicy.clients }}
+        - {{ toJson . }}
+        {{- end }}
+      ports:
+        - {port: 8261}
+        - {port: 8262}
+{{- end }}
