@@ -1,4 +1,4 @@
-//! Runs every command of docs/guides/high-availability.md and testing-your-cluster.md on three hosts with systemd and ssh.
+//! Runs every command of docs/guides/high-availability.md and testing-your-cluster.md on hosts with systemd and ssh.
 use std::fs;
 
 use anyhow::Result;
@@ -16,8 +16,9 @@ use crate::install::{
 };
 
 /// The members of the network.
-const NAMES: [&str; 5] = ["dm1", "dm2", "dm3", "source-db", "target-db"];
+const NAMES: [&str; 6] = ["dm1", "dm2", "dm3", "dm4", "source-db", "target-db"];
 const PIDS: &str = "systemctl show --value --property MainPID dm-master dm-worker";
+const SECRET_KEY: &str = "cat /etc/raft-dm/secret.key";
 const WORK: &str = "/home/admin/work";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -26,8 +27,8 @@ async fn every_command_of_the_cluster_guide_works() {
     let network = Network::start(NAMES.len(), 0).await.unwrap();
     let (hosts, (source, _source_port), (target, _target_port)) = tokio::try_join!(
         boot_hosts(&network),
-        start_database(&network, "m4", Flavor::MySql),
-        start_database(&network, "m5", Flavor::MariaDb)
+        start_database(&network, "m5", Flavor::MySql),
+        start_database(&network, "m6", Flavor::MariaDb)
     )
     .unwrap();
     let table = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, note TEXT)";
@@ -41,21 +42,53 @@ async fn every_command_of_the_cluster_guide_works() {
         .unwrap();
 
     let mut checked = Vec::new();
+    let mut first_key = String::new();
     let guides = ["docs/guides/high-availability.md", "docs/guides/testing-your-cluster.md"];
     for (heading, blocks) in guides.into_iter().flat_map(commands_by_heading) {
+        if heading == "Masters" {
+            let lose_disk =
+                "systemctl stop dm-master; rm -r /var/lib/raft-dm/master; systemctl start dm-master";
+            hosts[2].run_as_root(lose_disk).await.unwrap();
+            hosts[2]
+                .retry_as_root("journalctl -u dm-master | grep 'waiting for the operator'")
+                .await
+                .unwrap();
+        }
         let before = dm1.run_as_root(PIDS).await.unwrap();
         let output = run_in_session(dm1, &blocks.join("\n")).await;
         println!("## {heading}\n{output}");
         assert!(!output.contains("\"result\": false"), "{heading}");
         let after = dm1.run_as_root(PIDS).await.unwrap();
         match heading.as_str() {
+            "Create the cluster" => {
+                let commands =
+                    blocks.iter().flat_map(|block| block.lines()).filter(|line| !line.starts_with(' '));
+                assert!(commands.count() <= 5, "{blocks:?}");
+                first_key = dm1.run_as_root(SECRET_KEY).await.unwrap();
+            }
+            "Masters" => assert_contains_all(&output, &["\"failureTolerance\": 1"]),
+            "Add a host" => {
+                run_in_session(dm1, "until dmctl --exit-code transfer-source shop-1 dm4; do sleep 0.2; done")
+                    .await;
+                assert_replicating(&source, &target, "moved").await;
+            }
+            "Add a user" => {
+                let command =
+                    "dmctl --profile cluster/users/on-call/profile.toml --exit-code check-task task.yaml";
+                run_in_session(dm1, command).await;
+            }
+            "Rotate the secret key" => {
+                let key = hosts[2].run_as_root(SECRET_KEY).await.unwrap();
+                assert!(key != first_key && key.len() == first_key.len());
+                assert_replicating(&source, &target, "rotated").await;
+            }
             "A source and a task" => assert_replicating(&source, &target, "loaded").await,
             "The web page" => {
-                let browse = "curl -fsS --cacert ca.pem --cert-type P12 --cert admin.p12:$(cat p12-password) \
+                let browse = "curl -fsS --cacert cluster/ca.pem --cert-type P12 --cert admin.p12:$(cat p12-password) \
                               https://dm1:8261/dashboard/";
                 assert_contains_all(&run_in_session(dm1, browse).await, &["<html"]);
             }
-            "Renew the certificate" => {
+            "Renew the certificates" => {
                 assert_eq!(before, after);
                 wait_for_new_certificate(dm1).await;
             }
@@ -72,7 +105,7 @@ async fn every_command_of_the_cluster_guide_works() {
                 );
             }
             "Upgrade" => {
-                assert_contains_all(&output, &["dm-master still runs the previous version"]);
+                assert_eq!(output.matches("dm-worker still runs the previous version").count(), hosts.len());
                 assert!(before.split_whitespace().all(|pid| !after.split_whitespace().any(|p| p == pid)));
                 assert_replicating(&source, &target, "upgraded").await;
             }
@@ -81,9 +114,9 @@ async fn every_command_of_the_cluster_guide_works() {
         }
         checked.push(heading);
     }
-    assert_eq!(checked.len(), 6, "{checked:?}");
+    assert_eq!(checked.len(), 11, "{checked:?}");
 
-    for host in &hosts {
+    for host in &hosts[..3] {
         let log = host.run_as_root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
         assert_contains_all(&log, &["[address=0.0.0.0:8291]", "[address=0.0.0.0:8262]", "[tls=true]"]);
         assert!(!log.contains(EXPOSED_PORT_WARNING), "{log}");
@@ -105,7 +138,7 @@ async fn run_in_session(host: &Host, commands: &str) -> String {
     host.run_as_admin(&script).await.unwrap()
 }
 
-/// Boots three hosts that meet the prerequisites of the cluster guide.
+/// Boots hosts that meet the prerequisites of the cluster guide.
 async fn boot_hosts(network: &Network) -> Result<Vec<Host>> {
     let boot = async |n: usize| {
         let mut others = String::new();
@@ -114,7 +147,7 @@ async fn boot_hosts(network: &Network) -> Result<Vec<Host>> {
         }
         Host::boot(network, &format!("m{}", n + 1), NAMES[n], &others).await
     };
-    let hosts = futures::future::try_join_all((0..3).map(boot)).await?;
+    let hosts = futures::future::try_join_all((0..4).map(boot)).await?;
     let prepare = format!(
         "mkdir -p {WORK}/new .ssh; touch shell; printf '[client]\\nuser=boss\\npassword=boss\\n' > .my.cnf
          printf 'StrictHostKeyChecking accept-new\\nControlMaster auto\\nControlPath ~/.ssh/%%h\\nControlPersist yes\\n' > .ssh/config
@@ -144,7 +177,7 @@ async fn build_newer_package(dist: &Dist) -> Scratch {
 async fn wait_for_new_certificate(dm1: &Host) {
     let script = format!(
         "cd {WORK}; for port in dm{{1,2,3}}:{{8261,8262}}; do
-             openssl s_client -connect $port -cert admin.pem -key admin.key 2>&1 | openssl x509 | cmp - node.pem
+             openssl s_client -connect $port 2>&1 | openssl x509 | cmp - cluster/hosts/${{port%:*}}/node.pem
          done"
     );
     dm1.retry_as_root(&script).await.unwrap();
