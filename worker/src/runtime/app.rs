@@ -14,13 +14,15 @@ use dm_net::{Listener, Peer, Security};
 use dm_process::{Port, Protection, log_data_dir};
 use dm_proto::config::WorkerConfig;
 
-use super::registration::stay_registered;
+use super::{handover::wait_for_handover, registration::stay_registered};
 use crate::{binding::SourceManager, server};
 
 /// How long a graceful shutdown waits for the subtasks to drain.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(15);
 /// The hard limit for a graceful shutdown, even if a step hangs. It exceeds the sum of the steps' timeouts.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a stopping worker stays available to a new leader. This time is a part of [`DRAIN_TIMEOUT`].
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the final report may take to reach the leader.
 const FINAL_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -100,11 +102,16 @@ where
     info!("stopping");
     process.shutdown.cancel();
     registering.abort();
+    let drain_start = tokio::time::Instant::now();
     if timeout(DRAIN_TIMEOUT, manager).await.is_err() {
         warn!("timed out waiting for the subtasks to stop");
     }
     process.statuses.set_leaving();
     server::wait_for_sessions_to_close(&process, FINAL_REPORT_TIMEOUT).await;
+    let time_limit = HANDOVER_TIMEOUT.min(DRAIN_TIMEOUT.saturating_sub(drain_start.elapsed()));
+    if result.is_ok() && timeout(time_limit, Box::pin(wait_for_handover(&process))).await.is_err() {
+        warn!("no leader has confirmed that this worker's sources are released");
+    }
     process.closed.cancel();
     if let Ok(Err(error)) = timeout(FINAL_REPORT_TIMEOUT, serving).await {
         warn!(%error, "the server failed during shutdown");

@@ -2,6 +2,7 @@
 mod app;
 mod args;
 mod driver_memory;
+mod handover;
 mod program;
 mod registration;
 

@@ -52,12 +52,18 @@ pub async fn stay_registered(process: &Arc<Process>) -> Result<(), RegistrationR
     }
 }
 
-/// Tries the masters in `join`, and those that the last leader has named. Returns whether one has accepted the worker.
-async fn try_register(process: &Process, failures: u32) -> Result<bool, RegistrationRejected> {
+/// Returns the masters in `join`, and those that the last leader has named.
+pub fn known_masters(process: &Process) -> Vec<String> {
     let mut addresses = process.settings.join.clone();
     addresses.extend(
         process.authority.masters().into_iter().filter(|master| !process.settings.join.contains(master)),
     );
+    addresses
+}
+
+/// Tries the known masters, and returns whether one has accepted the worker.
+async fn try_register(process: &Process, failures: u32) -> Result<bool, RegistrationRejected> {
+    let addresses = known_masters(process);
     let (own, _) = process.clusters();
     let is_sufficient = |status: &GetMasterStatusResponse| {
         own.is_empty() || status.cluster_id.is_empty() || leads_cluster(status, &own)
@@ -88,7 +94,7 @@ async fn try_register(process: &Process, failures: u32) -> Result<bool, Registra
     Ok(false)
 }
 
-fn leads_cluster(status: &GetMasterStatusResponse, cluster_id: &str) -> bool {
+pub fn leads_cluster(status: &GetMasterStatusResponse, cluster_id: &str) -> bool {
     status.cluster_id == cluster_id && status.has_leader && !status.retired
 }
 

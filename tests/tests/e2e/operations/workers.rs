@@ -128,3 +128,28 @@ async fn a_new_worker_waits_until_the_operator_retires_one_of_two_listed_cluster
     super::run(&old, &["cluster", "retire", old_id, "--cancel"]).await?;
     old.list_member().await.map(drop)
 }
+
+mod extended {
+    use dm_tests::{FixtureOptions, Migration};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stopping_worker_repeats_its_final_report_to_the_next_leader() -> Result<()> {
+        let options = FixtureOptions::new(ClusterOptions { masters: 3, workers: 2, ..Default::default() });
+        let mut migration = Migration::prepare(options, "shop", &["s1"], &["shop"]).await?;
+        let owner = migration.bound_worker().await?;
+        let cluster = &mut migration.cluster;
+        // This leader receives the final report, but never commits it.
+        cluster.freeze(&cluster.leader().await?)?;
+        cluster.stop(&owner).await?;
+        let logs = || {
+            cluster
+                .names(true)
+                .iter()
+                .map(|name| cluster.member(name)?.log_text())
+                .collect::<Result<String>>()
+        };
+        wait_until(TIMEOUT, "the final report", async || Ok(logs()?.contains("worker has left"))).await
+    }
+}

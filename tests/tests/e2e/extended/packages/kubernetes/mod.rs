@@ -50,6 +50,11 @@ async fn the_manifests_of_0_3_0_are_upgraded_restarted_and_evicted() -> Result<(
     cluster.operate("rolling restart", &guide("Restart", 0)).await?;
     cluster.operate("eviction of each pod", EVICT_ALL).await?;
 
+    let leader_and_owner = r#"dmctl() { kubectl exec dm-master-0 -- dmctl --exit-code "$@"; }
+        dmctl cluster transfer-leader dm-master-1; dmctl transfer-source shop-1 dm-worker-1
+        kubectl delete --wait=false pod dm-worker-1 dm-master-1"#;
+    cluster.operate("drain of the node with the leader and the source", leader_and_owner).await?;
+
     let wrong_token = format!(
         r#"kubectl create secret generic wrong --from-literal join.token=$(openssl rand -hex 32)
            kubectl patch statefulset dm-worker -p '{{"spec": {{"template": {{"spec": {{"volumes": [{{"name": "token", "secret": {{"secretName": "wrong"}}}}]}}}}}}}}'
