@@ -14,7 +14,7 @@ use crate::install::{
 #[tokio::test(flavor = "multi_thread")]
 async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
     let dist = Dist::from_env();
-    assert_eq!(run_shell(&dist.0, "sha256sum --check SHA256SUMS").await.unwrap().matches(": OK").count(), 3);
+    assert_eq!(run_shell(&dist.0, "sha256sum --check SHA256SUMS").await.unwrap().matches(": OK").count(), 4);
     let scratch = Scratch::new("tarball").unwrap();
     let dir = scratch.path();
     let unpack = format!("mkdir -p upper/{{opt,etc}} work root; tar xzf '{}'", dist.tarball().display());
