@@ -1,22 +1,27 @@
 //! Finds the cluster that the flags and the environment name, and connects to it.
 
-use crate::args::{ConnectionArgs, OutputFormat};
+use crate::args::{Command, ConnectionArgs, OutputFormat};
 use crate::client::{self, ClusterClient};
+use crate::commands::fetch_overview;
 use crate::context::Context;
+use crate::cutover::{CutoverClient, describe_stage};
 use crate::failure::Failure;
+use crate::files::resolve_task_name;
 use crate::interrupts::Interrupts;
-use crate::private_cluster::{DataDir, PrivateCluster};
+use crate::output::write_stderr;
+use crate::private_cluster::{DataDir, PrivateCluster, Servers};
 use crate::profile::Profile;
+use crate::retry::{RETRY_DELAY, retry_until};
 use crate::terminal::Progress;
+use crate::wording::Wording;
 use dm_net::Security;
 use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, parse_duration};
 use dm_proto::error::{Code, Error};
+use dm_proto::pb::{SubtaskState, SubtaskView};
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
-
-const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The cluster that a command is meant for.
 pub enum ClusterChoice {
@@ -51,41 +56,129 @@ impl ClusterChoice {
 /// Keeps a private cluster available while a command runs.
 #[derive(Default)]
 pub struct ClusterGuard {
-    _client_lock: Option<File>,
+    client_lock: Option<File>,
     started: Option<PrivateCluster>,
+    /// The cutover that the command runs on the started cluster.
+    cutover: Option<CutoverClient>,
 }
 
 impl ClusterGuard {
-    /// Stops the private cluster if it was started for this command.
-    pub async fn release(self) {
+    /// Lets a task that was resumed for `command` catch up, or reach its error again.
+    pub async fn prepare(&mut self, context: &mut Context, command: Option<&Command>) -> Result<(), Failure> {
+        use SubtaskState::{NoWorker, Replicating, Starting, StateUnknown};
+        if self.started.is_none() {
+            return Ok(());
+        }
+        context.wording = Wording::FlagsWithoutCluster;
+        if needed_servers(command) != Some(Servers::MasterAndWorker) {
+            return Ok(());
+        }
+        let mut needs_catch_up = true;
+        if let Some(Command::Cutover(args)) = command {
+            self.cutover = Some(CutoverClient::new(context, resolve_task_name(args.task.clone())));
+            if args.undo || args.force {
+                return Ok(());
+            }
+            needs_catch_up = !args.finish;
+        }
+        if needs_catch_up {
+            write_stderr(
+                "`dmctl migrate` is not running, so changes are replicated only until this command exits.\n",
+            );
+        }
+        let is_resuming = |subtask: &SubtaskView| match subtask.state() {
+            NoWorker | StateUnknown => true,
+            Starting => needs_catch_up,
+            state => needs_catch_up && state == Replicating && subtask.caught_up_poll == 0,
+        };
+        let started = Instant::now();
+        while started.elapsed() < context.rpc_timeout
+            && let Some(overview) = fetch_overview(&mut context.masters, "", &[], context.rpc_timeout).await?
+            && overview.cutovers.iter().all(|cutover| cutover.stage().is_settled())
+            && overview.subtasks.iter().any(is_resuming)
+        {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        Ok(())
+    }
+
+    /// Stops the private cluster if it was started for this command. The switch of a command that `was_interrupted` is
+    /// settled first, because nothing would reopen a server afterwards.
+    pub async fn release(self, was_interrupted: bool) {
+        if was_interrupted && let Some(mut client) = self.cutover {
+            write_stderr("Waiting until one side accepts writes.\n");
+            let interrupts = Interrupts::default();
+            let settled = tokio::select! {
+                settled = Box::pin(client.settle(|_| {})) => settled,
+                _ = interrupts.wait_for_exit_signal() => Err(Failure::message("interrupted again")),
+            };
+            write_stderr(&match settled {
+                Ok(cutover) => describe_stage(&cutover) + "\n",
+                Err(failure) => format!(
+                    "Both sides may be closed, so run `dmctl migrate` again now: {}\n",
+                    failure.text()
+                ),
+            });
+        }
         if let Some(cluster) = self.started {
             Box::pin(cluster.stop()).await;
         }
     }
 }
 
-/// Connects to the cluster. Starts a stopped private cluster only if `may_start`, because its task then resumes.
-/// Waits for other masters until `deadline`.
+/// Returns what must be started for a command after `dmctl migrate` has exited. A worker resumes the task. The commands
+/// that monitor a migration get nothing, so that they fail when it is not running.
+fn needed_servers(command: Option<&Command>) -> Option<Servers> {
+    use Command::{Audit, Cluster, Config, Cutover, Doctor, GetConfig, ListMember, QueryStatus, Top};
+    match command? {
+        QueryStatus(_) | Top(_) | Doctor | ListMember(_) | Cluster(_) => None,
+        Cutover(args) if args.status => Some(Servers::Master),
+        Audit(_) | Config(_) | GetConfig(_) => Some(Servers::Master),
+        _ => Some(Servers::MasterAndWorker),
+    }
+}
+
+fn not_running_error(path: &Path) -> Failure {
+    let error = Code::PrivateCluster.error(format!("no migration is running in {}", path.display()));
+    error
+        .with_workaround(
+            "Run its `dmctl migrate` command again, without --once and --cutover, and keep it running.",
+        )
+        .into()
+}
+
+/// Fails if [`connect`] would reject the command because its migration is not running. Starts nothing.
+pub async fn check_reachable(flags: &ConnectionArgs, command: Option<&Command>) -> Result<(), Failure> {
+    if let ClusterChoice::Private(path) = ClusterChoice::new(flags)?
+        && needed_servers(command).is_none()
+    {
+        DataDir::new(&path)?.register_client().await?.ok_or_else(|| not_running_error(&path))?;
+    }
+    Ok(())
+}
+
+/// Connects to the cluster, after starting a stopped private cluster for `command`. Waits for other masters until `deadline`.
 pub async fn connect(
     flags: &ConnectionArgs,
-    may_start: bool,
+    command: Option<&Command>,
     deadline: Option<Instant>,
-) -> Result<(ClusterClient, ClusterGuard), Failure> {
+    guard: &mut ClusterGuard,
+) -> Result<ClusterClient, Failure> {
     let ClusterChoice::Private(path) = ClusterChoice::new(flags)? else {
-        return Ok((connect_to_masters(flags, deadline).await?, ClusterGuard::default()));
+        return connect_to_masters(flags, deadline).await;
     };
     let directory = DataDir::new(&path)?;
-    if let Some(lock) = directory.register_client().await? {
-        return Ok((directory.connect().await?, ClusterGuard { _client_lock: Some(lock), started: None }));
+    guard.client_lock = directory.register_client().await?;
+    if guard.client_lock.is_some() {
+        return directory.connect().await;
     }
-    if !may_start {
-        let error = Code::PrivateCluster.error(format!("no migration is running in {}", path.display()));
-        let advice =
-            "Run its `dmctl migrate` command again, without --once and --cutover, and keep it running.";
-        return Err(error.with_workaround(advice).into());
-    }
-    let cluster = Box::pin(PrivateCluster::start_existing(directory)).await?;
-    Ok((cluster.directory().connect().await?, ClusterGuard { _client_lock: None, started: Some(cluster) }))
+    let servers = needed_servers(command).ok_or_else(|| not_running_error(&path))?;
+    guard
+        .started
+        .insert(Box::pin(PrivateCluster::start_existing(directory, servers)).await?)
+        .directory()
+        .connect()
+        .await
 }
 
 /// Connects to a master with the addresses, certificates and join token that [`Profile`] resolves.
@@ -115,21 +208,6 @@ pub async fn connect_to_masters(
     retry_until(deadline, async || ClusterClient::connect(security.clone(), addresses.clone()).await).await
 }
 
-/// Repeats `attempt` until it succeeds or the deadline has passed. Without a deadline, there is one attempt.
-pub async fn retry_until<T>(
-    deadline: Option<Instant>,
-    mut attempt: impl AsyncFnMut() -> Result<T, Failure>,
-) -> Result<T, Failure> {
-    loop {
-        match attempt().await {
-            Err(_) if deadline.is_some_and(|deadline| Instant::now() < deadline) => {
-                tokio::time::sleep(RETRY_DELAY).await
-            }
-            result => return result,
-        }
-    }
-}
-
 fn rpc_timeout(flags: &ConnectionArgs) -> Result<Duration, Failure> {
     parse_duration(&flags.rpc_timeout).filter(|d| !d.is_zero()).ok_or_else(|| {
         Failure::message(format!(
@@ -146,7 +224,13 @@ pub fn new_context(
     output: Option<OutputFormat>,
     interrupts: Interrupts,
 ) -> Result<Context, Failure> {
+    let data_dir = match ClusterChoice::new(flags)? {
+        ClusterChoice::Private(path) => Some(path),
+        _ => None,
+    };
     Ok(Context {
+        wording: if data_dir.is_some() { Wording::Flags } else { Wording::TaskFile },
+        data_dir,
         masters,
         rpc_timeout: rpc_timeout(flags)?,
         output,

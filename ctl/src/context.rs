@@ -7,9 +7,11 @@ use crate::interrupts::Interrupts;
 use crate::output::{write_stderr, write_stdout};
 use crate::table::format_text;
 use crate::terminal::{Progress, Screen, is_interactive_job};
+use crate::wording::Wording;
 use dm_proto::pb::{OperateTaskRequest, OperateTaskResponse, TaskOp};
 use serde_json::Value;
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader, Stdin};
 
@@ -27,6 +29,9 @@ pub struct Context {
     /// The progress indicator of the running command.
     pub(crate) progress: Progress,
     pub(crate) interrupts: Interrupts,
+    pub(crate) wording: Wording,
+    /// The directory that `--data-dir` or `DM_DATA_DIR` names.
+    pub(crate) data_dir: Option<PathBuf>,
     /// A command has failed in a way that changes the exit code only with `--exit-code`.
     pub(crate) has_failed: bool,
     /// The interactive mode and confirmations share one buffer, so that neither loses a line to the other.

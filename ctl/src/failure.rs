@@ -5,6 +5,7 @@ use crate::error_parts::split_error_lines;
 use crate::jsonpb::format_value;
 use crate::passwords::mask_quoted_arguments;
 use crate::terminal::{Screen, escape_controls, wrap_lines};
+use crate::wording::Wording;
 use dm_proto::error::Error;
 use dm_proto::error_text::code_numbers;
 use serde_json::json;
@@ -32,6 +33,17 @@ impl Failure {
     /// Creates a failure from a message or any displayable error.
     pub fn message(text: impl ToString) -> Self {
         Self::Message(text.to_string())
+    }
+
+    /// Adapts the advice in the error message.
+    pub(crate) fn reworded(self, wording: Wording) -> Self {
+        match self {
+            Self::Message(text) => Self::Message(wording.apply(&text)),
+            Self::Report { code, stdout, error } => {
+                Self::Report { code, stdout, error: error.map(|text| wording.apply(&text)) }
+            }
+            other => other,
+        }
     }
 
     /// Returns the error message, for use within other output.

@@ -23,10 +23,12 @@ mod passwords;
 mod private_cluster;
 mod profile;
 mod query_log;
+mod retry;
 mod shell_words;
 mod table;
 mod terminal;
 mod view;
+mod wording;
 
 use args::{Command, OutputFormat, Root, SINGLE_DASH_FLAGS, normalise_bool_flags};
 use clap::{CommandFactory, Parser};
@@ -68,7 +70,7 @@ pub fn main() -> ExitCode {
 /// Runs dmctl with the arguments that follow the program name, and returns the exit code.
 async fn run(words: Vec<String>) -> u8 {
     let words = normalise_bool_flags(
-        normalize_long_flags(words, |flag| SINGLE_DASH_FLAGS.contains(&flag)),
+        normalize_long_flags(args::trim_lists(words), |flag| SINGLE_DASH_FLAGS.contains(&flag)),
         &Root::command(),
     );
     let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
@@ -88,6 +90,10 @@ async fn run(words: Vec<String>) -> u8 {
         }
     };
     let output = root.output;
+    if root.check_usage {
+        let checked = connection::check_reachable(&root.connection, root.command.as_ref()).await;
+        return print_result(checked.map(|()| String::new()), ERROR_CODE, output, &words);
+    }
     if let Some(done) = run_without_masters(&root, &words) {
         return print_result(done, ERROR_CODE, output, &words);
     }
@@ -112,17 +118,27 @@ async fn run(words: Vec<String>) -> u8 {
         && root.output.is_none()
         && std::io::stdout().is_terminal()
         && is_interactive_job();
-    tokio::select! {
-        result = run_command(root, interrupts.clone()) => {
-            let code = print_result(result, if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words);
-            if hint && code == 0 {
-                // A closed standard error must not fail the command.
-                let _ = writeln!(std::io::stderr(), "{}", Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour));
-            }
-            code
+    let mut guard = connection::ClusterGuard::default();
+    let outcome = tokio::select! {
+        result = run_command(root, interrupts.clone(), &mut guard) => Ok(result),
+        code = wait_for_exit_signal(interactive, &interrupts) => Err(signal_code.unwrap_or(code)),
+    };
+    guard.release(outcome.is_err()).await;
+    let code = match outcome {
+        Ok(result) => {
+            print_result(result, if is_comparison { DIFF_ERROR_CODE } else { ERROR_CODE }, output, &words)
         }
-        code = wait_for_exit_signal(interactive, &interrupts) => signal_code.unwrap_or(code),
+        Err(code) => return code,
+    };
+    if hint && code == 0 {
+        // A closed standard error must not fail the command.
+        let _ = writeln!(
+            std::io::stderr(),
+            "{}",
+            Line::styled(Tone::Faint, TABLE_OUTPUT_HINT).render(Screen::detect().colour)
+        );
     }
+    code
 }
 
 /// Handles a command line that needs no master. Returns `None` for any other.
@@ -150,22 +166,25 @@ fn run_without_masters(root: &Root, words: &[String]) -> Option<Result<String, F
 }
 
 /// Connects to the masters and runs the command, or the interactive mode if no command is given.
-async fn run_command(root: Root, interrupts: Interrupts) -> Result<String, Failure> {
-    let ends_cutover = matches!(&root.command, Some(Command::Cutover(args)) if args.finish || args.undo);
+async fn run_command(
+    root: Root,
+    interrupts: Interrupts,
+    guard: &mut connection::ClusterGuard,
+) -> Result<String, Failure> {
     let deadline = match &root.command {
         Some(Command::Cluster(args::ClusterCommand::Status { wait })) => *wait,
         _ => None,
     };
     let progress = Progress::new("connecting to the masters");
-    let connect = Box::pin(connection::connect(&root.connection, ends_cutover, deadline));
-    let (masters, guard) = progress.show_during(shows_progress(root.output), connect).await?;
+    let connect = Box::pin(connection::connect(&root.connection, root.command.as_ref(), deadline, guard));
+    let masters = progress.show_during(shows_progress(root.output), connect).await?;
     let mut context = connection::new_context(masters, &root.connection, root.output, interrupts)?;
+    Box::pin(guard.prepare(&mut context, root.command.as_ref())).await?;
     let stdout = match root.command {
         Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run_interactive(&mut context).await.map(|()| String::new()),
     };
-    guard.release().await;
-    let stdout = stdout?;
+    let stdout = stdout.map_err(|failure| failure.reworded(context.wording))?;
     match context.has_failed && root.exit_code == Some(true) {
         true => Err(Failure::Report { code: ERROR_CODE, stdout, error: None }),
         false => Ok(stdout),

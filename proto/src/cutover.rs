@@ -64,8 +64,12 @@ impl Risk {
 
 /// The name of the checklist's lines about the application's SQL.
 pub const APPLICATION_CHECK: &str = "application";
-/// The limit of `check-queries --timeout`. A master waits two minutes for any request.
+/// The name of the lines with the SQL that the operator can run after `--finish`.
+pub const CLEANUP_CHECK: &str = "cleanup";
+/// The limit of `check-queries --timeout`.
 pub const MAX_QUERY_CHECK_TIME: Duration = Duration::from_secs(90);
+/// The limit of a pre-check or a checklist that keeps making progress.
+pub const MAX_CHECK_TIME: Duration = Duration::from_secs(3600);
 
 impl StopWrites {
     /// Returns whether the switch itself keeps clients from writing.

@@ -40,6 +40,9 @@ pub async fn install(server: &Database) -> Result<()> {
             "CREATE TABLE orders (id BIGINT AUTO_INCREMENT PRIMARY KEY, token BIGINT UNIQUE)",
             "CREATE TABLE history (id BIGINT AUTO_INCREMENT PRIMARY KEY, order_id BIGINT NOT NULL, KEY (order_id))",
             "CREATE TABLE canary (id INT PRIMARY KEY)",
+// The task excludes these objects. They must stay on the source, and never appear on the target.
+"CREATE VIEW legacy AS SELECT id FROM orders",
+"CREATE PROCEDURE legacy() SELECT id FROM legacy",
             "CREATE TRIGGER record AFTER INSERT ON orders FOR EACH ROW INSERT INTO history (order_id) VALUES (NEW.id)",
             "CREATE PROCEDURE place(t BIGINT) INSERT INTO orders (token) VALUES (t)",
             "CREATE EVENT tick ON SCHEDULE EVERY 1 SECOND DO INSERT INTO orders (token) VALUES (NULL)",

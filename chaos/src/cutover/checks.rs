@@ -133,6 +133,14 @@ impl Run {
             let describe =
                 |(triggers, events)| format!("{side} has {triggers} triggers and {events} enabled events");
             findings.add(Violation::MisplacedObject, wrong.map(describe));
+            let excluded = "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_NAME = 'legacy' \
+                            UNION ALL SELECT TABLE_NAME FROM information_schema.VIEWS WHERE TABLE_NAME = 'legacy'";
+            let count = self.query::<String>(side, excluded).await?.len();
+            let expected = if side == Side::Source { 2 } else { 0 };
+            findings.add(
+                Violation::MisplacedObject,
+                (count != expected).then(|| format!("{side} has {count} excluded objects")),
+            );
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use dm_tests::{
     Database, DmctlOutput, SOURCE_USER, SourceFile, TARGET_USER, TaskFile, bin_dir, wait_until_value, within,
 };
 use futures::future::select_ok;
+use mysql_async::prelude::Queryable;
 use tokio::{process::Command, task::JoinHandle};
 use tonic::transport::Channel;
 
@@ -105,6 +106,11 @@ impl Operator {
         }
         let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[schema]);
         task.extra.push("objects: [views, routines, triggers, events, accounts]".to_owned());
+        let sql = format!(
+            "SELECT CONCAT('{schema}.', TABLE_NAME) FROM information_schema.VIEWS WHERE TABLE_NAME = 'legacy'"
+        );
+        let excluded: Option<String> = deployment.source.conn().await?.query_first(sql).await?;
+        task.extra.extend(excluded.map(|name| format!("exclude-objects: [{name}]")));
         deployment
             .cluster
             .create_source(&SourceFile { port, ..SourceFile::new(SOURCE, &deployment.source) })

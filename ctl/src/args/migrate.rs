@@ -83,6 +83,9 @@ pub struct SelectionArgs {
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     #[arg(value_parser = ["views", "routines", "triggers", "events", "accounts", "all", "none"])]
     pub objects: Vec<String>,
+    /// Comma-separated views, routines, triggers and events to leave behind, as `[DATABASE.]NAME`
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub exclude_objects: Vec<String>,
     /// Give the views and stored programs of one definer another on the target, as in `root@localhost=admin@%`; can be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_definer)]
     pub definer: Vec<(String, String)>,
@@ -138,7 +141,7 @@ pub struct SwitchArgs {
     /// Accept the blocker with this name, which the checklist shows; can be repeated
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = Risk::NAMES)]
     pub allow: Vec<String>,
-    /// Also print each check of the switch that has passed
+    /// Also print the purpose of each privilege, each check of the switch that has passed, and all differing variables
     #[arg(long)]
     pub verbose: bool,
     /// Do not ask before the switch

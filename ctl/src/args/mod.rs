@@ -52,6 +52,9 @@ pub struct Root {
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_parser = FalseyValueParser::new(), hide_possible_values = true)]
     pub exit_code: Option<bool>,
+    /// Only check that the command is valid, and that it can reach the migration in the data directory
+    #[arg(long, hide = true)]
+    pub check_usage: bool,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
@@ -277,6 +280,35 @@ pub enum Command {
     /// DM 1.0: sources are assigned to workers automatically
     #[command(hide = true)]
     UpdateMasterConfig(RemovedCommandArgs),
+}
+
+/// Removes the empty entries of comma-separated lists, which a shell loop easily leaves. A list without any entry stays
+/// invalid, because an unset variable must not select everything.
+pub fn trim_lists(mut words: Vec<String>) -> Vec<String> {
+    const LISTS: [&str; 8] = [
+        "--tables",
+        "--exclude",
+        "--objects",
+        "--exclude-objects",
+        "--ignore-checks",
+        "--allow",
+        "--target-replicas",
+        "--login-path",
+    ];
+    let mut follows_flag = false;
+    for word in &mut words {
+        let start = match word.split_once('=') {
+            _ if follows_flag => Some(0),
+            Some((flag, _)) if LISTS.contains(&flag) => Some(flag.len() + 1),
+            _ => None,
+        };
+        follows_flag = LISTS.contains(&word.as_str());
+        let Some(start) = start else { continue };
+        let entries =
+            Vec::from_iter(word[start..].split(',').filter(|entry| !entry.trim().is_empty())).join(",");
+        word.replace_range(start.., &entries);
+    }
+    words
 }
 
 #[cfg(test)]

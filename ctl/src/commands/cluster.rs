@@ -3,9 +3,9 @@
 use super::overview::{fetch_overview_or_quorum_loss, quorum_loss_failure, unsupported_command_error};
 use crate::args::ClusterCommand;
 use crate::client::{CallOptions, none_if_unimplemented};
-use crate::connection::retry_until;
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::retry::retry_until;
 use crate::terminal::{Screen, escape_controls_in_json};
 use crate::{jsonpb, view};
 use dm_proto::pb::{ClusterOp, OperateClusterRequest};

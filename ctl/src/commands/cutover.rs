@@ -10,10 +10,12 @@ use crate::cutover::{
 use crate::failure::Failure;
 use crate::files::resolve_task_name;
 use crate::output::{with_interrupt_notice, write_stdout};
+use crate::private_cluster::{DataDir, RESTORE_SETTINGS, migration_identity};
 use crate::terminal::{Line, Progress, Screen, Tone};
 use crate::view::cutover as view;
-use dm_proto::error::Code;
-use dm_proto::pb::{Cutover, CutoverOptions, CutoverStage, OperateCutoverResponse};
+use dm_proto::cutover::CLEANUP_CHECK;
+use dm_proto::error::{Code, Error};
+use dm_proto::pb::{Cutover, CutoverCheck, CutoverOptions, CutoverStage, OperateCutoverResponse};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -246,8 +248,35 @@ impl CutoverCommand<'_> {
             self.printer.print_block(&view::render_finish_plan(current, force, &self.printer.screen));
             self.confirm("Finish the cutover?").await?;
         }
+        // The advice is no reason to keep a cutover from ending.
+        let cleanup = self.client.check_finish(force).await.unwrap_or_else(|failure| {
+            vec![CutoverCheck::passed(
+                CLEANUP_CHECK,
+                format!(
+                    "The SQL for the clean-up is unknown: {}",
+                    self.context.wording.apply(&failure.text())
+                ),
+            )]
+        });
         self.client.finish(force, &args.allow).await?;
-        self.wait_for(current.id, CutoverStage::CutoverFinished).await
+        let cutover = self.wait_for(current.id, CutoverStage::CutoverFinished).await?;
+        let settings =
+            self.changed_settings(current).unwrap_or_else(|error| vec![format!("-- {}", error.message)]);
+        self.printer.print(&view::render_cleanup(&cleanup, &settings, &self.printer.screen));
+        Ok(cutover)
+    }
+
+    /// Returns the statements that undo the settings for which `dmctl migrate` has asked on this machine.
+    fn changed_settings(&self, cutover: &Cutover) -> Result<Vec<String>, Error> {
+        let directory = match (&self.context.data_dir, cutover.servers.as_slice()) {
+            (Some(path), _) => Some(DataDir::new(path)?),
+            // Without a home directory, nothing can have been recorded.
+            (None, [source, target]) => {
+                DataDir::default_for(&migration_identity(&self.task, &source.address, &target.address)).ok()
+            }
+            (None, _) => None,
+        };
+        directory.map_or(Ok(Vec::new()), |directory| directory.saved_lines(RESTORE_SETTINGS))
     }
 
     async fn confirm(&mut self, question: &str) -> Result<(), Failure> {

@@ -4,6 +4,7 @@ use super::{CutoverReport, cutover_command};
 use crate::client::{CallOptions, ClusterClient};
 use crate::context::Context;
 use crate::failure::Failure;
+use crate::wording::Wording;
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
 use dm_proto::pb::{
@@ -22,6 +23,7 @@ const SHORT_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The client for the cutover of one task. It keeps the responses in its report, also after a failure.
 pub struct CutoverClient {
     masters: ClusterClient,
+    wording: Wording,
     pub(super) rpc_timeout: Duration,
     pub report: CutoverReport,
 }
@@ -42,7 +44,12 @@ impl From<RequestError> for Failure {
 impl CutoverClient {
     pub fn new(context: &Context, task: String) -> Self {
         let report = CutoverReport { task, ..Default::default() };
-        Self { masters: context.masters.clone(), rpc_timeout: context.rpc_timeout, report }
+        Self {
+            masters: context.masters.clone(),
+            wording: context.wording,
+            rpc_timeout: context.rpc_timeout,
+            report,
+        }
     }
 
     /// Fetches the running or the last switch. Its stage is `CutoverNone` if the task has had no cutover.
@@ -57,7 +64,7 @@ impl CutoverClient {
         // If the request fails, the previous response must not pass for the side that is in charge now.
         (self.report.cutover, self.report.error) = (None, None);
         let since = Instant::now();
-        let response = loop {
+        let mut response = loop {
             let call = self
                 .masters
                 .call(request.clone(), options, async |mut c, r| catch_rejection(c.get_cutover(r).await));
@@ -67,7 +74,10 @@ impl CutoverClient {
                 Err(error) => self.delay_retry(since, error).await?,
             }
         };
-        let cutover = response.cutover.unwrap_or_default();
+        let mut cutover = response.cutover.unwrap_or_default();
+        for error in cutover.failure.iter_mut().chain(&mut response.error) {
+            error.workaround = self.wording.apply(&error.workaround);
+        }
         (self.report.error, self.report.now_ms) = (response.error, response.now_ms);
         self.report.cutover = Some(cutover.clone());
         Ok(cutover)
@@ -111,6 +121,18 @@ impl CutoverClient {
         Err(error.with_cause(failure.text()).with_workaround(advice).into())
     }
 
+    /// Makes `options` the defaults of the web page.
+    pub async fn propose(&mut self, options: CutoverOptions) -> Result<(), Failure> {
+        let request = OperateCutoverRequest { options: Some(options), ..self.request(CutoverOp::Propose) };
+        self.operate_with_retries(request, SHORT_REQUEST_TIMEOUT).await.map(drop)
+    }
+
+    /// Fetches the SQL to run after [`Self::finish`], which discards what that SQL is derived from.
+    pub async fn check_finish(&mut self, force: bool) -> Result<Vec<CutoverCheck>, Failure> {
+        let request = OperateCutoverRequest { force, ..self.request(CutoverOp::CheckFinish) };
+        Ok(self.operate_with_retries(request, self.rpc_timeout).await?.checks)
+    }
+
     /// Requests that the running switch is undone.
     pub async fn undo(&mut self) -> Result<(), Failure> {
         self.operate_with_retries(self.request(CutoverOp::Undo), SHORT_REQUEST_TIMEOUT).await.map(drop)
@@ -150,7 +172,10 @@ impl CutoverClient {
         let options = CallOptions { timeout: Some(timeout), ..Default::default() };
         let call =
             self.masters.call(request, options, async |mut c, r| catch_rejection(c.operate_cutover(r).await));
-        let response = flatten(Box::pin(call).await)?;
+        let mut response = flatten(Box::pin(call).await)?;
+        for check in &mut response.checks {
+            check.advice = self.wording.apply(&check.advice);
+        }
         // A start repeats only the masters' lines of the checklist.
         self.report.checks.retain(|old| !response.checks.iter().any(|new| new.name == old.name));
         self.report.checks.splice(..0, response.checks.iter().cloned());

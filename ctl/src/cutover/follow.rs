@@ -83,6 +83,17 @@ impl CutoverClient {
         }
     }
 
+    /// Undoes the running switch if that is still possible, and follows it until one side accepts writes.
+    pub async fn settle(&mut self, show: impl Fn(CutoverUpdate<'_>)) -> Result<Cutover, Failure> {
+        let cutover = self.fetch().await?;
+        if cutover.stage().can_undo()
+            && let Err(failure) = self.undo().await
+        {
+            show(CutoverUpdate::UndoFailed(failure));
+        }
+        self.follow(cutover.id, None, show).await
+    }
+
     fn is_stalled(&self, cutover: &Cutover, watch: &StageWatch) -> bool {
         let switch_timeout = cutover.options.clone().unwrap_or_default().timeout();
         match watch.failing_since.filter(|_| self.report.error.is_some()) {

@@ -48,6 +48,7 @@ fn check_json(check: &CutoverCheck) -> Value {
         "message": check.message,
         "advice": check.advice,
         "statements": check.statements,
+        "consequence": check.is_consequence,
     })
 }
 

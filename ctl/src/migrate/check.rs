@@ -2,10 +2,10 @@
 
 use super::migration::{Migration, require_success};
 use super::plan::{Plan, to_request};
-use super::script::{build_script, missing_grants};
-use super::server::Side;
+use crate::client::CallOptions;
 use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
+use crate::wording::Wording;
 use dm_proto::CheckState;
 use dm_proto::config::{ObjectGroup, did_you_mean};
 use dm_proto::error::Code;
@@ -27,7 +27,8 @@ impl Migration {
             remove_meta: is_new && self.plan.args.overwrite,
             ..Default::default()
         };
-        let options = self.options();
+        // The cluster ends a check that makes no progress.
+        let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.inspect_task(r).await).await?;
         require_success(response.msg.is_empty(), &response.msg, &[]).map(|()| response)
@@ -38,8 +39,7 @@ impl Migration {
     pub async fn check(&mut self, visible: &[String], is_new: bool) -> Result<(), Failure> {
         let response = self.inspect(is_new).await?;
         let problems = find_problems(&self.plan, &response, visible, is_new);
-        self.report_problems(&problems);
-        let blockers = problems.iter().filter(|line| line.state() == CheckState::Failure).count();
+        let blockers = self.report_problems(&problems);
         if !self.plan.source_facts.row_binlog && !self.plan.args.copy_only {
             return Err(self.no_binlog_error());
         }
@@ -49,35 +49,6 @@ impl Migration {
         }
         self.report_tables(&response);
         Ok(())
-    }
-
-    fn report_problems(&mut self, problems: &[CheckLine]) {
-        for line in problems {
-            match line.state() {
-                CheckState::Failure => self.console.entry(Tone::Bad, "Blocker", &line.message),
-                _ => self.console.entry(Tone::Warning, "Warning", &line.message),
-            }
-            self.console.detail(&line.instruction);
-        }
-        let to_json = |line: &CheckLine| json!({"name": line.name, "state": line.state, "message": line.message, "advice": line.instruction});
-        self.record("checks", problems.iter().map(to_json).collect());
-        let mut grants = json!({});
-        let mut scripts = json!({});
-        for side in [Side::Source, Side::Target] {
-            let script = build_script(problems, side);
-            if !script.is_empty() {
-                self.console.entry(
-                    Tone::Strong,
-                    "Script",
-                    &format!("Run as an administrator on the {}:", side.name()),
-                );
-                script.iter().for_each(|line| self.console.command(line));
-            }
-            grants[side.name()] = json!(missing_grants(problems, side));
-            scripts[side.name()] = json!(script);
-        }
-        self.record("grants", grants);
-        self.record("scripts", scripts);
     }
 
     fn report_tables(&mut self, response: &InspectTaskResponse) {
@@ -124,16 +95,18 @@ fn find_problems(
     let sees_all = problems.is_empty();
     let lacks_grants =
         response.lines.iter().any(|line| line.name == "target_privilege" && !line.grants.is_empty());
-    for line in response.lines.iter().filter(|line| line.state() != CheckState::Success) {
+    for line in
+        response.lines.iter().filter(|line| line.state() != CheckState::Success || line.is_consequence)
+    {
         // Without its database, every rule is reported as unused. Without privileges, queries fail.
-        let is_consequence = (!sees_all
-            && line.state() == CheckState::Warning
+        let is_side_effect = (!sees_all
+            && line.state() != CheckState::Failure
             && line.grants.is_empty()
             && line.script.is_empty())
             || (lacks_grants
                 && plan.args.ignore_checks.is_empty()
                 && line.code == Code::DatabaseQuery.number());
-        if !is_consequence {
+        if !is_side_effect {
             problems.push(adapt_line(plan, line.clone(), is_new));
         }
     }
@@ -163,20 +136,6 @@ fn blocker(message: String, advice: &str) -> CheckLine {
     CheckLine { name, state, message, instruction: advice.to_owned(), ..Default::default() }
 }
 
-/// Replaces the keys of a task file by the flags that set them.
-pub fn name_flags(text: &str) -> String {
-    const FLAGS: [(&str, &str); 5] = [
-        ("ignore-checking-items", "--ignore-checks"),
-        ("block-allow-list", "--tables or --exclude"),
-        ("do-tables", "--tables"),
-        ("objects", "--objects"),
-        ("max-history-length", "--max-history-length"),
-    ];
-    FLAGS.iter().fold(text.to_owned(), |text, (key, flag)| {
-        text.replace(&format!("the task's `{key}`"), flag).replace(&format!("`{key}`"), flag)
-    })
-}
-
 /// Turns a warning into a blocker if the migration could not end with a verified copy of what the user has selected.
 /// Replaces advice about the task file by advice about flags.
 fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
@@ -192,7 +151,7 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
     };
     let (blocks, advice) = match line.name.as_str() {
         name if plan.args.ignore_checks.iter().any(|ignored| ignored == name || ignored == "all") => {
-            return line;
+            (false, own_advice.as_str())
         }
         "target_rows" if is_new && !plan.args.overwrite && line.code == 0 => (
             true,
@@ -200,13 +159,19 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
              key of a source row.",
         ),
 
-        "rules" if is_table_rule => (is_new, "Correct the name in --tables or --exclude."),
+        "rules" if is_table_rule => (
+            is_new,
+            "Correct the name in --tables or --exclude. Stored programs belong in --exclude-objects.",
+        ),
         "other_objects" if needs_grants && is_object_problem && own_advice.is_empty() => {
             (true, "If these privileges cannot be granted, select fewer --objects.")
         }
-        // The copy can proceed without an object, but a switch cannot.
+        // The copy can proceed without an object, but neither a verification nor a switch can.
         "other_objects" if is_object_problem => {
-            (needs_grants || (is_new && plan.args.switch.cutover), own_advice.as_str())
+            let is_rejected = !line.rejected_sql.is_empty() || !line.object.is_empty();
+            let is_needed = plan.args.switch.cutover || (plan.ends_by_itself() && is_rejected);
+            let is_early = is_new || (plan.args.switch.cutover && is_rejected);
+            (needs_grants || (is_early && is_needed && !plan.tolerates_objects()), own_advice.as_str())
         }
         "other_objects" if line.code == Code::CheckFailed.number() => (is_new, own_advice.as_str()),
         "target_privilege" => (true, own_advice.as_str()),
@@ -218,5 +183,9 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
     if blocks {
         line.state = CheckState::Failure.into();
     }
-    CheckLine { instruction: name_flags(advice), message: name_flags(&line.message), ..line }
+    CheckLine {
+        instruction: Wording::Flags.apply(advice),
+        message: Wording::Flags.apply(&line.message),
+        ..line
+    }
 }

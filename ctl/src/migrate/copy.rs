@@ -5,11 +5,7 @@ use crate::diff::percent_read;
 use crate::failure::Failure;
 use crate::terminal::{Tone, format_count, format_duration};
 use dm_proto::pb::{LoadStatus, QueryStatusListRequest, SubtaskState, SyncStatus, sub_task_status};
-use std::time::{Duration, Instant};
-
-/// A task that is at the end of the binlog withholds `synced` while a check is pending or has found a risk. After this
-/// time, the verification decides.
-const SYNCED_TIMEOUT: Duration = Duration::from_secs(30);
+use std::time::Instant;
 
 impl Migration {
     /// Shows the progress of the full load until it has finished.
@@ -33,26 +29,30 @@ impl Migration {
         Ok(())
     }
 
-    /// Waits until the target has every transaction that the source had committed when the wait began. Returns the
-    /// position up to which the binlog is applied.
+    /// Waits until the worker reports that the target has every transaction that the source had committed when the wait
+    /// began, and the views and routines. Returns the position up to which the binlog is applied.
     pub async fn catch_up(&mut self) -> Result<String, Failure> {
-        let mut goal = BinlogGoal::default();
+        let mut first_poll = None;
         loop {
-            let status = self.next_status().await?;
-            self.console.update(None, &status.describe_replication());
-            if status.cutover.target_in_charge() {
-                return Ok(status.subtask.position);
-            }
-            if status.subtask.state() != SubtaskState::Replicating {
-                // The task may resume on another server, whose positions are unrelated.
-                goal = BinlogGoal::default();
-                continue;
-            }
             match self.fetch_sync_status().await {
-                Ok(Some(sync)) if goal.is_reached(&sync, Instant::now()) => return Ok(sync.syncer_binlog),
+                Ok(Some(sync)) if sync.synced => return Ok(sync.syncer_binlog),
                 Ok(_) => {}
                 // The next poll waits for the masters, with a deadline.
                 Err(failure) => self.console.update(None, &failure.text()),
+            }
+            let status = self.next_status().await?;
+            let subtask = &status.subtask;
+            let reason = Some(&subtask.unsynced_reason)
+                .filter(|reason| !reason.is_empty() && subtask.lag_seconds == Some(0));
+            self.console.update(None, reason.unwrap_or(&status.describe_replication()));
+            // A worker counts its polls from its own start.
+            first_poll
+                .take_if(|first| subtask.last_poll < *first || subtask.state() != SubtaskState::Replicating);
+            // On a busy source, the task is never `synced`. The poll after the first reported one may have begun before the wait.
+            let has_caught_up = subtask.last_poll > 0
+                && subtask.caught_up_poll > *first_poll.get_or_insert(subtask.last_poll) + 1;
+            if has_caught_up || status.cutover.target_in_charge() {
+                return Ok(status.subtask.position);
             }
         }
     }
@@ -89,57 +89,4 @@ fn describe_load(load: &LoadStatus) -> (u64, String) {
         parts.join(", ")
     };
     (percent_read(unsigned(done), unsigned(total)) as u64, text)
-}
-
-/// The number of a binlog file, and an offset in it.
-type Position = (u64, u64);
-
-/// Decides when a task has caught up. On a busy source, the task may never be `synced`.
-#[derive(Default)]
-struct BinlogGoal {
-    /// The first reported end of the binlog, which may have been read before the wait began.
-    first_end: Option<Position>,
-    /// The first end that differs from it.
-    goal: Option<Position>,
-    at_end_since: Option<Instant>,
-}
-
-impl BinlogGoal {
-    fn is_reached(&mut self, sync: &SyncStatus, now: Instant) -> bool {
-        let Some((applied, end)) =
-            parse_position(&sync.syncer_binlog).zip(parse_position(&sync.master_binlog))
-        else {
-            return sync.synced;
-        };
-        if *self.first_end.get_or_insert(end) != end {
-            self.goal.get_or_insert(end);
-        }
-        self.at_end_since = (applied >= end).then(|| self.at_end_since.unwrap_or(now));
-        sync.synced
-            || self.goal.is_some_and(|goal| applied >= goal)
-            || self.at_end_since.is_some_and(|since| now - since >= SYNCED_TIMEOUT)
-    }
-}
-
-/// Parses `(binlog.000012, 4711)`.
-fn parse_position(text: &str) -> Option<Position> {
-    let (file, offset) = text.strip_suffix(')')?.rsplit_once(", ")?;
-    Some((file.rsplit_once('.')?.1.parse().ok()?, offset.parse().ok()?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_busy_source_is_caught_up_at_an_end_that_was_read_during_the_wait() {
-        let (mut goal, now) = (BinlogGoal::default(), Instant::now());
-        let reached = [("9, 50", "9, 50"), ("9, 70", "10, 4"), ("9, 900", "10, 80"), ("10, 8", "10, 99")]
-            .map(|(applied, end)| {
-                let [syncer_binlog, master_binlog] =
-                    [applied, end].map(|position| format!("(log.{position})"));
-                goal.is_reached(&SyncStatus { syncer_binlog, master_binlog, ..Default::default() }, now)
-            });
-        assert_eq!(reached, [false, false, false, true]);
-    }
 }

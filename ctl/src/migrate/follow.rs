@@ -2,15 +2,17 @@
 
 use super::migration::Migration;
 use super::status::TaskStatus;
+use super::verify::Omissions;
 use crate::cutover::{CutoverClient, switch_command};
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
-use crate::view::cutover::render_checklist;
-use crate::view::cutover::summarise;
+use crate::view::cutover::{render_checklist, summarise};
 use dm_proto::error::Code;
-use dm_proto::pb::{CutoverCheck, CutoverCheckState, CutoverOptions};
-use dm_proto::pb::{CutoverStage, DiffProgress, DiffStage, Severity};
+use dm_proto::pb::{
+    CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, DiffProgress, DiffStage, Severity,
+    SubtaskState,
+};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -58,6 +60,10 @@ impl Migration {
                 (shown_switch, shown_obstacle) = (cutover.id, None);
                 self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
             }
+            // Each switch starts a task, which is no news.
+            if shown_obstacle.is_none() && status.subtask.state() == SubtaskState::Starting {
+                continue;
+            }
             let obstacle = if cutover.target_in_charge() {
                 None
             } else {
@@ -99,7 +105,9 @@ impl Migration {
             return Ok(previous);
         }
         checks.retain(|check| {
-            self.plan.args.switch.verbose || check.state() != CutoverCheckState::CutoverCheckPassed
+            self.plan.args.switch.verbose
+                || check.is_consequence
+                || check.state() != CutoverCheckState::CutoverCheckPassed
         });
         // The messages contain numbers that keep changing, such as the lag.
         let blockers = Vec::from_iter(
@@ -111,6 +119,8 @@ impl Migration {
         let interval = match previous {
             Some(previous) if previous.blockers == blockers => MAX_CHECK_INTERVAL.min(previous.interval * 2),
             _ => {
+                checks
+                    .retain(|check| check.is_blocker() || self.shown_warnings.insert(check.message.clone()));
                 self.report_readiness(&checks);
                 if blockers.is_empty() { MAX_CHECK_INTERVAL } else { MIN_CHECK_INTERVAL }
             }
@@ -149,12 +159,13 @@ impl Migration {
 pub struct Readiness {
     has_compared_tables: bool,
     has_unequal_objects: bool,
+    tolerates_objects: bool,
 }
 
 impl Readiness {
     /// Starts from the result of the migration's own verification, if it has one.
-    pub fn new(report: Option<&DiffReport>) -> Self {
-        let mut readiness = Self::default();
+    pub fn new(report: Option<&DiffReport>, tolerates_objects: bool) -> Self {
+        let mut readiness = Self { tolerates_objects, ..Self::default() };
         report.iter().flat_map(|report| &report.response.sources).for_each(|diff| readiness.record(diff));
         readiness
     }
@@ -164,6 +175,8 @@ impl Readiness {
             self.has_compared_tables = diff.tables_not_compared == 0;
             // A diff of selected tables compares no objects.
             if diff.objects > 0 {
+                let mut diff = diff.clone();
+                Omissions::default().accept(&mut diff, self.tolerates_objects);
                 self.has_unequal_objects = diff.objects_different + diff.objects_not_compared > 0;
             }
         }
@@ -190,7 +203,9 @@ impl Readiness {
             Some("the task is verifying changed tables. No action is needed".to_owned())
         } else if tables.outdated + tables.never_verified > 0 || !self.has_compared_tables {
             Some(format!("some tables are not verified. Run `dmctl diff {task}`"))
-        } else if self.has_unequal_objects || status.has_error(Code::ObjectNotMigrated) {
+        } else if self.has_unequal_objects
+            || (status.has_error(Code::ObjectNotMigrated) && !self.tolerates_objects)
+        {
             Some(format!("some objects are not migrated. Fix the cause, then run `dmctl diff {task}`"))
         } else {
             let critical = status.findings.iter().find(|finding| finding.severity() == Severity::Critical);

@@ -2,6 +2,7 @@
 
 use super::console::Console;
 use super::plan::Plan;
+use super::verify::Omissions;
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -11,7 +12,7 @@ use dm_proto::error_text::has_code;
 use dm_proto::pb::{CfgType, CommonWorkerResponse, GetCfgRequest};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// One run of `dmctl migrate` with its connection to the masters.
@@ -29,6 +30,11 @@ pub struct Migration {
     pub shown_findings: BTreeSet<String>,
     /// The time since which the task has been unable to run.
     pub stalled_since: Option<Instant>,
+    /// The name and the term of the last leader that has been told the options of the switch.
+    pub informed_leader: Option<(String, u64)>,
+    /// The lines of the switch's checklist that are printed already, except for blockers.
+    pub shown_warnings: BTreeSet<String>,
+    pub omissions: Omissions,
 }
 
 impl Migration {
@@ -68,6 +74,18 @@ impl Migration {
         require_success(response.result, &response.msg, &[]).map(|()| Some(response.cfg))
     }
 
+    /// Repeats what the advised commands need in this terminal, unless it has that already.
+    pub fn print_access_after_exit(&self) {
+        let exported = std::env::var_os("DM_DATA_DIR").and_then(|path| std::path::absolute(path).ok());
+        if let Some(directory) = &self.data_dir
+            && self.informed_leader.is_some()
+            && exported != self.data_dir
+        {
+            self.console.entry(Tone::Strong, "Next", "Other dmctl commands find this migration after:");
+            self.console.command(&export_command(directory));
+        }
+    }
+
     /// Prints how other commands and a browser reach this migration.
     pub fn print_access(&self) {
         let (console, masters) = (&self.console, &self.context.masters);
@@ -77,7 +95,7 @@ impl Migration {
             &format!("{}/dashboard/, or in another terminal:", masters.url()),
         );
         console.command(&match &self.data_dir {
-            Some(directory) => format!("export DM_DATA_DIR={}", shell_word(&directory.to_string_lossy())),
+            Some(directory) => export_command(directory),
             None => format!("export DM_MASTER_ADDR={}", shell_word(&masters.addresses().join(","))),
         });
         console.command("dmctl top");
@@ -94,4 +112,8 @@ pub fn require_success(result: bool, message: &str, sources: &[CommonWorkerRespo
         None if result => Ok(()),
         None => Err(Failure::message(message)),
     }
+}
+
+fn export_command(directory: &Path) -> String {
+    format!("export DM_DATA_DIR={}", shell_word(&directory.to_string_lossy()))
 }

@@ -1,6 +1,7 @@
 //! `migrate`: copies, follows and verifies databases with one command, on a private cluster or on the user's.
 
 mod check;
+mod check_report;
 mod config_files;
 mod console;
 mod copy;
@@ -14,7 +15,7 @@ mod probe;
 mod script;
 mod selection;
 mod server;
-mod source_move;
+mod server_move;
 mod start;
 mod status;
 mod switch;
@@ -28,8 +29,9 @@ use crate::args::{ConnectionArgs, MigrateArgs, OutputFormat, StopWritesMethod};
 use crate::connection::{self, ClusterChoice};
 use crate::failure::Failure;
 use crate::interrupts::Interrupts;
-use crate::private_cluster::{DataDir, PrivateCluster};
+use crate::private_cluster::{DataDir, PrivateCluster, Servers};
 use crate::terminal::Tone;
+use crate::wording::Wording;
 use dm_proto::error::{Code, Error};
 use migration::Migration;
 use plan::Plan;
@@ -99,14 +101,27 @@ async fn run_on_cluster(
         has_succeeded: false,
         shown_findings: Default::default(),
         stalled_since: None,
+        informed_leader: None,
+        shown_warnings: Default::default(),
+        omissions: Default::default(),
+    };
+    migration.context.wording = if cluster.is_some() && migration.plan.ends_by_itself() {
+        Wording::FlagsWithoutCluster
+    } else {
+        Wording::Flags
     };
     migration.record("task", json!(migration.plan.task));
     let outcome = match cluster {
         Some(cluster) => run_privately(&mut migration, cluster).await,
         None => run_until_signal(&mut migration).await,
     };
+    if migration.context.wording == Wording::FlagsWithoutCluster
+        && (outcome.is_err() || migration.plan.args.switch.cutover)
+    {
+        migration.print_access_after_exit();
+    }
     *json = migration.json;
-    outcome
+    outcome.map_err(|failure| failure.reworded(migration.context.wording))
 }
 
 /// Rejects a cutover that could only fail after the copy.
@@ -146,8 +161,8 @@ async fn start_private_cluster(plan: &Plan, choice: ClusterChoice) -> Result<Opt
     PrivateCluster::start(
         directory,
         &plan.identity(),
-        &plan.destination(),
         plan.args.switch.cutover_hook.as_deref(),
+        Servers::MasterAndWorker,
     )
     .await
     .map(Some)

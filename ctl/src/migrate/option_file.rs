@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 const MAX_FILES: usize = 64;
 /// The groups that apply to both servers. Each overrides the previous ones.
 const COMMON_GROUPS: [&str; 3] = ["client-server", "client", "client-mariadb"];
+/// A derived option: the user to whom `password` belongs. A password for one server does not belong to the user of `[client]`.
+pub const PASSWORD_OWNER: &str = "password owner";
 
 /// The options of a file and of the files that it includes.
 #[derive(Default)]
@@ -61,8 +63,16 @@ impl OptionFile {
         for wanted in COMMON_GROUPS.into_iter().chain([own.as_str()]).chain(login_path).map(str::to_lowercase)
         {
             let values = self.values.iter().filter(|((group, _), _)| *group == wanted);
-            options.extend(values.map(|((_, key), value)| (key.as_str(), value.expose())));
+            let values = Options::from_iter(values.map(|((_, key), value)| (key.as_str(), value.expose())));
+            if let Some(user) = values.get("user") {
+                options.insert(PASSWORD_OWNER, user);
+            } else if values.contains_key("password") && !COMMON_GROUPS.contains(&wanted.as_str()) {
+                options.remove(PASSWORD_OWNER);
+            }
+            options.extend(values);
         }
+        // Templates leave such lines empty, and an empty value also cancels that of an earlier group.
+        options.retain(|key, value| !value.is_empty() || *key == "password");
         options
     }
 

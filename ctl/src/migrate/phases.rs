@@ -2,6 +2,7 @@
 
 use super::follow::Readiness;
 use super::migration::Migration;
+use super::server::Side;
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
@@ -22,8 +23,16 @@ impl Migration {
         };
         // An interrupted switch comes first: the application may be locked out, and a server may be unreachable.
         if !cutover.stage().is_settled() || cutover.target_in_charge() {
-            if let Some(previous) = &previous_source {
-                return Err(self.other_source_error(previous, "the task is switched or being switched"));
+            let previous_target =
+                stored.as_deref().map(|stored| self.previous_target(stored)).transpose()?.flatten();
+            for (side, previous) in [(Side::Source, &previous_source), (Side::Target, &previous_target)] {
+                if let Some(previous) = previous {
+                    return Err(self.other_server_error(
+                        side,
+                        previous,
+                        "the task is switched or being switched",
+                    ));
+                }
             }
             match stored.as_deref().filter(|_| !self.plan.args.dry_run) {
                 Some(stored) => self.check_same_migration(stored)?,
@@ -62,6 +71,9 @@ impl Migration {
         self.offer_copy().await?;
         if let Some(stored) = stored {
             self.check_same_migration(stored)?;
+            if let Some(previous) = self.previous_target(stored)? {
+                self.check_target_move(&previous).await?;
+            }
         }
         if let Some(previous) = previous_source {
             self.check_source_move(previous).await?;
@@ -88,7 +100,8 @@ impl Migration {
             // Replication has to continue, so that the user can repair the target and compare again.
             let report =
                 report.inspect_err(|failure| self.console.entry(Tone::Bad, "Error", &failure.text()));
-            return self.follow(Readiness::new(report.as_ref().ok())).await;
+            self.print_omissions();
+            return self.follow(Readiness::new(report.as_ref().ok(), self.plan.tolerates_objects())).await;
         }
         self.require_equal(&report?)?;
         if self.plan.args.switch.cutover {
@@ -104,6 +117,7 @@ impl Migration {
             };
         }
         self.require_usable_objects().await?;
+        self.print_omissions();
         self.console.entry(Tone::Good, "Done", &text);
         Ok(())
     }
@@ -112,7 +126,7 @@ impl Migration {
     async fn require_usable_objects(&mut self) -> Result<(), Failure> {
         let status = self.next_status().await?;
         self.print_new_findings(&status, true);
-        if status.has_error(Code::ObjectNotMigrated) {
+        if status.has_error(Code::ObjectNotMigrated) && !self.plan.tolerates_objects() {
             let message =
                 format!("the rows of task {} are equal, but some objects are not usable", self.plan.task);
             return Err(Code::MigrationStopped.error(message).into());

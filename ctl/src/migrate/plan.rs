@@ -1,21 +1,21 @@
 //! Translates the arguments of `migrate` into a source file and a task file.
 
 use super::option_file::OptionFile;
-use super::selection::{block_allow_list, name_pattern};
+use super::selection::{block_allow_list, name_pattern, qualify_objects};
 use super::server::{Server, Side, hide_passwords};
 use super::url::ServerUrl;
 use crate::args::MigrateArgs;
 use crate::output::write_stderr;
+use crate::private_cluster::{migration_identity, short_hash};
 use dm_proto::config::{
     DefinerMap, MIGRATE_BLOCK, ObjectGroup, Secret, SourceConfig, TaskConfig, parse_definers, with_tls_files,
     with_values,
 };
+use dm_proto::cutover::Risk;
 use dm_proto::error::{Code, Error};
 use dm_proto::pb::{CutoverOptions, ServerFacts};
 use serde_json::{Map, Value, json};
-use sha2::{Digest, Sha256};
 
-/// Leaves room for the suffixes of the two source IDs, which have at most 32 characters.
 const MAX_NAME_CHARS: usize = 24;
 const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
 
@@ -27,6 +27,9 @@ pub struct Plan {
     pub target: Server,
     /// The settings of the source, once a worker has connected to it.
     pub source_facts: ServerFacts,
+    pub target_facts: ServerFacts,
+    /// The entries of `--exclude-objects`, each with its database.
+    pub excluded_objects: Vec<String>,
     /// The source of an earlier run, which keeps its ID and its checkpoint when it moves to another server.
     pub stored_source_id: Option<String>,
     selection: Value,
@@ -52,12 +55,18 @@ impl Plan {
             return Err(invalid("--objects: `none` cannot be combined with other values"));
         }
         let plan = Self {
+            excluded_objects: qualify_objects(
+                &args.selection.exclude_objects,
+                &source.databases,
+                &target.databases,
+            )?,
             definers: parse_definers(args.selection.definer.clone())?,
             args,
             task,
             source,
             target,
             source_facts: ServerFacts::default(),
+            target_facts: ServerFacts::default(),
             stored_source_id: None,
             selection,
         };
@@ -74,18 +83,14 @@ impl Plan {
             .unwrap_or_else(|| format!("{}-{}", self.task, short_hash(&self.source.address())))
     }
 
-    /// Returns a text that distinguishes this migration from others, and is valid as a file name.
     pub fn identity(&self) -> String {
-        format!(
-            "{}-{}",
-            self.task,
-            short_hash(&format!("{} {}", self.source.address(), self.target.address()))
-        )
+        migration_identity(&self.task, &self.source.address(), &self.target.address())
     }
 
-    /// Returns the part of the identity that stays the same when the source moves to another server.
-    pub fn destination(&self) -> String {
-        format!("{}-{}", self.task, short_hash(&self.target.address()))
+    /// Returns true if the user accepts a target that lacks objects.
+    pub fn tolerates_objects(&self) -> bool {
+        self.switch_options().allows(Risk::Objects)
+            || self.args.ignore_checks.iter().any(|name| name == "other_objects" || name == "all")
     }
 
     /// Returns true if the command exits after the verification or the switch.
@@ -152,6 +157,9 @@ impl Plan {
             // include only one of the two names of a swap.
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
+        }
+        if !self.excluded_objects.is_empty() {
+            file["exclude-objects"] = json!(self.excluded_objects);
         }
         if !self.definers.is_empty() {
             file["definers"] = json!(self.definers);
@@ -265,11 +273,6 @@ fn default_name(database: &str) -> String {
     let hash = short_hash(database);
     let readable = database.chars().filter(|c| is_name_char(*c) && *c != '-');
     format!("{}_{hash}", String::from_iter(readable.take(MAX_NAME_CHARS - 1 - hash.len())))
-}
-
-/// Stored checkpoints and data directories have this hash in their names, so it must never change.
-fn short_hash(text: &str) -> String {
-    hex::encode(&Sha256::digest(text)[..3])
 }
 
 fn invalid(message: impl Into<String>) -> Error {

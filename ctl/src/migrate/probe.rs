@@ -30,7 +30,9 @@ impl Migration {
             failure.map_or_else(outdated_cluster, |line| Code::MigrationStopped.error(&line.message).into())
         })?;
         console.entry(Tone::Strong, "Source", &describe(&plan.source, &source));
-        console.entry(Tone::Strong, "Target", &describe(&plan.target, &target?));
+        let target = target?;
+        console.entry(Tone::Strong, "Target", &describe(&plan.target, &target));
+        plan.target_facts = target.server.unwrap_or_default();
         Ok(source)
     }
 

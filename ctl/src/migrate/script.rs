@@ -1,7 +1,7 @@
 //! Combines the remedies of all problems into one script for each server.
 
 use super::server::Side;
-use dm_proto::pb::{CheckLine, MissingGrant};
+use dm_proto::pb::{CheckLine, MissingGrant, ServerFacts};
 use std::collections::BTreeSet;
 
 /// Returns the GRANT statements that the task's account lacks on one server.
@@ -24,6 +24,22 @@ pub fn build_script(problems: &[CheckLine], side: Side) -> Vec<String> {
     lines.sort_by_key(|line| !line.starts_with("--"));
     lines.extend(merge_grants(grants.into_iter()));
     lines
+}
+
+/// Returns the statements that give the variables in `script` their present values again.
+pub fn restoring_statements(script: &[String], facts: &ServerFacts, side: Side) -> Vec<String> {
+    let restore = |(name, value): (&String, &String)| {
+        let line = script.iter().find(|line| line.split([' ', ',']).any(|word| word == name))?;
+        let is_changed = !value.is_empty() && !line.contains(&format!("{name} = {value}"));
+        is_changed.then(|| {
+            if line.starts_with("--") {
+                format!("-- Set {name} = {value} in the configuration of the {}", side.name())
+            } else {
+                format!("SET GLOBAL {name} = {value}; -- on the {}", side.name())
+            }
+        })
+    };
+    facts.settings.iter().filter_map(restore).collect()
 }
 
 fn of_side<'a>(lines: impl Iterator<Item = &'a MissingGrant>, side: Side) -> impl Iterator<Item = &'a str> {

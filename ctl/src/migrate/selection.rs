@@ -30,6 +30,21 @@ pub fn block_allow_list(databases: &[String], tables: &[String], exclude: &[Stri
     Ok(list)
 }
 
+/// Returns the entries of `--exclude-objects` as `DATABASE.NAME`. Messages use the target's name of a database.
+pub fn qualify_objects(
+    entries: &[String],
+    source: &[String],
+    target: &[String],
+) -> Result<Vec<String>, Error> {
+    let qualify = |entry: &String| {
+        let text = [unquote(entry.trim())];
+        let parsed = parse_entries("--exclude-objects", &text, target)
+            .or_else(|_| parse_entries("--exclude-objects", &text, source))?;
+        Ok(format!("{}.{}", parsed[0].database, parsed[0].table))
+    };
+    entries.iter().map(qualify).collect()
+}
+
 /// Removes the backticks around each name of an entry.
 fn unquote(entry: &str) -> String {
     let mut text = String::new();

@@ -1,5 +1,6 @@
 //! The address, account and TLS settings of a database server, from its URL, the environment and the option file.
 
+use super::option_file::PASSWORD_OWNER;
 use super::tls_options::{Options, TLS_FILES, Tls, choose_tls};
 use super::url::ServerUrl;
 use crate::output::write_stderr;
@@ -85,7 +86,7 @@ impl Server {
         let user = user.ok_or_else(|| side.invalid_url("it has no user, as in mysql://USER@HOST"))?;
         let variable = |name| std::env::var(name).ok().map(Secret::new);
         // The file's password belongs to the file's user.
-        let stored = option("password").filter(|_| option("user").is_none_or(|owner| owner == user));
+        let stored = option("password").filter(|_| option(PASSWORD_OWNER).is_none_or(|owner| owner == user));
         let password = (url.password.clone())
             .or_else(|| variable(side.password_variable()))
             .or_else(|| stored.map(Secret::new))

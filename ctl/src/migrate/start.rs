@@ -2,26 +2,26 @@
 
 use super::migration::{Migration, require_success};
 use super::plan::to_request;
+use crate::client::CallOptions;
 use crate::failure::Failure;
 use crate::private_cluster::DataDir;
 use crate::terminal::Tone;
 use dm_proto::config::{MIGRATE_BLOCK, effective_config, parse_yaml_tree, with_tls_files, with_values};
 use dm_proto::error::{Code, shell_word};
+use dm_proto::error_text::has_code;
 use dm_proto::pb::{
     CfgType, OperateSourceRequest, SourceOp, StartTaskRequest, SubtaskState, TaskOp, UpdateTaskRequest,
 };
 use serde_json::Value;
 
 /// The settings that cannot change without a new copy, as JSON pointers with their descriptions.
-const FIXED_SETTINGS: [(&str, &str); 6] = [
+const FIXED_SETTINGS: [(&str, &str); 4] = [
     ("/mysql-instances/0/source-id", "another source"),
     ("/mysql-instances/1", "several sources"),
-    ("/target-database/host", "another target"),
-    ("/target-database/port", "another target"),
     ("/routes", "other database names"),
     ("/task-mode", "another setting of --copy-only"),
 ];
-const ACCOUNT_KEYS: [&str; 3] = ["user", "password", "security"];
+const CONNECTION_KEYS: [&str; 5] = ["host", "port", "user", "password", "security"];
 
 impl Migration {
     /// Fails unless the `stored` task is an earlier run of this migration.
@@ -83,8 +83,8 @@ impl Migration {
         let wanted = self.plan.task_file();
         let limits =
             wanted["loaders"][MIGRATE_BLOCK].as_object().into_iter().flat_map(|limits| limits.keys());
-        let mut paths = vec![vec!["objects"], vec!["block-allow-list"]];
-        paths.extend(ACCOUNT_KEYS.map(|key| vec!["target-database", key]));
+        let mut paths = vec![vec!["objects"], vec!["exclude-objects"], vec!["block-allow-list"]];
+        paths.extend(CONNECTION_KEYS.map(|key| vec!["target-database", key]));
         paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
         paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
         paths.extend(wanted.get("definers").map(|_| vec!["definers"]));
@@ -97,15 +97,16 @@ impl Migration {
             let paused = self.context.operate_task(TaskOp::Pause, self.plan.task.clone(), Vec::new()).await?;
             require_success(paused.result, &paused.msg, &[])?;
         }
-        let (request, options) = (UpdateTaskRequest { task, sources: Vec::new() }, self.options());
+        let (request, options) = (UpdateTaskRequest { task, sources: Vec::new() }, CallOptions::default());
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.update_task(r).await).await?;
-        require_success(response.result, &(response.msg + &response.check_result), &response.sources)
+        self.explain_failed_check(response.result, [&response.msg, &response.check_result]).await?;
+        require_success(response.result, &response.msg, &response.sources)
     }
 
     async fn store_source(&mut self) -> Result<(), Failure> {
         if let Some(directory) = &self.data_dir {
-            DataDir::new(directory)?.claim(self.plan.identity(), self.plan.destination())?;
+            DataDir::new(directory)?.claim(self.plan.identity())?;
         }
         let wanted = self.plan.source_file();
         let (op, file) = match self.stored_file(CfgType::SourceType, self.plan.source_id()).await? {
@@ -113,8 +114,8 @@ impl Migration {
             None => (SourceOp::StartSource, effective_config(&to_request(&wanted)?)?),
             Some(stored) => (SourceOp::UpdateSource, stored),
         };
-        let mut paths = Vec::from(ACCOUNT_KEYS.map(|key| vec!["from", key]));
-        paths.extend([vec!["from", "host"], vec!["from", "port"], vec!["require-binlog"]]);
+        let mut paths = Vec::from(CONNECTION_KEYS.map(|key| vec!["from", key]));
+        paths.push(vec!["require-binlog"]);
         let config = vec![copy_settings(&file, &wanted, &paths)?];
         let (request, options) =
             (OperateSourceRequest { op: op.into(), config, ..Default::default() }, self.options());
@@ -124,14 +125,30 @@ impl Migration {
     }
 
     async fn send_start(&mut self, request: StartTaskRequest) -> Result<(), Failure> {
-        let options = self.options();
+        let options = CallOptions::default();
         let response =
             self.context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
         for notice in response.sources.iter().filter(|source| source.result && !source.msg.is_empty()) {
             self.console.entry(Tone::Strong, "Task", &notice.msg);
         }
+        self.explain_failed_check(response.result, [&response.msg, &response.check_result]).await?;
         // An error of the started task is reported as a finding, together with its remedies.
-        require_success(response.result, &(response.msg + &response.check_result), &[])
+        require_success(response.result, &response.msg, &[])
+    }
+
+    /// Fails if the masters' own pre-check has failed. Their report is DM's JSON, so the check runs again for a readable one.
+    async fn explain_failed_check(
+        &mut self,
+        has_succeeded: bool,
+        texts: [&String; 2],
+    ) -> Result<(), Failure> {
+        if has_succeeded || !texts.iter().any(|text| has_code(text, Code::CheckFailed)) {
+            return Ok(());
+        }
+        self.check(&self.plan.source.databases.clone(), false).await?;
+        let error = Code::MigrationStopped
+            .error(format!("the check of task {} has failed once, and passes now", self.plan.task));
+        Err(error.with_workaround("Run the same command again.").into())
     }
 }
 

@@ -2,8 +2,9 @@
 
 use super::migration::{Migration, require_success};
 use crate::commands::fetch_overview;
+use crate::cutover::CutoverClient;
 use crate::failure::Failure;
-use crate::terminal::{format_count, format_duration};
+use crate::terminal::{Tone, format_count, format_duration};
 use crate::view::render_finding;
 use dm_proto::FindingKind;
 use dm_proto::error::Code;
@@ -73,12 +74,6 @@ impl Migration {
         if let Some(finding) = status.findings.first() {
             error = error.with_cause(&finding.cause);
         }
-        if self.data_dir.is_some() && !self.plan.args.copy_only {
-            error = error.with_workaround(
-                "Fix the cause, then run the same command again. To use another dmctl command for that, first run \
-                 `dmctl migrate` without --once and --cutover, so that it waits for the repair.",
-            );
-        }
         Err(error.into())
     }
 
@@ -106,6 +101,20 @@ impl Migration {
         tokio::time::sleep(POLL_INTERVAL).await;
         let mut overview = self.fetch_overview(&self.plan.task.clone()).await?;
         require_success(overview.result, &overview.msg, &[])?;
+        let leader = overview.masters.iter().find(|master| master.name == overview.leader);
+        let leader = Some((overview.leader.clone(), leader.map_or(0, |master| master.term)));
+        let options = self.plan.switch_options();
+        if std::mem::replace(&mut self.informed_leader, leader) != self.informed_leader
+            && options != Default::default()
+            && let Err(failure) =
+                Box::pin(CutoverClient::new(&self.context, self.plan.task.clone()).propose(options)).await
+        {
+            self.console.entry(
+                Tone::Warning,
+                "Warning",
+                &format!("the page does not know the flags of the switch: {}", failure.text()),
+            );
+        }
         let cutover = overview.cutovers.pop().unwrap_or_default();
         if let Some(reverse) = cutover.reverse_tasks.first().filter(|_| cutover.target_in_charge()) {
             // The switch names the reverse task before it creates it.
@@ -150,16 +159,20 @@ impl Migration {
     pub fn print_new_findings(&mut self, status: &TaskStatus, immediately: bool) {
         let mut current = BTreeSet::new();
         for finding in &status.findings {
-            // The progress line already shows the lag and the stage of a cutover.
+            // The progress line already shows the lag and the stage of a cutover, and the summary has the tolerated objects.
             let is_routine = finding.severity() == Severity::Notice
-                || matches!(finding.kind(), Some(FindingKind::Lag | FindingKind::Cutover));
+                || matches!(finding.kind(), Some(FindingKind::Lag | FindingKind::Cutover))
+                || (finding.code == Code::ObjectNotMigrated.number() && self.plan.tolerates_objects());
             let key = format!("{} {} {} {}", finding.kind, finding.code, finding.place, finding.member);
             if !self.shown_findings.contains(&key) {
                 if is_routine || !(immediately || finding.since_ms + MIN_FINDING_AGE_MS <= status.now_ms) {
                     continue;
                 }
-                let finding =
-                    &Finding { advice: super::check::name_flags(&finding.advice), ..finding.clone() };
+                let finding = &Finding {
+                    advice: self.context.wording.apply(&finding.advice),
+                    cause: self.context.wording.apply(&finding.cause),
+                    ..finding.clone()
+                };
                 self.console.print(&render_finding(finding, status.now_ms, &self.console.screen()));
                 if finding.kind() == Some(FindingKind::TaskError) {
                     self.console.detail(

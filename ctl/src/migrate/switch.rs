@@ -7,6 +7,7 @@ use crate::cutover::{CutoverClient, CutoverUpdate, switch_error};
 use crate::failure::Failure;
 use crate::terminal::Tone;
 use crate::view::cutover::{render_outcome, render_update, summarise};
+use crate::wording::Wording;
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
 use dm_proto::pb::Cutover;
@@ -24,6 +25,7 @@ impl Migration {
             return Err(Failure::message(error));
         }
         outcome?;
+        self.print_omissions();
         let cutover = self.fetch_cutover().await?;
         self.continue_after_switch(&cutover).await
     }
@@ -46,7 +48,8 @@ impl Migration {
         if self.plan.args.once || (self.plan.args.switch.cutover && !runs_reverse_task) {
             return Ok(());
         }
-        self.follow(Readiness::default()).await
+        self.context.wording = Wording::Flags;
+        self.follow(Readiness::new(None, self.plan.tolerates_objects())).await
     }
 
     pub fn switched_error(&self, cutover: &Cutover) -> Failure {
@@ -66,6 +69,10 @@ impl Migration {
 
     /// Waits until a switch that this run has not started is settled, and prints the outcome.
     pub async fn follow_switch(&mut self, cutover: &Cutover) -> Result<Cutover, Failure> {
+        self.print_switch(cutover, false).await
+    }
+
+    async fn print_switch(&mut self, cutover: &Cutover, undoes: bool) -> Result<Cutover, Failure> {
         let (task, console) = (&self.plan.task, &self.console);
         let mut client = CutoverClient::new(&self.context, task.clone());
         let show = |update: CutoverUpdate<'_>| {
@@ -73,7 +80,11 @@ impl Migration {
                 console.print(&render_update(&update, task, &console.screen()));
             }
         };
-        let settled = Box::pin(client.follow(cutover.id, None, show)).await;
+        let settled = if undoes {
+            Box::pin(client.settle(show)).await
+        } else {
+            Box::pin(client.follow(cutover.id, None, show)).await
+        };
         console.print(&render_outcome(&client.report, &console.screen()));
         settled
     }
@@ -89,11 +100,6 @@ impl Migration {
             "Waiting",
             "until one side accepts writes, because a switch is running.",
         );
-        if cutover.stage().can_undo()
-            && let Err(failure) = CutoverClient::new(&self.context, self.plan.task.clone()).undo().await
-        {
-            self.console.detail(&failure.text());
-        }
-        self.follow_switch(&cutover).await.map(drop)
+        self.print_switch(&cutover, true).await.map(drop)
     }
 }

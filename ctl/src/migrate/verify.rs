@@ -5,9 +5,51 @@ use crate::diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, wa
 use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
 use crate::view::render_diff;
-use dm_proto::pb::{DiffMode, DiffStage};
+use dm_proto::pb::{DiffMode, DiffObject, DiffObjectState, DiffProgress, DiffStage};
+
+/// The objects that differ with the user's consent.
+#[derive(Default)]
+pub struct Omissions {
+    replaced: Vec<String>,
+    tolerated: Vec<String>,
+}
+
+impl Omissions {
+    /// Takes the user's substitutes out of a diff's result, and all other unequal objects if the user `tolerates` them.
+    pub fn accept(&mut self, diff: &mut DiffProgress, tolerates: bool) {
+        let label = |object: DiffObject| match object.state() {
+            DiffObjectState::DiffObjectDifferent => format!("{} {} (in part)", object.kind, object.name),
+            _ => format!("{} {}", object.kind, object.name),
+        };
+        let unequal = diff.objects_different + diff.objects_not_compared;
+        let unlisted = unequal.saturating_sub(diff.object_differences.len() as u64);
+        for substitute in diff.object_differences.extract_if(.., |object| object.is_substitute) {
+            self.replaced.push(label(substitute));
+            diff.objects_not_compared = diff.objects_not_compared.saturating_sub(1);
+        }
+        if tolerates {
+            self.tolerated.extend(diff.object_differences.drain(..).map(label));
+            self.tolerated.extend((unlisted > 0).then(|| format!("{unlisted} more")));
+            diff.objects_different = 0;
+            diff.objects_not_compared = 0;
+        }
+        diff.objects =
+            (diff.objects + diff.objects_different + diff.objects_not_compared).saturating_sub(unequal);
+    }
+}
 
 impl Migration {
+    /// Lists everything that the target does not have as the source has it.
+    pub fn print_omissions(&mut self) {
+        let Omissions { replaced, tolerated } = std::mem::take(&mut self.omissions);
+        let left_behind = [self.plan.excluded_objects.clone(), tolerated].concat();
+        for (label, field, names) in [("Replaced", "replaced", replaced), ("Omitted", "omitted", left_behind)]
+        {
+            self.console.entry(Tone::Warning, label, &names.join(", "));
+            self.record(field, names.into());
+        }
+    }
+
     /// Runs a diff of the entire task, and prints its result.
     pub async fn verify(&mut self) -> Result<DiffReport, Failure> {
         let scope = DiffScope { task: self.plan.task.clone(), ..Default::default() };
@@ -26,8 +68,11 @@ impl Migration {
         }
         let id = started.id;
         self.wait_for_diff(id).await?;
-        let report = client.wait(&scope, id).await?;
+        let mut report = client.wait(&scope, id).await?;
         self.record_output("diff", &format_report(&report, report.error().is_none(), "")?)?;
+        for source in &mut report.response.sources {
+            self.omissions.accept(source, self.plan.tolerates_objects());
+        }
         if report.exit_code() == 0 {
             let (rows, tables) = (report.totals().rows as usize, report.response.tables.len());
             let mut text = format!("{} in {}", pluralise(rows, "row"), pluralise(tables, "table"));
@@ -52,7 +97,8 @@ impl Migration {
             advice.push("Fix the listed table definitions on the target.".to_owned());
         }
         if report.object_totals().different > 0 {
-            advice.push("Fix the listed objects on the target.".to_owned());
+            advice
+                .push("Fix the listed objects on the target, or name them in --exclude-objects.".to_owned());
         }
         if report.incomplete_tables() > 0 || report.object_totals().not_compared > 0 {
             advice.push("Fix the listed causes of the incomplete comparison.".to_owned());
@@ -65,9 +111,7 @@ impl Migration {
                 format!("If the source has changed, stop the writes there. {}", self.start_over_advice())
             }
             (false, true) => self.start_over_advice(),
-            (true, false) if self.data_dir.is_some() => {
-                format!("{repair}, while `dmctl migrate` runs without --once and --cutover.")
-            }
+
             (true, false) => format!("{repair}."),
             (false, false) => "Run the same command again to repeat the verification.".to_owned(),
         });

@@ -6,6 +6,7 @@ use dm_net::Security;
 use dm_proto::config::JoinTokenConfig;
 use dm_proto::error::{Code, Error};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -17,6 +18,8 @@ pub(super) const TOKEN: &str = "token";
 pub(super) const SECRET_KEY: &str = "private/secret.key";
 /// Holds the servers' own directories and logs. Only the owner can enter it, whatever the mode of its parent.
 pub(super) const PRIVATE: &str = "private";
+/// The statements that undo the settings which the scripts of `dmctl migrate` have asked for.
+pub const RESTORE_SETTINGS: &str = "restore-settings.sql";
 const SETTINGS: &str = "private/cluster.json";
 /// The running cluster holds an exclusive lock on this file.
 pub(super) const CLUSTER_LOCK: &str = "private/cluster.lock";
@@ -30,8 +33,6 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(25);
 pub(super) struct Settings {
     /// Identifies the migration that the directory belongs to.
     pub migration: String,
-    /// Identifies the task and its target. A run with the same value may move the migration to another source server.
-    pub destination: String,
     /// The master's client and peer ports, and the worker's port.
     pub ports: [u16; 3],
     pub cutover_hook: Option<PathBuf>,
@@ -113,8 +114,8 @@ impl DataDir {
     }
 
     /// Reserves the directory for `migration`. Until then, a corrected command can reuse it.
-    pub fn claim(&self, migration: String, destination: String) -> Result<(), Error> {
-        self.store_settings(&Settings { migration, destination, ..self.existing_settings()? })
+    pub fn claim(&self, migration: String) -> Result<(), Error> {
+        self.store_settings(&Settings { migration, ..self.existing_settings()? })
     }
 
     pub(super) fn store_settings(&self, settings: &Settings) -> Result<(), Error> {
@@ -122,6 +123,21 @@ impl DataDir {
             SETTINGS,
             &serde_json::to_string(settings).map_err(|error| io_error(&self.path, &error.into()))?,
         )
+    }
+
+    /// Writes a file for the user, and returns its path.
+    pub fn save(&self, name: &str, text: &str) -> Result<PathBuf, Error> {
+        self.create()?;
+        self.write(name, text).map(|()| self.path.join(name))
+    }
+
+    /// Returns the lines of a file from [`Self::save`], which need not exist.
+    pub fn saved_lines(&self, name: &str) -> Result<Vec<String>, Error> {
+        let path = self.path.join(name);
+        match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            text => Ok(text.map_err(|error| io_error(&path, &error))?.lines().map(str::to_owned).collect()),
+        }
     }
 
     /// Replaces a file atomically and durably. Only the owner can read it.
@@ -185,4 +201,14 @@ fn state_home() -> Option<PathBuf> {
 pub(super) fn io_error(path: &Path, cause: &std::io::Error) -> Error {
     let error = Code::PrivateCluster.error(format!("cannot use {}", path.display())).with_cause(cause);
     error.with_workaround("Check the permissions and the free space, or specify another --data-dir.")
+}
+
+/// Returns a text that distinguishes a migration from others by its task and its addresses, and is valid as a file name.
+pub fn migration_identity(task: &str, source: &str, target: &str) -> String {
+    format!("{task}-{}", short_hash(&format!("{source} {target}")))
+}
+
+/// Stored checkpoints and data directories have this hash in their names, so it must never change.
+pub fn short_hash(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..3])
 }

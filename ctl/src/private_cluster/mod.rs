@@ -3,7 +3,7 @@
 mod data_dir;
 mod process;
 
-pub use data_dir::DataDir;
+pub use data_dir::{DataDir, RESTORE_SETTINGS, migration_identity, short_hash};
 
 use crate::client::CallOptions;
 use crate::failure::Failure;
@@ -26,10 +26,17 @@ const START_ATTEMPTS: usize = 3;
 /// A second crash within this time ends the command.
 const MIN_CRASH_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The servers to start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Servers {
+    Master,
+    MasterAndWorker,
+}
+
 /// The running servers of a data directory.
 pub struct PrivateCluster {
     master: ServerProcess,
-    worker: ServerProcess,
+    worker: Option<ServerProcess>,
     directory: DataDir,
 }
 
@@ -39,8 +46,8 @@ impl PrivateCluster {
     pub async fn start(
         directory: DataDir,
         migration: &str,
-        destination: &str,
         hook: Option<&Path>,
+        servers: Servers,
     ) -> Result<Self, Error> {
         directory.create()?;
         let path = shell_word(&directory.path().to_string_lossy()).into_owned();
@@ -51,11 +58,10 @@ impl PrivateCluster {
             Code::PrivateCluster.error(format!("a migration is already running in {path}")).with_workaround(advice)
         })?;
         let mut settings = directory.settings()?.unwrap_or_default();
-        if !settings.migration.is_empty()
-            && settings.migration != migration
-            && settings.destination != destination
-        {
-            let message = format!("{path} belongs to a migration with another source, target or name");
+        // After a failover, either address can change. The checkpoint then shows whether it is the same migration.
+        let task_of = |identity: &str| identity.rsplit_once('-').map(|(task, _)| task.to_owned());
+        if !settings.migration.is_empty() && task_of(&settings.migration) != task_of(migration) {
+            let message = format!("{path} belongs to a migration with another name");
             return Err(Code::PrivateCluster.error(message).with_workaround("Specify another --data-dir."));
         }
         if let Some(hook) = hook {
@@ -64,7 +70,7 @@ impl PrivateCluster {
         directory.create_secrets()?;
         let mut attempt = 1;
         loop {
-            match Box::pin(start_servers(&directory, &lock, &mut settings)).await {
+            match Box::pin(start_servers(&directory, &lock, &mut settings, servers)).await {
                 Ok((master, worker)) => return Ok(Self { master, worker, directory }),
                 Err(error) if attempt == START_ATTEMPTS => return Err(error),
                 Err(_) => attempt += 1,
@@ -73,9 +79,9 @@ impl PrivateCluster {
     }
 
     /// Starts the cluster of whichever migration `directory` belongs to.
-    pub async fn start_existing(directory: DataDir) -> Result<Self, Error> {
-        let Settings { migration, destination, .. } = directory.existing_settings()?;
-        Self::start(directory, &migration, &destination, None).await
+    pub async fn start_existing(directory: DataDir, servers: Servers) -> Result<Self, Error> {
+        let Settings { migration, .. } = directory.existing_settings()?;
+        Self::start(directory, &migration, None, servers).await
     }
 
     pub fn directory(&self) -> &DataDir {
@@ -86,13 +92,15 @@ impl PrivateCluster {
     pub async fn supervise(&mut self) -> Error {
         tokio::select! {
             error = keep_running(&mut self.master) => error,
-            error = keep_running(&mut self.worker) => error,
+            Some(error) = async { Some(keep_running(self.worker.as_mut()?).await) } => error,
         }
     }
 
     /// Stops the worker, which stores its checkpoint, and then the master.
     pub async fn stop(mut self) {
-        self.worker.stop().await;
+        if let Some(worker) = &mut self.worker {
+            worker.stop().await;
+        }
         // A `dmctl cutover` in another terminal may not have read its outcome yet.
         if let Err(error) = self.directory.lock(CLIENT_LOCK, LOCK_TIMEOUT).await {
             write_stderr(&format!("Warning: {error}\n"));
@@ -119,7 +127,8 @@ async fn start_servers(
     directory: &DataDir,
     lock: &File,
     settings: &mut Settings,
-) -> Result<(ServerProcess, ServerProcess), Error> {
+    servers: Servers,
+) -> Result<(ServerProcess, Option<ServerProcess>), Error> {
     choose_ports(&mut settings.ports)
         .map_err(|error| Code::PrivateCluster.error("cannot listen on 127.0.0.1").with_cause(error))?;
     directory.store_settings(settings)?;
@@ -134,6 +143,9 @@ async fn start_servers(
         Ok(masters.call(request, options, async |mut c, r| c.list_member(r).await).await?.result)
     })
     .await?;
+    if servers == Servers::Master {
+        return Ok((master, None));
+    }
     let mut flags = vec![("--worker-addr", worker), ("--join", client)];
     flags.extend(settings.cutover_hook.clone().map(|hook| ("--cutover-hook", hook.into())));
     let mut worker = ServerProcess::start("dm-worker", directory.path(), lock, &flags)?;
@@ -143,7 +155,7 @@ async fn start_servers(
         Ok(overview.workers.iter().any(|worker| worker.online && worker.started_ms > 0))
     })
     .await?;
-    Ok((master, worker))
+    Ok((master, Some(worker)))
 }
 
 /// Replaces the ports that are 0 or in use. The others are kept, so that the address of the web page stays valid.

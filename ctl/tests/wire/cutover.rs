@@ -152,7 +152,7 @@ async fn undo_and_finish_wait_for_their_stage() {
     master.cutover.lock().enter(CutoverSwitched);
     assert_eq!(outcome(&cutover(&master, "--undo").await), json!([1, false, "switched", "target"]));
     assert_eq!(outcome(&cutover(&master, "--finish --force").await), json!([0, true, "finished", "target"]));
-    assert_eq!(master.calls(), ["Undo", "Undo", "Finish force"]);
+    assert_eq!(master.calls(), ["Undo", "Undo", "CheckFinish force", "Finish force"]);
 }
 
 #[tokio::test]

@@ -52,7 +52,7 @@ impl FakeCutover {
             CutoverOp::Undo => self.steps = [CutoverUndoing, CutoverUndone].map(Ok).into(),
             CutoverOp::Finish => self.steps = [CutoverFinishing, CutoverFinished].map(Ok).into(),
             CutoverOp::CheckQueries => self.queries = request.queries,
-            CutoverOp::Check | CutoverOp::Invalid => {}
+            CutoverOp::Check | CutoverOp::CheckFinish | CutoverOp::Propose | CutoverOp::Invalid => {}
         }
         Ok(pb::OperateCutoverResponse {
             result: true,

@@ -119,7 +119,8 @@ pub struct MasterFile {
     /// disables rebalancing. Use the same value on every master. Default: `1m`.
     #[arg(long, value_name = "DURATION")]
     pub balance_after: Option<String>,
-    /// Timeout for requests from a master to a worker. Default: `30s`.
+    /// Timeout for requests from a master to a worker. A check continues for as long as the databases respond to it.
+    /// Default: `30s`.
     #[arg(skip)]
     pub rpc_timeout: Option<String>,
     /// Refused: sources of DM 1.0 are not imported.

@@ -5,7 +5,7 @@ use dm_proto::{
     error::{Code, Error},
     worker::{CheckItem, CheckRequest, CheckResponse, worker_session_client::WorkerSessionClient},
 };
-use tokio::time::timeout;
+use tokio::time::{error::Elapsed, timeout};
 use tonic::{Code as GrpcCode, transport::Channel};
 
 use super::forward::MAX_MESSAGE_BYTES;
@@ -18,7 +18,28 @@ use crate::{
 #[derive(Debug)]
 pub struct CheckNotRun(pub Error);
 
-/// Runs a pre-check on `worker` within the RPC timeout.
+/// Awaits a `check` for the RPC timeout, and beyond it for as long as `worker` reports that it is checking. The worker
+/// ends a check to which the databases do not respond.
+pub async fn wait_for_check<T>(
+    ctx: &LeaderContext,
+    worker: &str,
+    check: impl Future<Output = T>,
+) -> Result<T, Elapsed> {
+    let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
+    let is_checking = || {
+        let report = ctx.leader.workers.get(worker).and_then(|observation| observation.report);
+        report.is_some_and(|(report, at)| report.runs_checks && at.elapsed() < rpc_timeout)
+    };
+    let mut check = std::pin::pin!(check);
+    loop {
+        match timeout(rpc_timeout, &mut check).await {
+            Err(_) if is_checking() => {}
+            outcome => return outcome,
+        }
+    }
+}
+
+/// Runs a pre-check on `worker`.
 pub async fn run_on_worker(
     ctx: &LeaderContext,
     worker: &str,
@@ -33,7 +54,7 @@ pub async fn run_on_worker(
         ));
     };
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
-    match timeout(rpc_timeout, worker_client(channel).check(request)).await {
+    match wait_for_check(ctx, worker, worker_client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => Err(CheckNotRun(
             Error::new(
@@ -62,10 +83,7 @@ pub async fn run_on_worker(
                     rpc_timeout.as_secs()
                 ),
             )
-            .with_workaround(
-                "Check that the worker and the databases respond, then retry. If the check needs \
-                 more time, raise `rpc-timeout` on the masters.",
-            ),
+            .with_workaround("Check that the worker and the databases respond, then retry."),
         )),
     }
 }

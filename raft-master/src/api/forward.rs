@@ -30,7 +30,7 @@ pub type Forwarded<A> = BoxFuture<'static, Result<Response<A>, Status>>;
 /// leader.
 const MAX_HOPS: u32 = 3;
 /// The time limit of a call, including all retries.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a call waits for a leader if none has responded recently, so that dmctl fails within a second.
 const SHORT_LEADER_TIMEOUT: Duration = Duration::from_millis(800);
 const RETRY_DELAY: Duration = Duration::from_millis(25);
@@ -65,6 +65,7 @@ type AnyResponse = Box<dyn Any + Send>;
 
 /// One request without its message types, so that the routing is compiled once and not for each RPC.
 struct Rpc<'a> {
+    time_limit: Duration,
     /// Runs the handler on this master. A rejection becomes a response.
     handle: &'a (dyn Fn(LeaderContext) -> PendingResponse<HandlerError> + Sync),
     /// Sends the request to the leader, with the given metadata.
@@ -110,6 +111,7 @@ impl Forwarder {
         &self,
         request: Request<Q>,
         caller: Caller,
+        time_limit: Duration,
         handle: impl Fn(LeaderContext, Q) -> H + Sync,
         forward: impl Fn(Client, Request<Q>) -> Forwarded<A> + Sync,
     ) -> Result<Response<A>, Status>
@@ -122,6 +124,7 @@ impl Forwarder {
         let call = Call::new(request.metadata(), caller);
         let message = request.into_inner();
         let rpc = Rpc {
+            time_limit,
             handle: &|ctx| {
                 let handling = handle(ctx, message.clone());
                 Box::pin(async move {
@@ -157,7 +160,7 @@ impl Forwarder {
                         Err(problem) => Attempt::not_started(format!("{problem:?}")),
                     }
                 };
-                let left = CALL_TIMEOUT.saturating_sub(started.elapsed());
+                let left = rpc.time_limit.saturating_sub(started.elapsed());
                 let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
                     Err(_) => {
                         let message =

@@ -39,12 +39,20 @@ pub async fn handle(
     let mut items =
         pre_check_on(&ctx, &name, &file, (request.remove_meta, &request.start_time), &sources).await?;
     if let Some(options) = &request.cutover {
-        let preview = super::cutover::preview_switch(&ctx, (&name, &file), &sources, options).await;
+        let mut preview = super::cutover::preview_switch(&ctx, (&name, &file), &sources, options).await;
+        // The checklist repeats some rejections of the pre-check, but without their definitions.
+        preview.retain(|line| {
+            !items.iter().any(|item| !item.rejected_sql.is_empty() && item.message == line.message)
+        });
         // Only the checklist knows whether a problem with an object blocks this switch.
         items.retain(|item| {
             item.state() != CheckState::Warning || preview.iter().all(|line| line.message != item.message)
         });
         items.extend(preview);
+    }
+    // A body can hold secrets, and only a request with source files needs the role `admin`.
+    if request.source_files.is_empty() {
+        items.iter_mut().for_each(|item| item.rejected_sql.clear());
     }
     let mut response = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
     response.lines = items.into_iter().map(to_check_line).collect();
@@ -122,6 +130,10 @@ pub fn to_check_line(item: CheckItem) -> CheckLine {
         flag_instruction: item.flag_instruction,
         cause,
         server_error: item.server_error,
+        is_consequence: item.is_consequence,
+        rejected_sql: item.rejected_sql,
+        conversion: item.conversion,
+        object: item.object,
     }
 }
 

@@ -1,7 +1,8 @@
 //! The gRPC service of a master (`pb.Master`), defined by a table with one line per RPC.
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use dm_proto::{
+    cutover::MAX_CHECK_TIME,
     metadata::FORWARDING_CLUSTER,
     pb::{master_server::Master, *},
 };
@@ -9,7 +10,7 @@ use tonic::{Request, Response, Status, async_trait, metadata::MetadataMap};
 
 use super::{
     audit, binlog_schema, check_task, cluster, cutover, diff, doctor, export, failed_transactions,
-    forward::{Forwarder, ServiceResponse},
+    forward::{CALL_TIMEOUT, Forwarder, ServiceResponse},
     get_cfg, handle_error, inspect_source, inspect_task, limit_load, list_member, offline_member,
     operate_document, operate_leader, operate_source, operate_task, overview, query_status, register, relay,
     reload,
@@ -20,6 +21,12 @@ use crate::{alarms::retirement_error, node::Node};
 
 /// The leader's RPCs that a retired cluster still serves.
 const SERVED_AFTER_RETIREMENT: [&str; 2] = ["operate_cluster", "save_snapshot"];
+/// The RPCs that wait for a worker's check, whose duration grows with the schema and with the round trip.
+const RUNS_CHECKS: [&str; 5] = ["start_task", "check_task", "update_task", "inspect_task", "operate_cutover"];
+
+fn time_limit(rpc: &str) -> Duration {
+    if RUNS_CHECKS.contains(&rpc) { CALL_TIMEOUT + MAX_CHECK_TIME } else { CALL_TIMEOUT }
+}
 
 /// The service on the client port of every master.
 pub struct MasterService {
@@ -64,10 +71,10 @@ macro_rules! rpcs {
                 };
                 $(// dmctl sends a request ID, and tries its other masters only after an error.
                 if !request.metadata().contains_key(dm_proto::metadata::REQUEST_ID) {
-                    let result = self.forwarder.serve(request, caller, $handler, forward).await;
+                    let result = self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await;
                     return result.or_else(|status| $fallback(&status).map(Response::new).ok_or(status));
                 })?
-                self.forwarder.serve(request, caller, $handler, forward).await
+                self.forwarder.serve(request, caller, time_limit(stringify!($rpc)), $handler, forward).await
             })*
 
             $(async fn $own(&self, request: Request<$own_request>) -> Result<Response<$own_response>, Status> {

@@ -1,7 +1,7 @@
 //! The state of a leader. It is created after an election and dropped when leadership is lost.
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use dm_proto::worker::Authority;
+use dm_proto::{pb::CutoverOptions, worker::Authority};
 use dm_state::State;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -44,6 +44,8 @@ pub struct LeaderState {
     pub answered: AnsweredRequests,
     /// The settings that the overview shows.
     pub config_summaries: ConfigSummaries,
+    /// The options of the switch that `dmctl migrate` was given, by task. dmctl repeats them for each new leader.
+    pub proposed_switches: Mutex<BTreeMap<String, CutoverOptions>>,
     /// Cancelled when this master stops leading.
     pub cancel: CancellationToken,
 }
@@ -70,6 +72,7 @@ impl LeaderState {
             unreachable: UnreachableSources::default(),
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),
+            proposed_switches: Mutex::default(),
             cancel: CancellationToken::new(),
         }
     }

@@ -64,6 +64,10 @@ fn low_disk_finding(owner: &str, bytes: u64, free_bytes: u64, advice: &str) -> O
 /// Returns the finding for a worker that is offline or has trouble with its disk.
 fn worker_finding(ctx: &LeaderContext, view: &WorkerView) -> Option<Finding> {
     let WorkerView { name, address, .. } = view;
+    if !view.online && name == dm_proto::config::PRIVATE_NODE_NAME {
+        let advice = "`dmctl migrate` restarts its worker. If that command has exited, run it again.";
+        return Some(warning(FindingKind::WorkerOffline, format!("worker {name} is offline"), advice));
+    }
     if !view.online {
         let cause = ctx.leader.offline_causes.lock().get(name).cloned();
         let description = cause.as_ref().map(|cause| cause.describe(address)).unwrap_or_default();

@@ -55,6 +55,8 @@ pub fn subtask_view(
         view.position.clone_from(&sync.applied_binlog);
         view.gtid.clone_from(&sync.applied_binlog_gtid);
         view.unsynced_reason.clone_from(&sync.unsynced_reason);
+        view.last_poll = sync.last_poll;
+        view.caught_up_poll = sync.caught_up_poll;
     } else if let Some(load) = &report.load {
         view.rows_per_second = if state == SubtaskState::Loading { load.rows_per_second as u64 } else { 0 };
         view.load = Some(load_status(load));

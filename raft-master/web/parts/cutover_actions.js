@@ -7,11 +7,12 @@ import { confirmAction, performAction, radioGroup } from "./dialog.js";
 
 export const DEFAULT_TIMEOUT_MS = 30_000;
 
-function switchFlags({ back, reverse, admins, stop_writes, timeout_ms }) {
+function switchFlags({ back, reverse, admins, allow, stop_writes, timeout_ms }) {
   const method = stop_writes.replace("STOP_WRITES_", "").toLowerCase();
   const flags = [
     back ? "--back" : reverse && "--reverse",
     admins.flatMap((admin) => ["--admin", admin]),
+    allow.flatMap((name) => ["--allow", name]),
     method !== "accounts" && ["--stop-writes", method],
     timeout_ms !== DEFAULT_TIMEOUT_MS && ["--timeout", `${timeout_ms / 1000}s`],
   ];
@@ -39,7 +40,7 @@ export function plannedChanges(server, back) {
 }
 
 /** Offers to start exactly the switch that was checked. */
-export function confirmSwitch(task, { options, servers, plan_digest }) {
+export function confirmSwitch(task, { options, checks, servers, plan_digest }) {
   const values = { task, seconds: options.timeout_ms / 1000, ...sides(options.back) };
   confirmAction({
     title: t("Switch {task} to the {to}?", values),
@@ -60,6 +61,7 @@ export function confirmSwitch(task, { options, servers, plan_digest }) {
         ? h("p", t("Afterwards, the {to} is replicated to the {from}.", values))
         : h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
       servers.filter((server) => server.old_side).map((server) => plannedChanges(server, options.back)),
+      checks.filter((check) => check.is_consequence).map(({ message }) => h("p.hint", message)),
     ],
     commands: () => [dmctlCommand("cutover", task, switchFlags(options))],
     confirm: t("Switch"),

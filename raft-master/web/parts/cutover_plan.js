@@ -70,12 +70,14 @@ function optionFields(options, change) {
 
 function checklistCard(task, { plan, error, isRunning, checkedAtMs }) {
   const isReady = plan?.checks.every(({ state }) => state !== "CUTOVER_CHECK_BLOCKER");
+  const readyTone = plan?.options.reverse ? "ok" : "warn";
   const results = () => [
     h(
       "p.state",
-      isReady ? badge("ok", t("Nothing blocks the switch")) : badge("bad", t("The switch is blocked")),
+      isReady ? badge(readyTone, t("Nothing blocks the switch")) : badge("bad", t("The switch is blocked")),
       h("span.hint", formatDateTime(checkedAtMs)),
     ),
+    !plan.options.reverse && h("p.outdated", t("Without reverse replication, there is no way back after the switch.")),
     h("ul.checks", plan.checks.toSorted((a, b) => rank(a) - rank(b)).map(checkItem)),
     plan.servers.map((server) => plannedChanges(server, plan.options.back)),
   ];
@@ -96,11 +98,13 @@ function checklistCard(task, { plan, error, isRunning, checkedAtMs }) {
   );
 }
 
-/** Creates the form for the switch that follows `previous`, which may be absent. */
-export function switchPlanner(task, previous) {
+/** Creates the form for the switch that follows `previous`, or for the first switch as `dmctl migrate` has `proposed` it. */
+export function switchPlanner(task, previous, proposed) {
   const defaults = { reverse: false, admins: [], stop_writes: "STOP_WRITES_ACCOUNTS" };
-  const timeout_ms = previous?.options.timeout_ms || DEFAULT_TIMEOUT_MS;
-  let options = { ...defaults, ...previous?.options, back: isTargetInCharge(previous), timeout_ms, allow: [], force: false };
+  const known = previous?.options ?? proposed;
+  const timeout_ms = known?.timeout_ms || DEFAULT_TIMEOUT_MS;
+  const allow = (!previous && proposed?.allow) || [];
+  let options = { ...defaults, ...known, back: isTargetInCharge(previous), timeout_ms, allow, force: false };
   /** The check of the current options. A change replaces it, so that a late response cannot enable the switch. */
   let check = {};
 

@@ -68,7 +68,8 @@ export function cutoverView(name) {
     // Concurrent responses can arrive out of order.
     if (known && cutover?.id === known.id && cutover.timeline.length < known.timeline.length) return;
     response = next;
-    if (isSettled(cutover) && (!planner || planner.previousId !== cutover?.id)) planner = switchPlanner(taskName(), cutover);
+    if (isSettled(cutover) && (!planner || planner.previousId !== cutover?.id))
+      planner = switchPlanner(taskName(), cutover, next.proposed);
   }
 
   /** Shows each event immediately, because a switch can be shorter than the page's refresh interval. */

@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, bail};
 use serde_json::Value as Json;
 
 use super::Cluster;
-use crate::wait_until_value;
+use crate::{check_printed_commands, wait_until_value};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -109,6 +109,12 @@ impl Cluster {
         command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
         let output = output.context("dmctl timed out")?.context("cannot run dmctl")?;
+        // The demo and the benchmarks are release builds, in which this would only cost time.
+        if cfg!(debug_assertions) {
+            for text in [&output.stdout, &output.stderr] {
+                check_printed_commands(&String::from_utf8_lossy(text), None).await?;
+            }
+        }
         Ok(DmctlOutput {
             code: output.status.code().unwrap_or(-1),
             stdout: String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -15,9 +15,10 @@ use dm_worker_core::{
     rules::Rules,
 };
 use dm_worker_db::{
-    failure::Failure,
+    failure::{Failure, server_role},
     privileges::Grants,
-    server::{Capability, ServerInfo},
+    problem::Problem,
+    server::{Capability, MissingPrivileges, ServerInfo},
 };
 
 use super::CheckItems;
@@ -101,6 +102,76 @@ pub fn check_target_privileges(subtask: &SubtaskConfig, target: &ServerInfo, ite
     match cannot_write {
         true => items.fail_unless_role_grants(TARGET_ITEM, grants, failure),
         false => items.warn_about(TARGET_ITEM, &failure),
+    }
+}
+
+/// Asks for what `migrate --objects all` usually needs, while the accounts cannot see the schema and its users. That saves
+/// the administrator a second round. Once they can see, the other checks require only what is really needed.
+pub fn anticipate_privileges(
+    subtask: &SubtaskConfig,
+    source: &ServerInfo,
+    target: &ServerInfo,
+    items: &mut CheckItems,
+) {
+    if !subtask.is_from_migrate || !subtask.objects.contains(&ObjectGroup::Accounts) {
+        return;
+    }
+    let can_select = |server: &ServerInfo, schema: &str| server.grants.has_on_schema(schema, &["SELECT"]);
+    let mut on_source = MissingPrivileges::new(source);
+    let mut on_target = MissingPrivileges::new(target);
+    let mut statements = Vec::new();
+    if !source.grants.has_anywhere(&["SELECT"]) {
+        for schema in named_schemas(subtask) {
+            on_source.require_on(Capability::LockTables, &TableName::schema_only(schema));
+        }
+        if subtask.objects.len() > 1 {
+            on_target.anticipate_programs();
+            statements.extend(
+                (target.is_mysql_since([8, 0, 20]) && target.can_obtain(Capability::ReadRoutineBodies))
+                    .then(|| target.grant_routine_bodies()),
+            );
+        }
+    }
+    if !can_select(source, "mysql") || !can_select(target, "mysql") {
+        on_target.require(Capability::LockAccounts);
+        for missing in [&mut on_source, &mut on_target] {
+            missing.require_on(Capability::ReadRows, &TableName::schema_only("mysql"));
+        }
+        // An application usually has ALL on its database, and only a holder can pass that on.
+        for schema in target_schemas(subtask)
+            .iter()
+            .filter(|schema| !target.grants.has_on_schema(schema, &["GRANT OPTION"]))
+        {
+            let mut names = target.privileges_for_all(&[
+                Capability::WriteRows,
+                Capability::ChangeTables,
+                Capability::ListPrograms,
+                Capability::CreateViews,
+                Capability::CreateRoutines,
+                Capability::LockTables,
+            ]);
+            names.extend(["REFERENCES", "CREATE TEMPORARY TABLES", "GRANT OPTION"]);
+            names.extend(
+                [source, target]
+                    .iter()
+                    .all(|server| server.is_mariadb() && server.version_at_least([10, 4]))
+                    .then_some("DELETE HISTORY"),
+            );
+            statements.push(target.grants.grant_on_schema(&names, schema));
+        }
+    }
+    statements.extend(on_target.into_statements());
+    for (scope, statements) in
+        [(Scope::Upstream, on_source.into_statements()), (Scope::Downstream, statements)]
+    {
+        if !statements.is_empty() {
+            let server = server_role(scope);
+            let message =
+                format!("the selected objects and accounts may need further privileges on the {server}");
+            let problem =
+                Problem::warning(dm_worker_objects::ITEM, message, format!("Run this SQL on the {server}."));
+            items.add(problem.with_grants(scope, statements));
+        }
     }
 }
 

@@ -1,5 +1,4 @@
 //! Pre-check that the target's columns can store the values of the source's columns.
-use std::time::Duration;
 
 use dm_binlog::Flavor;
 use dm_proto::{
@@ -12,25 +11,24 @@ use dm_schema::{
 };
 use dm_target::Profile;
 use dm_worker_core::{
+    guards::format_name_list,
     rules::Rules,
     translation::{missing_extract_table_error, unsupported_table_reason},
 };
 use dm_worker_db::{
     catalog::{self, definition_from_result, show_create_table_sql},
     failure::{Failure, from_mysql, server_role},
+    problem::Problem,
     server::ServerInfo,
 };
 use mysql_async::Conn;
-use tokio::time::Instant;
 
 use super::{CatalogCache, CheckItems, Servers};
 
 const ITEM: &str = "target_columns";
 /// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
 const MAX_COMPARED_TABLES: usize = 1000;
-/// No further table is compared after this time, so that a slow link does not use up the timeout of the
-/// entire pre-check.
-const COMPARE_TIMEOUT: Duration = Duration::from_secs(10);
+
 const MAX_MESSAGE_ENTRIES: usize = 20;
 
 /// Compares the columns of each (source, target) pair of tables. For a target table that does not exist,
@@ -53,7 +51,7 @@ pub async fn check_columns(
 }
 
 /// Compares each (source, target) pair of tables, and adds pre-check items for incompatible columns, missing
-/// keys and storage engines. Stops with a warning at [`MAX_COMPARED_TABLES`] or [`COMPARE_TIMEOUT`]. Fails if
+/// keys and storage engines. Stops with a warning at [`MAX_COMPARED_TABLES`]. Fails if
 /// a definition cannot be read.
 ///
 /// If the task `resumes` from a checkpoint, an incompatible table is only a warning.
@@ -74,21 +72,21 @@ async fn compare_tables(
     let mut narrow = Vec::new();
     let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
         (Vec::new(), Vec::new(), Vec::new());
-    let (started, mut compared) = (Instant::now(), 0);
-    let targets: Vec<&TableName> = pairs.iter().take(MAX_COMPARED_TABLES).map(|(_, to)| to).collect();
+    let mut full_text = Vec::new();
+    let (names, targets): (Vec<_>, Vec<_>) =
+        pairs.iter().take(MAX_COMPARED_TABLES).map(|(name, to)| (name, to)).unzip();
+    let compared = names.len();
+    let on_source = cache.read_definitions(source, &names).await;
+    let on_source = on_source
+        .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the definitions of the source's tables"))?;
     let on_target = catalog::query_each_table(target, &targets, show_create_table_sql).await;
     let on_target = on_target.map_err(|e| {
         from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables")
     })?;
-    for ((name, to), on_target) in pairs.iter().zip(on_target) {
-        if started.elapsed() > COMPARE_TIMEOUT {
-            break;
-        }
-        compared += 1;
+    for ((name, to), (create, on_target)) in pairs.iter().zip(on_source.into_iter().zip(on_target)) {
         let extracted = rules.extracted_columns(name)?;
-        let Some((model, create)) = read_model_and_sql(source, name, Scope::Upstream).await? else {
-            continue;
-        };
+        let Some(create) = create else { continue };
+        let model = parse_definition(&create, name, Scope::Upstream)?;
         cache.insert_definition(name, &create);
         if let Some(reason) = unsupported_table_reason(&model) {
             let rejected =
@@ -104,6 +102,7 @@ async fn compare_tables(
         }
         if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
             non_transactional.push(format!("{name} ({engine})"));
+            full_text.extend(create.contains("\n  FULLTEXT KEY ").then(|| name.to_string()));
         }
         if (source_flavor, servers.target.flavor) == (Flavor::MySql, Flavor::MariaDb)
             && has_text_foreign_key(&model)
@@ -181,10 +180,11 @@ async fn compare_tables(
                 "non-transactional tables become InnoDB tables on the target: {}",
                 format_entries(&non_transactional)
             ),
-            "No action is needed. Tables with a key stay writable on the source during the load. Writes \
-             to the other tables block until their rows have been read.",
+            "ROLLBACK then undoes their changes, and COUNT(*) reads the table. During the load, writes to those \
+             without a key block until their rows have been read.",
         );
     }
+    items.list_mut().extend(describe_full_text_change("table_engine", &full_text));
     if !text_foreign_keys.is_empty() {
         items.pass_with_message(
             "foreign_keys",
@@ -305,16 +305,6 @@ pub(super) async fn read_table_model(
     name: &TableName,
     scope: Scope,
 ) -> Result<Option<TableModel>, Failure> {
-    Ok(read_model_and_sql(conn, name, scope).await?.map(|(model, _)| model))
-}
-
-/// Returns the parsed definition of a table and its `CREATE TABLE` statement, or `None` if the table does not
-/// exist.
-async fn read_model_and_sql(
-    conn: &mut Conn,
-    name: &TableName,
-    scope: Scope,
-) -> Result<Option<(TableModel, String)>, Failure> {
     let failed = |e| {
         from_mysql(
             &e,
@@ -323,7 +313,7 @@ async fn read_model_and_sql(
         )
     };
     let create = catalog::table_definition(conn, name).await.map_err(failed)?;
-    create.map(|create| Ok((parse_definition(&create, name, scope)?, create))).transpose()
+    create.map(|create| parse_definition(&create, name, scope)).transpose()
 }
 
 fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
@@ -341,4 +331,15 @@ fn parse_definition(create: &str, name: &TableName, scope: Scope) -> Result<Tabl
             )
         },
     )
+}
+
+/// Warns about `tables` whose FULLTEXT indexes move from MyISAM or Aria to InnoDB.
+pub fn describe_full_text_change(name: &str, tables: &[String]) -> Option<Problem> {
+    let message = format!(
+        "FULLTEXT searches change with InnoDB on {}: a required stopword or short word, as in '+history +of +glass', finds \
+         nothing, and a MATCH on only some columns of an index fails with error 1191",
+        format_name_list(tables)
+    );
+    let advice = "Test the searches. Each column list in a MATCH needs its own FULLTEXT index.";
+    (!tables.is_empty()).then(|| Problem::warning(name, message, advice).into_consequence())
 }

@@ -1,5 +1,5 @@
 //! Collects the results of a pre-check.
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dm_proto::{
     error::Scope,
@@ -12,7 +12,7 @@ use dm_worker_db::{
     problem::{Impact, Problem},
 };
 
-/// Limits the pre-check of one subtask, so that a hung database cannot block the response.
+/// Ends a pre-check to which no database has responded for this long.
 pub const PRE_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The item that reports whether the source accepts connections.
@@ -22,9 +22,8 @@ pub const TARGET_CONNECTION: &str = "target_connection";
 
 /// The results of a pre-check, in the order of checking. Items have the names that `ignore-checking-items`
 /// uses.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct CheckItems {
-    started: Instant,
     list: Vec<Problem>,
     source: Option<ServerFacts>,
     shards: Vec<ShardDefinition>,
@@ -32,24 +31,7 @@ pub struct CheckItems {
     pub counters: Vec<ShardCounter>,
 }
 
-impl Default for CheckItems {
-    fn default() -> Self {
-        Self {
-            started: Instant::now(),
-            list: Vec::new(),
-            source: None,
-            shards: Vec::new(),
-            counters: Vec::new(),
-        }
-    }
-}
-
 impl CheckItems {
-    /// Returns the time since the pre-check started.
-    pub fn elapsed(&self) -> Duration {
-        self.started.elapsed()
-    }
-
     /// Records that the item `name` has passed.
     pub fn pass(&mut self, name: &str) {
         self.add(Problem::passed(name, ""));

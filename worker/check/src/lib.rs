@@ -1,4 +1,4 @@
-//! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to a scratch table in the meta schema.
+//! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to scratch objects in the meta schema.
 mod added_tables;
 mod base_privileges;
 mod binlog_db;
@@ -33,6 +33,7 @@ mod tables;
 mod target;
 mod target_rows;
 
+pub use columns::describe_full_text_change;
 pub use definitions::trial::print_on_target;
 
 use dm_proto::{
@@ -46,7 +47,7 @@ use dm_worker_core::{
     checkpoint::check_stored_format,
     context::{ProfileCache, lane_count},
 };
-use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
+use dm_worker_db::{connection::QueryTimeout, failure::Failure, problem::Problem, server::ServerInfo};
 use futures::future::BoxFuture;
 
 use catalog_cache::CatalogCache;
@@ -69,24 +70,16 @@ pub fn run_pre_check<'a>(
 ) -> BoxFuture<'a, CheckResponse> {
     Box::pin(async move {
         let mut items = CheckItems::default();
-        if tokio::time::timeout(PRE_CHECK_TIMEOUT, run_all_checks(request, checked_target, &mut items))
-            .await
-            .is_err()
-        {
-            items.fail(
-                "deadline",
-                &Failure::new(
-                    Code::CheckOpenDatabase,
-                    format!(
-                        "the pre-check timed out after {PRE_CHECK_TIMEOUT:?} for source {}",
-                        request.source_id
-                    ),
-                )
-                .workaround(
-                    "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
-                     both to find slow or blocked queries. Then retry.",
-                ),
-            );
+        let checking = async {
+            run_all_checks(request, checked_target, &mut items).await;
+            Ok(())
+        };
+        let message = format!("the pre-check timed out for source {}", request.source_id);
+        let timeout = QueryTimeout::source(PRE_CHECK_TIMEOUT).with_code(Code::CheckOpenDatabase);
+        if let Err(failure) = timeout.run_while_progressing(&message, checking).await {
+            let advice = "Check that the source and the target are reachable, and use `SHOW PROCESSLIST` on \
+                          both to find slow or blocked queries. Then retry.";
+            items.fail("deadline", &failure.workaround(advice));
         }
         items.into_response()
     })
@@ -190,6 +183,7 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     if let Some((_, target, ..)) = &target {
         if let Some(source) = &identity {
             session::compare_expression_variables(source, target, items);
+            base_privileges::anticipate_privileges(&subtask, source, target, items);
         }
         items.append(session_items);
         items.append(profile_items);
@@ -259,6 +253,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         }
         let cached = (&mut conn, &cache);
         definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;
+        Box::pin(definitions::rehearse_objects(&subtask, &profile, (&mut conn, &cache), &mut target, items))
+            .await;
         start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);

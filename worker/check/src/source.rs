@@ -65,9 +65,20 @@ pub async fn check_source(
     Some((conn, identity))
 }
 
+/// The variables that a script of `dmctl migrate` may change. `--finish` advises restoring them.
+const ADVISED_SETTINGS: [&str; 6] = [
+    "log_bin",
+    "binlog_format",
+    "binlog_row_image",
+    "binlog_expire_logs_seconds",
+    "log_bin_trust_function_creators",
+    "sql_require_primary_key",
+];
+
 fn server_facts(identity: &ServerInfo) -> ServerFacts {
     ServerFacts {
         version: identity.version.clone(),
+        settings: ADVISED_SETTINGS.map(|name| (name.to_owned(), identity.variable(name).to_owned())).into(),
         product: identity.product_name(),
         follower_role: if identity.role().is_follower() { identity.describe_role() } else { String::new() },
         mariadb: identity.flavor == Flavor::MariaDb,

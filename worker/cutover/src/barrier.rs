@@ -4,32 +4,29 @@
 //! barrier was closed more often than opened. Closing is thus one UPDATE for any number of tables. The triggers keep a shared
 //! lock on the first counter, so that UPDATE waits for exactly the transactions that have written. Opening changes the second
 //! counter, and waits for nobody. Decision 031 has the alternatives.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use dm_schema::{TableName, quote_identifier};
 use dm_target::{MetaTable, WRITER_VARIABLE, writer_mark};
 use dm_worker_db::{
     catalog::{BarrierTrigger, OWN_OBJECT_PREFIX, list_barrier_triggers},
-    connection::NO_SUCH_TABLE,
     failure::Failure,
     server::Cluster,
 };
-use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    gate::{Gate, Link, MISSING_TABLE, SESSION_SETTINGS, use_sql},
+    gate::{Gate, Link, MISSING_TABLE, use_sql},
     sessions::{LOCK_CONFLICTS, try_blocking},
     topology::Topology,
+    trigger_work::TriggerWork,
 };
 
 const EVENTS: [&str; 3] = ["INSERT", "UPDATE", "DELETE"];
 /// Drivers and connection pools know error 1290 from read-only servers.
 const REJECTION: &str = "SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1290, \
     MESSAGE_TEXT = 'The table is read-only, because dmctl cutover has moved it to another server'";
-/// The work stops after this many busy tables for each connection, because each has delayed the application by a second.
-const MAX_BUSY_TABLES: usize = 2;
 
 /// The barrier of one server. It is part of the stored plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -170,13 +167,20 @@ impl Barrier {
         ]
     }
 
-    /// Removes an open barrier, and returns the tables that were too busy. Their triggers still need the counters.
-    pub async fn remove(&self, gate: &Gate) -> Result<Vec<TableName>, Failure> {
+    /// Returns the work that drops the triggers.
+    pub async fn removal(&self, link: &Link) -> Result<TriggerWork, Failure> {
         let mut work = TriggerWork::default();
-        for trigger in self.triggers(&gate.main).await? {
+        for trigger in self.triggers(link).await? {
             work.add(&trigger.table, format!("DROP TRIGGER IF EXISTS {}", quote_identifier(&trigger.name)));
         }
-        work.run_patiently(gate).await?;
+        Ok(work)
+    }
+
+    /// Removes an open barrier, and returns the tables that were too busy. Their triggers still need the counters.
+    pub async fn remove(&self, gate: &Gate) -> Result<Vec<TableName>, Failure> {
+        let mut work = self.removal(&gate.main).await?;
+        work.run_when_free(gate).await?;
+        work.run_waiting(gate).await?;
         if work.is_done() {
             let action = "remove the write barrier";
             let table = self.table();
@@ -190,64 +194,4 @@ impl Barrier {
         }
         Ok(work.tables())
     }
-}
-
-/// The statements that remain to be run, by the table whose exclusive metadata lock they need.
-#[derive(Clone, Default)]
-pub struct TriggerWork(BTreeMap<TableName, Vec<String>>);
-
-impl TriggerWork {
-    fn add(&mut self, table: &TableName, statement: String) {
-        self.0.entry(table.clone()).or_default().push(statement);
-    }
-
-    pub fn is_done(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    pub fn tables(&self) -> Vec<TableName> {
-        self.0.keys().cloned().collect()
-    }
-
-    /// Repeats [`Self::run`] for as long as it completes tables.
-    pub async fn run_patiently(&mut self, gate: &Gate) -> Result<(), Failure> {
-        let mut remaining = usize::MAX;
-        while (1..remaining).contains(&self.0.len()) {
-            remaining = self.0.len();
-            self.run(gate).await?;
-        }
-        Ok(())
-    }
-
-    /// Runs the statements of the tables that are not busy.
-    pub async fn run(&mut self, gate: &Gate) -> Result<(), Failure> {
-        let mut shares = Vec::from_iter(gate.pool.iter().map(|_| Vec::new()));
-        for (number, entry) in self.0.iter_mut().enumerate() {
-            shares[number % gate.pool.len()].push(entry);
-        }
-        let runs = Vec::from_iter(gate.pool.iter().zip(shares).map(|(link, share)| run_share(link, share)));
-        let result = join_all(runs).await.into_iter().collect();
-        self.0.retain(|_, statements| !statements.is_empty());
-        result
-    }
-}
-
-async fn run_share(link: &Link, share: Vec<(&TableName, &mut Vec<String>)>) -> Result<(), Failure> {
-    let mut busy = 0;
-    for (table, statements) in share {
-        let action = format!("change the write barrier of table {table}");
-        let setup = ["SET SESSION lock_wait_timeout = 1".to_owned(), use_sql(&table.schema)];
-        let (done, error) = link.execute_until_error(&action, [&setup, &statements[..]].concat()).await?;
-        statements.drain(..done.saturating_sub(setup.len()));
-        match error {
-            None => {}
-            Some(error) if error.code == NO_SUCH_TABLE => statements.clear(),
-            Some(error) if LOCK_CONFLICTS.contains(&error.code) => busy += 1,
-            Some(error) => return Err(link.rejection(&action, error)),
-        }
-        if busy > MAX_BUSY_TABLES {
-            break;
-        }
-    }
-    link.execute("set up the session", &[SESSION_SETTINGS.to_owned()]).await
 }

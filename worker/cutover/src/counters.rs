@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::Flavor;
 use dm_schema::{TableName, quote_string};
 use dm_worker_db::failure::Failure;
-use futures::future::try_join_all;
+use dm_worker_objects::DdlScript;
 
 use super::{
-    gate::{Gate, Link, MISSING_TABLE, use_sql},
+    gate::{Gate, Link, MISSING_TABLE},
     topology::Channel,
 };
+use crate::parallel_ddl::run_in_parallel;
 
 /// Marks the statements of this module in the binlog, so that they are not taken for foreign writes.
 pub const OWN_STATEMENT_COMMENT: &str = "/* raft-dm cutover */";
@@ -74,13 +75,15 @@ impl Counters {
             self.refresh_known(new).await?;
         }
         let behind = self.behind();
-        let alter = |(table, next): &(TableName, u64)| {
-            [
-                use_sql(&table.schema),
-                format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted()),
-            ]
+        let script = |table: &TableName, sql: String| {
+            vec![(format!("run \"{sql}\""), DdlScript::new(&table.schema, [sql]))]
         };
-        let mut statements: Vec<[String; 2]> = behind.iter().map(alter).collect();
+        let mut scripts = Vec::from_iter(behind.iter().map(|(table, next)| {
+            script(
+                table,
+                format!("ALTER {OWN_STATEMENT_COMMENT} TABLE {} AUTO_INCREMENT = {next}", table.quoted()),
+            )
+        }));
         if new.info.is_tidb() {
             // A table may have AUTO_RANDOM instead, whose caches only this statement discards.
             let rebase = |table: &TableName| {
@@ -96,19 +99,18 @@ impl Counters {
             for (sequence, &(last, cycle)) in &self.sequences {
                 if read_sequence(&new.pool[0], sequence).await? != Some((last, cycle)) {
                     // SETVAL never moves a sequence backwards.
-                    statements.push([
-                        use_sql(&sequence.schema),
+                    scripts.push(script(
+                        sequence,
                         format!("DO SETVAL({}, {last}, 1, {cycle})", sequence.quoted()),
-                    ]);
+                    ));
                 }
             }
         }
-        let shares = statements.chunks(statements.len().div_ceil(new.pool.len()).max(1));
-        let runs: Vec<_> =
-            new.pool.iter().zip(shares).map(|(link, share)| execute_each(link, share)).collect();
-        try_join_all(runs).await?;
+        let count = scripts.len();
+        // A filter may have skipped a table's creation.
+        run_in_parallel(new, scripts, &MISSING_TABLE).await?;
         self.known.extend(behind);
-        Ok(statements.len())
+        Ok(count)
     }
 
     /// Returns the tables whose counter may be too low, each with the old side's value.
@@ -135,14 +137,6 @@ impl Counters {
     }
 }
 
-async fn execute_each(link: &Link, statements: &[[String; 2]]) -> Result<(), Failure> {
-    for pair @ [_, statement] in statements {
-        // A filter may have skipped the table's creation.
-        link.execute_tolerating(&format!("run \"{statement}\""), pair, &MISSING_TABLE).await?;
-    }
-    Ok(())
-}
-
 /// Reads the counters of a database's tables, or `only` of those.
 async fn read_tables(
     gate: &Gate,
@@ -150,10 +144,7 @@ async fn read_tables(
     schema: &str,
     only: Option<&[TableName]>,
 ) -> Result<Vec<(TableName, u64)>, Failure> {
-    if gate.info.flavor == Flavor::MySql && gate.info.version_at_least([8, 0]) {
-        // By default, the values can be a day old.
-        link.execute(READ_ACTION, &["SET SESSION information_schema_stats_expiry = 0".to_owned()]).await?;
-    }
+    link.execute(READ_ACTION, &gate.current_statistics_sql()).await?;
     let mut sql = format!(
         "SELECT TABLE_NAME, AUTO_INCREMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA = {}",
         quote_string(schema)

@@ -5,6 +5,7 @@
 //! has neither restarted nor been taken over.
 use std::time::Duration;
 
+use dm_binlog::Flavor;
 use dm_dial::{Query as _, query_until_error};
 use dm_proto::error::Code;
 use dm_schema::quote_identifier;
@@ -224,6 +225,12 @@ impl Gate {
         for link in self.pool.iter().chain([&self.main]) {
             link.close().await;
         }
+    }
+
+    /// Returns the statements without which the values in `information_schema.TABLES` can be a day old.
+    pub fn current_statistics_sql(&self) -> Vec<String> {
+        let caches = self.info.flavor == Flavor::MySql && self.info.version_at_least([8, 0]);
+        Vec::from_iter(caches.then(|| "SET SESSION information_schema_stats_expiry = 0".to_owned()))
     }
 
     pub fn key(&self) -> &str {

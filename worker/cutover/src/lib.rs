@@ -7,6 +7,7 @@ mod foreign_writes;
 mod gate;
 mod hook;
 pub mod journal;
+mod parallel_ddl;
 mod plan;
 pub mod protocol;
 mod reverse_task;
@@ -16,6 +17,7 @@ mod statement_counts;
 mod steps;
 mod supervisor;
 mod topology;
+mod trigger_work;
 mod triggers;
 
 pub use checklist::check_cutover;

@@ -299,10 +299,17 @@ impl ServerPlan {
 
     /// Returns the statements with which an operator opens the server.
     pub fn manual_open_sql(&self) -> Vec<String> {
-        self.open_sql()
-            .into_iter()
-            .chain(self.events.iter().flat_map(|event| event.alter_sql(true)))
-            .collect()
+        let mut statements = self.open_sql();
+        let mut entered = None;
+        for mut alter in self.events.iter().map(|event| event.alter_sql(true)) {
+            // Events with the same session settings share the statements that apply and restore them.
+            if entered.replace(alter[0].clone()).as_ref() == alter.first() {
+                statements.pop();
+                alter.remove(0);
+            }
+            statements.extend(alter);
+        }
+        statements
     }
 
     /// Describes the closing for the audit log.

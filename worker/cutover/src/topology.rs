@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use dm_proto::{
-    config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
+    config::{Endpoint, ObjectGroup, SourceConfig, SubtaskConfig, TaskConfig},
     cutover::Risk,
     error::{Code, Scope},
     pb,
@@ -148,6 +148,16 @@ impl Topology {
 
     pub fn servers_of(&self, side: Side) -> Vec<&Server> {
         self.servers.iter().filter(|server| server.side == side).collect()
+    }
+
+    /// Returns whether the task migrates this kind of object.
+    pub fn selects(&self, group: ObjectGroup) -> bool {
+        self.forward.iter().any(|channel| channel.subtask.objects.contains(&group))
+    }
+
+    /// Returns whether `migrate --objects all` asks for the privileges that stored programs need, before it can see any.
+    pub fn anticipates_programs(&self) -> bool {
+        self.is_before_copy && self.selects(ObjectGroup::Accounts) && self.selects(ObjectGroup::Triggers)
     }
 
     /// Returns which objects the new side may lack.

@@ -10,53 +10,42 @@ use dm_worker_db::{
     connection::{BatchQuery, is_missing_object_code},
     failure::Failure,
 };
-use dm_worker_objects::{Trigger, read_triggers};
-use futures::future::try_join_all;
+use dm_worker_objects::{DdlScript, Trigger, read_triggers};
 use mysql_async::Error;
 
 use super::{
     gate::{Gate, Link, use_sql},
     topology::Topology,
 };
+use crate::parallel_ddl::{run_in_order, run_in_parallel};
 
 /// MySQL's `ER_BAD_FIELD_ERROR`.
 const UNKNOWN_COLUMN: u16 = 1054;
+const SAVED_PER_REQUEST: usize = 16;
 
-/// Creates triggers concurrently. The triggers of one table share a connection, because their order matters.
+/// Creates triggers concurrently. Those with the same table and action fire in the order of their creation.
 pub async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Failure> {
-    let mut by_table: BTreeMap<&TableName, Vec<Trigger>> = BTreeMap::new();
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for trigger in triggers {
-        by_table.entry(&trigger.table).or_default().push(trigger.clone());
+        let action = format!("create trigger {}", qualified_name(trigger));
+        let script =
+            trigger.definition.script(&gate.info).map_err(|error| gate.main.failure(&action, error))?;
+        let firing = trigger.definition.firing.as_ref().map(|firing| &firing.action);
+        groups.entry((&trigger.table, firing)).or_default().push((action, script));
     }
-    let mut shares = vec![Vec::new(); gate.pool.len()];
-    for (number, triggers) in by_table.into_values().enumerate() {
-        shares[number % gate.pool.len()].extend(triggers);
-    }
-    let runs: Vec<_> =
-        gate.pool.iter().zip(shares).map(|(link, share)| create_in_order(link, share)).collect();
-    try_join_all(runs).await.map(drop)
-}
-
-async fn create_in_order(link: &Link, triggers: Vec<Trigger>) -> Result<(), Failure> {
-    for trigger in triggers {
-        let action = format!("create trigger {}", qualified_name(&trigger));
-        link.call(&action, |conn| Box::pin(async move { trigger.create(conn).await })).await?;
-    }
-    Ok(())
+    run_in_parallel(gate, groups.into_values().collect(), &[]).await
 }
 
 /// Drops those of the named triggers that exist.
 pub async fn drop_triggers(link: &Link, names: Vec<TableName>) -> Result<(), Failure> {
-    for name in names {
-        let statement = format!("DROP TRIGGER IF EXISTS {}", name.quoted());
-        link.execute_tolerating(
-            &format!("drop trigger {name}"),
-            &[use_sql(&name.schema), statement],
-            &[dm_worker_db::connection::UNKNOWN_DATABASE],
+    let script = |name: TableName| {
+        (
+            format!("drop trigger {name}"),
+            DdlScript::new(&name.schema, [format!("DROP TRIGGER IF EXISTS {name}")]),
         )
-        .await?;
-    }
-    Ok(())
+    };
+    run_in_order(link, names.into_iter().map(script).collect(), &[dm_worker_db::connection::UNKNOWN_DATABASE])
+        .await
 }
 
 pub fn qualified_name(trigger: &Trigger) -> TableName {
@@ -127,8 +116,8 @@ impl<'a> SavedTriggers<'a> {
         triggers.extend(existing.iter().filter(|trigger| !saved.contains(&qualified_name(trigger))).cloned());
         if !existing.is_empty() {
             let action = format!("save the triggers in {}", self.table);
-            for statement in self.save_sql(&triggers) {
-                self.link.execute(&action, &[statement]).await?;
+            for statements in self.save_sql(&triggers).chunks(SAVED_PER_REQUEST) {
+                self.link.execute(&action, statements).await?;
             }
             self.link.execute(&action, &durably(vec!["COMMIT".to_owned()])).await?;
             // After an interruption, the missing triggers are then the last ones in the firing order.

@@ -72,7 +72,10 @@ impl Grants {
             };
             self.account = format!("{}@{}", quoted(user), quoted(host));
         }
-        let privileges = privilege_names(&rest[..on]);
+        let mut privileges = privilege_names(&rest[..on]);
+        if grantee.windows(2).any(|pair| pair[0].is_word("GRANT") && pair[1].is_word("OPTION")) {
+            privileges.insert("GRANT OPTION".to_owned());
+        }
         match (verb.is_word("GRANT"), schema.identifier(), table.identifier()) {
             (true, None, _) => self.global.extend(privileges),
             (true, Some(schema), None) => self.databases.push((schema.into_owned(), privileges)),
@@ -214,14 +217,25 @@ impl Grants {
                 && self.has_on_schema(schema, &[name])
                 && !self.has_global(&[name])
         };
-        let names: Vec<&str> =
+        let mut names: Vec<&str> =
             USED.into_iter().filter(|name| privileges.contains(name) || is_repeated(name)).collect();
+        names.extend(privileges.iter().filter(|name| !USED.contains(name)));
         format!(
             "GRANT {} ON {}.* TO {}",
             names.join(", "),
             quote_identifier(exact.unwrap_or(schema)),
             self.account
         )
+    }
+
+    /// Lists the grants by the text after ON. Each has its database pattern, unless it is global, and its privileges.
+    pub fn by_level(&self) -> Vec<(String, Option<&str>, &Privileges)> {
+        let databases = self.databases.iter().map(|(pattern, names)| {
+            (format!("{}.*", quote_identifier(pattern)), Some(pattern.as_str()), names)
+        });
+        let tables =
+            self.tables.iter().map(|(table, names)| (table.quoted(), Some(table.schema.as_str()), names));
+        tables.chain(databases).chain([("*.*".to_owned(), None, &self.global)]).collect()
     }
 
     /// Returns the databases on which a global privilege is partially revoked.

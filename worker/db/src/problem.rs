@@ -46,6 +46,14 @@ pub struct Problem {
     pub rule: String,
     /// The result is about a view that cannot be created. Unlike a missing program, that changes the effect of no write.
     pub concerns_view: bool,
+    /// The result describes how the application or a server behaves differently after a switch.
+    pub is_consequence: bool,
+    /// The definition that the target rejects. It can hold secrets, so it must reach neither a log nor a message.
+    pub rejected_sql: String,
+    /// The entry of `exclude-objects` for an object that cannot be created.
+    pub object: String,
+    /// The statements rebuild tables of the source, so they must not hide in a script of grants.
+    pub is_conversion: bool,
 }
 
 impl Problem {
@@ -69,6 +77,12 @@ impl Problem {
             server_error: failure.server_error,
             ..Self::blocker(name, failure.message_with_cause(), failure.error.workaround.as_ref())
         }
+    }
+
+    /// Marks the result as one that the operator reads last before confirming a switch.
+    #[must_use]
+    pub fn into_consequence(self) -> Self {
+        Self { is_consequence: true, ..self }
     }
 
     /// Adds the SQL that the advice refers to.
@@ -155,7 +169,10 @@ impl From<Problem> for CheckItem {
             state: state.into(),
             message: message.clone(),
             instruction: problem.followed_by_statements(&problem.advice),
-            flag_instruction: if problem.grants.is_empty() && problem.script.is_empty() {
+            flag_instruction: if problem.grants.is_empty()
+                && problem.script.is_empty()
+                && !problem.is_conversion
+            {
                 problem.followed_by_statements(&problem.flag_advice)
             } else {
                 problem.flag_advice.clone()
@@ -166,12 +183,18 @@ impl From<Problem> for CheckItem {
             rule: problem.rule,
             grants: problem.grants,
             script: problem.script,
+            is_consequence: problem.is_consequence,
+            rejected_sql: problem.rejected_sql,
+            object: problem.object,
+            conversion: if problem.is_conversion { problem.statements } else { Vec::new() },
         }
     }
 }
 
 impl From<Problem> for CutoverCheck {
-    fn from(Problem { name, impact, message, advice, statements, grants, .. }: Problem) -> Self {
+    fn from(
+        Problem { name, impact, message, advice, statements, grants, is_consequence, .. }: Problem,
+    ) -> Self {
         let state = match impact {
             Impact::None => CutoverCheckState::CutoverCheckPassed,
             Impact::Warning => CutoverCheckState::CutoverCheckWarning,
@@ -179,6 +202,6 @@ impl From<Problem> for CutoverCheck {
         };
         let grants_on_target =
             if statements.is_empty() { None } else { grants.first().map(|grant| grant.on_target) };
-        Self { name, state: state.into(), message, advice, statements, grants_on_target }
+        Self { name, state: state.into(), message, advice, statements, grants_on_target, is_consequence }
     }
 }

@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     compare::{Comparison, Need, PendingWrite, SourceObjects, TARGET_ERROR},
     definition::{ObjectKey, ObjectKind},
+    pipeline::{LEAVE_DATABASE_SQL, run_scripts},
     privileges::unreadable,
     problem::{OBJECTS, Rejection, from_failure, untranslatable},
     read::{list_objects, show_definitions},
@@ -30,6 +31,7 @@ pub const WRITE_ERROR: &str = "cannot update the views and stored programs of th
 /// so releases its lock.
 const SESSION_SQL: &str = "SET SESSION lock_wait_timeout = 2, wait_timeout = 120";
 const LOCK_TIMEOUT_SECONDS: u32 = 150;
+const WRITES_PER_BATCH: usize = 64;
 
 /// The only session that may change the objects of a task on its target.
 pub struct ObjectWriter<'a> {
@@ -139,7 +141,8 @@ impl<'a> ObjectWriter<'a> {
         comparison: &Comparison,
         groups: &BTreeSet<ObjectGroup>,
     ) -> Result<BTreeMap<ObjectKey, Need>, Failure> {
-        let writes = in_dependency_order(comparison.writes());
+        let mut writes = in_dependency_order(comparison.writes());
+        writes.retain(|write| write.wanted.key.kind != ObjectKind::Trigger);
         let (mut results, mut written) = (BTreeMap::new(), BTreeMap::new());
         if writes.is_empty() {
             return Ok(results);
@@ -147,9 +150,13 @@ impl<'a> ObjectWriter<'a> {
         if comparison.records.is_empty() {
             TARGET_TIMEOUT.query(WRITE_ERROR, create_table(&mut self.target, self.subtask)).await?;
         }
-        for write in writes {
-            let record =
-                TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(write, &comparison.target))).await?;
+        let mut records = Vec::new();
+        for batch in writes.chunks(WRITES_PER_BATCH) {
+            records.extend(
+                TARGET_TIMEOUT.query(WRITE_ERROR, Box::pin(self.write(batch, &comparison.target))).await?,
+            );
+        }
+        for (write, record) in writes.into_iter().zip(records) {
             if record.rejection.is_some() {
                 results.insert(
                     record.key.clone(),
@@ -159,8 +166,6 @@ impl<'a> ObjectWriter<'a> {
                 written.insert(record.key.clone(), record);
             }
         }
-        // A replica with `replicate-do-db` must not attribute later DDL to the database of the last object.
-        TARGET_TIMEOUT.query(WRITE_ERROR, self.target.query_drop("USE information_schema")).await?;
         // Later comparisons read without a default database, and a session cannot return to having none.
         let mut reader = connect_target(self.subtask).await?;
         let reading = Box::pin(Self::read_back(&mut reader, comparison, groups, written));
@@ -168,31 +173,49 @@ impl<'a> ObjectWriter<'a> {
         Ok(results)
     }
 
-    /// Creates or replaces one object, and returns its record.
-    async fn write(&mut self, write: &PendingWrite, server: &ServerInfo) -> mysql_async::Result<Record> {
-        let PendingWrite { wanted, record, .. } = write;
-        let claim = [Record { target_hash: String::new(), rejection: None, ..record.clone() }];
-        // After a crash the object must be known as ours. A rejection stays visible during its retry, though.
-        if record.rejection.is_none() {
-            store_records(&mut self.target, self.subtask, &claim).await?;
-        }
-        let outcome = if record.target_hash.is_empty() {
-            wanted.create(&mut self.target).await
-        } else {
-            Box::pin(replace_object(&mut self.target, server, wanted)).await
+    /// Creates or replaces objects in order, and returns their records.
+    async fn write(
+        &mut self,
+        writes: &[&PendingWrite],
+        server: &ServerInfo,
+    ) -> mysql_async::Result<Vec<Record>> {
+        let claim = |write: &&PendingWrite| Record {
+            target_hash: String::new(),
+            rejection: None,
+            ..write.record.clone()
         };
-        let rejection = Rejection::of(outcome)?;
-        let [claim] = claim;
-        let result = if rejection.is_some() {
-            Record { rejection, ..record.clone() }
-        } else {
-            info!(object = %wanted.key, "created an object on the target");
-            claim
-        };
-        if result.rejection != record.rejection {
-            store_records(&mut self.target, self.subtask, std::slice::from_ref(&result)).await?;
+        let is_new = |write: &PendingWrite| write.record.target_hash.is_empty();
+        // After a crash an object must be known as ours. A rejection stays visible during its retry, though.
+        let claims =
+            Vec::from_iter(writes.iter().filter(|write| write.record.rejection.is_none()).map(claim));
+        store_records(&mut self.target, self.subtask, &claims).await?;
+        let mut rejections = Vec::new();
+        let mut rest = writes;
+        while let Some(first) = rest.first() {
+            let new = rest.iter().take_while(|write| is_new(write)).map(|write| write.wanted.script(server));
+            let scripts = new.collect::<mysql_async::Result<Vec<_>>>()?;
+            if scripts.is_empty() {
+                rejections.push(Rejection::of(
+                    Box::pin(replace_object(&mut self.target, server, &first.wanted)).await,
+                )?);
+            }
+            let errors = run_scripts(&mut self.target, &scripts, |_| false).await?;
+            rejections.extend(errors.into_iter().map(|error| error.map(Rejection::from)));
+            rest = &writes[rejections.len()..];
         }
-        Ok(result)
+        let mut records = Vec::new();
+        let mut changed = Vec::new();
+        for (write, rejection) in writes.iter().zip(rejections) {
+            let record = if rejection.is_some() {
+                Record { rejection, ..write.record.clone() }
+            } else {
+                info!(object = %write.wanted.key, "created an object on the target");
+                claim(write)
+            };
+            changed.extend((record.rejection != write.record.rejection).then(|| record.clone()));
+            records.push(record);
+        }
+        store_records(&mut self.target, self.subtask, &changed).await.map(|()| records)
     }
 
     /// Completes the records of new objects with the definitions that the target prints.
@@ -228,7 +251,7 @@ impl<'a> ObjectWriter<'a> {
     async fn record_current(&mut self, comparison: &Comparison) -> mysql_async::Result<()> {
         let mut records = Vec::new();
         for object in &comparison.objects {
-            if let Need::Nothing(record) = &object.need
+            if let Need::Nothing(record) | Need::Substitute(record) = &object.need
                 && object.key.kind != ObjectKind::Trigger
                 && comparison.records.get(&object.key) != Some(record)
             {
@@ -253,7 +276,7 @@ pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Res
     // A replica with `replicate-do-db` filters DDL by the default database.
     let dropped =
         target.query_batch(&[format!("USE {}", quote_identifier(&key.name.schema)), key.drop_sql()]).await;
-    target.query_drop("USE information_schema").await?;
+    target.query_drop(LEAVE_DATABASE_SQL).await?;
     if is_package {
         target.query_drop("SET sql_mode = ''").await?;
     }
@@ -263,13 +286,12 @@ pub async fn drop_object(target: &mut Conn, key: &ObjectKey) -> mysql_async::Res
     }
 }
 
-/// Removes the triggers, and puts each view after the views that it selects from. Routines are already first,
+/// Puts each view after the views that it selects from. Routines are already first,
 /// and a server resolves their names only when they run.
-fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
+pub fn in_dependency_order(writes: Vec<&PendingWrite>) -> Vec<&PendingWrite> {
     let (mut ordered, mut views) = (Vec::new(), Vec::new());
     for write in writes {
         match write.wanted.key.kind {
-            ObjectKind::Trigger => {}
             ObjectKind::View => views.push((write, selected_names(write))),
             _ => ordered.push(write),
         }

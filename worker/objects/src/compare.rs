@@ -16,17 +16,20 @@ use super::{
     definers::{TargetAccounts, map_definer},
     definition::{Definition, ObjectKey, ObjectKind},
     privileges::{check_creation, hidden_on_source, unreadable},
-    problem::{OBJECTS, occupied, untranslatable},
+    problem::{Rejection, occupied, untranslatable},
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
-    routes::Routes,
+    routes::{Routes, names_object},
     server::{SOURCE_TIMEOUT, TARGET_TIMEOUT},
-    translate::SourceDefaults,
-    translate::Translator,
+    substitutes::{recognise_substitutes, substituted},
+    translate::{SourceDefaults, Translator},
     verdict::{History, Verdict},
 };
 use crate::accounts::Account;
 
+pub const FOREIGN_ORIGIN: &str = "was not created by the task";
+/// MySQL's `ER_NOT_SUPPORTED_YET`, under which a record stores that an object has no translation.
+const NOT_SUPPORTED: u16 = 1235;
 const SOURCE_ERROR: &str = "cannot read the views and stored programs of the source";
 pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the target";
 
@@ -35,6 +38,8 @@ pub struct SourceObjects {
     pub facts: ServerInfo,
     pub routes: Routes,
     pub listed: Vec<ListedObject>,
+    /// The objects that `exclude-objects` names, which are not among `listed`.
+    pub excluded: Vec<ObjectKey>,
     /// The routed name of each object, and of a trigger's table.
     names: BTreeMap<ObjectKey, (TableName, Option<String>)>,
 }
@@ -59,7 +64,22 @@ impl SourceObjects {
             names.extend(routes.target_of(object)?.map(|name| (object.key.clone(), name)));
         }
         listed.retain(|object| names.contains_key(&object.key));
-        Ok(Self { facts, routes, listed, names })
+        let mut objects = Self { facts, routes, listed: Vec::new(), excluded: Vec::new(), names };
+        for object in listed {
+            let is_named =
+                |name: &&TableName| subtask.exclude_objects.iter().any(|entry| names_object(entry, name));
+            if objects.both_names(&object.key).iter().any(is_named) {
+                objects.excluded.push(object.key);
+            } else {
+                objects.listed.push(object);
+            }
+        }
+        Ok(objects)
+    }
+
+    /// Returns an object's names on both sides. Either excludes it, so that a reverse task can have the same list.
+    pub fn both_names<'a>(&'a self, key: &'a ObjectKey) -> [&'a TableName; 2] {
+        [&key.name, &self.names[key].0]
     }
 
     /// Returns the definers of the selected objects of all groups.
@@ -91,6 +111,10 @@ pub enum Need {
     /// The object is current. The record says so.
     Nothing(Record),
     Write(Box<PendingWrite>),
+    /// The target has another object of that name, which the task has not created.
+    Occupied(Box<PendingWrite>),
+    /// The user has replaced an object that cannot be copied. The record keeps a reverse task from touching the original.
+    Substitute(Record),
     /// The task cannot make the object equal.
     Attention(Problem),
     /// One of the servers did not return its definition.
@@ -133,7 +157,9 @@ pub struct Comparison {
     pub hidden: BTreeMap<ObjectGroup, Problem>,
     pub caveats: Vec<Problem>,
     pub migrated: Vec<MigratedObject>,
-    accounts: TargetAccounts,
+    /// The objects that `exclude-objects` names.
+    pub excluded: Vec<ObjectKey>,
+    pub accounts: TargetAccounts,
     /// The subtask's stored records.
     pub records: BTreeMap<ObjectKey, Record>,
 }
@@ -182,6 +208,7 @@ impl Comparison {
             };
 
             let mut comparison = Self {
+                excluded: objects.excluded.iter().map(|key| objects.target_key(key, &facts)).collect(),
                 target: facts,
                 objects: compared,
                 obsolete: Vec::new(),
@@ -195,13 +222,16 @@ impl Comparison {
             comparison.find_obsolete(&state, groups, &objects.routes.rules);
             Ok(comparison)
         };
-        TARGET_TIMEOUT.query(TARGET_ERROR, Box::pin(comparing)).await
+        let mut comparison = TARGET_TIMEOUT.query(TARGET_ERROR, Box::pin(comparing)).await?;
+        Box::pin(recognise_substitutes(subtask, &mut comparison.objects)).await?;
+        Ok(comparison)
     }
 
     /// Finds the objects and records that the source no longer has. An object that the task now excludes, or
     /// that the source may be hiding, is kept.
     fn find_obsolete(&mut self, state: &TargetState, groups: &BTreeSet<ObjectGroup>, rules: &Rules) {
-        let wanted: BTreeSet<&ObjectKey> = self.objects.iter().map(|object| &object.key).collect();
+        let wanted: BTreeSet<&ObjectKey> =
+            self.objects.iter().map(|object| &object.key).chain(&self.excluded).collect();
         let is_gone = |key: &&ObjectKey| {
             groups.contains(&key.kind.group())
                 && !self.hidden.contains_key(&key.kind.group())
@@ -242,6 +272,8 @@ impl Comparison {
         for object in &self.objects {
             match &object.need {
                 Need::Nothing(_) => {}
+                Need::Occupied(_) => problems.push(occupied(&object.key, FOREIGN_ORIGIN)),
+                Need::Substitute(_) => problems.push(substituted(&object.key)),
                 Need::Write(write) => {
                     // The cause may be gone, which only a running task finds out.
                     let rejected =
@@ -250,9 +282,10 @@ impl Comparison {
                 }
                 // One grant usually reveals many objects.
                 Need::Access(problem)
-                    if problems
-                        .iter()
-                        .any(|p| (&p.statements, &p.advice) == (&problem.statements, &problem.advice)) => {}
+                    if !problem.statements.is_empty()
+                        && problems.iter().any(|p| {
+                            (&p.statements, &p.advice) == (&problem.statements, &problem.advice)
+                        }) => {}
                 Need::Access(problem) | Need::Attention(problem) => problems.push(problem.clone()),
             }
         }
@@ -355,7 +388,7 @@ impl Comparer<'_> {
                             caveats.extend(self.translator.caveats(original, &key));
                             let need = match &wanted {
                                 Ok(wanted) => self.need(original, wanted.clone()),
-                                Err(reason) => self.without_translation(&key, reason),
+                                Err(reason) => self.without_translation(original, &key, reason),
                             };
                             if let (Ok(wanted), Need::Nothing(_) | Need::Write(_)) = (wanted, &need) {
                                 migrated.push(MigratedObject { original: original.clone(), wanted });
@@ -371,14 +404,23 @@ impl Comparer<'_> {
     }
 
     /// Accepts the user's substitute for an object that cannot be translated, but not an outdated copy.
-    fn without_translation(&self, key: &ObjectKey, reason: &str) -> Need {
+    fn without_translation(&self, original: &Definition, key: &ObjectKey, reason: &str) -> Need {
         let actual = self.state.fingerprint(key);
         let history = self.state.history(key, &actual);
         let is_copy = history.own.iter().chain(&history.others).any(|record| record.target_hash == actual);
-        Need::Attention(if actual.is_empty() || is_copy {
-            untranslatable(key, reason)
-        } else {
-            substituted(key)
+        if actual.is_empty() || is_copy {
+            return Need::Attention(Problem {
+                rejected_sql: original.client_script(),
+                ..untranslatable(key, reason)
+            });
+        }
+        Need::Substitute(Record {
+            source_id: self.state.source_id.clone(),
+            key: key.clone(),
+            source_hash: original.fingerprint(),
+            wanted_hash: String::new(),
+            target_hash: String::new(),
+            rejection: Some(Rejection { code: NOT_SUPPORTED, message: reason.to_owned() }),
         })
     }
 
@@ -406,19 +448,19 @@ impl Comparer<'_> {
             }
             (Some(Ok(actual)), Verdict::Outdated) => wanted.differences(actual),
             (_, Verdict::Current) => return Need::Nothing(record),
-            (_, Verdict::Substituted) => return Need::Attention(substituted(key)),
+            (_, Verdict::Substituted) => {
+                let rejection =
+                    history.own.or(history.opposite).and_then(|earlier| earlier.rejection.clone());
+                return Need::Substitute(Record { target_hash: String::new(), rejection, ..record });
+            }
             (_, Verdict::Contested) => return Need::Attention(occupied(key, "comes from another source")),
-            (_, Verdict::Foreign) => return Need::Attention(occupied(key, "was not created by the task")),
+            (_, Verdict::Foreign) => {
+                return Need::Occupied(Box::new(PendingWrite { wanted, record, differences: Vec::new() }));
+            }
         };
         // Only a switch retries an event, so a stored rejection would block every later switch.
         record.rejection =
             attempt.and_then(|own| own.rejection.clone()).filter(|_| key.kind != ObjectKind::Event);
         Need::Write(Box::new(PendingWrite { wanted, record, differences }))
     }
-}
-
-fn substituted(key: &ObjectKey) -> Problem {
-    let message =
-        format!("{key} cannot be copied, and the target has a substitute that the task has not created");
-    Problem::warning(OBJECTS, message, "Check that it does the same as the source's.")
 }

@@ -8,11 +8,15 @@ use dm_schema::{
     lex::{Cursor, Token, tokenize},
     quote_identifier,
 };
+use dm_worker_db::server::ServerInfo;
 use mysql_async::{Conn, Error, Result};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::settings::{RAW_BYTES, Settings};
+use super::{
+    pipeline::{DdlScript, run_scripts},
+    settings::{RAW_BYTES, Settings},
+};
 use crate::accounts::Account;
 
 /// The kinds of objects, in the order of their creation.
@@ -74,6 +78,11 @@ pub struct ObjectKey {
 }
 
 impl ObjectKey {
+    /// Returns the name as `exclude-objects` and a diff write it.
+    pub fn plain_name(&self) -> String {
+        format!("{}.{}", self.name.schema, self.name.table)
+    }
+
     pub fn drop_sql(&self) -> String {
         format!("DROP {} IF EXISTS {}", self.kind.keyword(), self.name)
     }
@@ -212,17 +221,57 @@ impl Definition {
         Some(statements)
     }
 
-    /// Creates the object. Its database becomes the default database.
+    /// Creates the object.
     pub async fn create(&self, conn: &mut Conn) -> Result<()> {
         self.create_with(conn, None, "CREATE").await
     }
 
     /// Creates the object with a statement that begins with `verb`, in the same request as the statement `drop`.
     pub async fn create_with(&self, conn: &mut Conn, drop: Option<String>, verb: &str) -> Result<()> {
+        let error = run_scripts(conn, &[self.script_with(drop, verb)?], |_| true).await?.pop().flatten();
+        error.map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Returns the script that creates the object on `server`.
+    pub fn script(&self, server: &ServerInfo) -> Result<DdlScript> {
+        let mut script = self.script_with(None, "CREATE")?;
+        script.ends_request &= !server.is_mariadb();
+        Ok(script)
+    }
+
+    fn script_with(&self, drop: Option<String>, verb: &str) -> Result<DdlScript> {
         let statements = self.create_statements(drop, verb).ok_or_else(|| {
             Error::Other(format!("the character set of {} cannot express its names", self.key).into())
         })?;
-        self.settings.execute(conn, &self.key.name.schema, statements).await
+        let mut script =
+            DdlScript::new(&self.key.name.schema, [format!("SET {}", self.settings.assignments())]);
+        script.statements.extend(statements);
+        script.ends_request = self.key.kind != ObjectKind::View && !self.is_closed_block();
+        Ok(script)
+    }
+
+    /// Returns whether the parser knows the end of the body without reading the next token. A label could follow END.
+    fn is_closed_block(&self) -> bool {
+        let tokens = self.tokens();
+        let has_label = tokens.windows(2).any(|pair| pair[0].is_punct(':') && pair[1].is_word("BEGIN"));
+        match tokens.as_slice() {
+            [.., end, last] if last.is_word("IF") => end.is_word("END"),
+            [.., delimiter, end] => delimiter.is_punct(';') && end.is_word("END") && !has_label,
+            _ => false,
+        }
+    }
+
+    /// Returns the input for the mysql client that creates the object, as the basis of a substitute.
+    pub fn client_script(&self) -> String {
+        let settings = Settings { charset: "utf8mb4".to_owned(), ..self.settings.clone() };
+        let assignments = settings.assignments();
+        let create =
+            Self { settings, ..self.clone() }.create_statements(None, "CREATE").unwrap_or_default().concat();
+        format!(
+            "USE {};\nSET {assignments};\nDELIMITER ;;\n{}\n;;\nDELIMITER ;",
+            quote_identifier(&self.key.name.schema),
+            String::from_utf8_lossy(&create)
+        )
     }
 }
 

@@ -7,10 +7,11 @@ use dm_worker_db::{failure::Failure, problem::Problem, source};
 use futures::future::BoxFuture;
 
 use super::{
-    compare::{ComparedObject, Comparison, Need, SourceObjects},
+    compare::{ComparedObject, Comparison, FOREIGN_ORIGIN, Need, SourceObjects},
     definition::ObjectKey,
-    problem::to_failure,
+    problem::{occupied, to_failure},
     server::connect_target,
+    substitutes::substituted,
 };
 use crate::accounts::diff_accounts;
 
@@ -39,6 +40,7 @@ pub fn diff_objects<'a>(
             name: "*".to_owned(),
             state: DiffObjectState::DiffObjectNotCompared.into(),
             reason: with_advice(problem),
+            is_substitute: false,
         }));
         let mut count =
             (comparison.objects.len() + comparison.obsolete.len() + comparison.hidden.len()) as u64;
@@ -64,6 +66,14 @@ fn difference(object: &ComparedObject) -> Option<DiffObject> {
             }
             None => (DiffObjectMissing, String::new()),
         },
+        Need::Occupied(_) => (DiffObjectDifferent, occupied(&object.key, FOREIGN_ORIGIN).message),
+        Need::Substitute(_) => {
+            let reason = with_advice(&substituted(&object.key));
+            return Some(DiffObject {
+                is_substitute: true,
+                ..entry(&object.key, DiffObjectNotCompared, reason)
+            });
+        }
         Need::Attention(problem) if problem.is_blocker() => (DiffObjectDifferent, problem.message.clone()),
         Need::Attention(problem) | Need::Access(problem) => (DiffObjectNotCompared, with_advice(problem)),
     };
@@ -75,6 +85,11 @@ fn with_advice(problem: &Problem) -> String {
 }
 
 fn entry(key: &ObjectKey, state: DiffObjectState, reason: String) -> DiffObject {
-    let name = format!("{}.{}", key.name.schema, key.name.table);
-    DiffObject { kind: key.kind.keyword().to_lowercase(), name, state: state.into(), reason }
+    DiffObject {
+        kind: key.kind.keyword().to_lowercase(),
+        name: key.plain_name(),
+        state: state.into(),
+        reason,
+        is_substitute: false,
+    }
 }

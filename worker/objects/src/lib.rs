@@ -7,15 +7,19 @@ mod definers;
 mod definition;
 mod diff;
 mod events;
+mod pipeline;
+mod preview;
 mod privileges;
 mod problem;
 mod read;
 mod records;
+mod rehearsal;
 mod replace;
 mod routes;
 mod server;
 mod settings;
 mod statistics;
+mod substitutes;
 mod switch;
 mod translate;
 mod triggers;
@@ -27,12 +31,12 @@ pub use self::{
     definition::{Definition, ObjectKind},
     diff::diff_objects,
     events::{EventState, read_event_states},
+    pipeline::{DdlScript, LEAVE_DATABASE_SQL, run_scripts},
+    preview::{ObjectTrial, preview_accounts, preview_objects},
     problem::ITEM,
     routes::mentions_database,
     statistics::refresh_statistics,
-    switch::{
-        Tolerance, prepare_switch, preview_accounts, preview_objects, read_migrated_objects, review_objects,
-    },
+    switch::{PreparedObjects, Tolerance, prepare_switch, read_migrated_objects, review_objects},
     triggers::{Trigger, read_triggers},
     watch::{copy_objects, count_object_changes, keep_objects_current, release_names},
 };

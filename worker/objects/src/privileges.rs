@@ -15,7 +15,7 @@ use dm_worker_db::{
 use super::{
     definers::TargetAccounts,
     definition::{Definition, ObjectKey, ObjectKind},
-    problem::{PRIVILEGES, lacking},
+    problem::{PRIVILEGES, lacking, untranslatable},
     routes::Routes,
 };
 
@@ -35,6 +35,13 @@ fn read_grant(server: &ServerInfo, group: ObjectGroup, schema: &str) -> String {
 
 /// Describes an object that is listed, but whose definition the server did not return.
 pub fn unreadable(server: &ServerInfo, scope: Scope, key: &ObjectKey, reason: &str) -> Problem {
+    // The view is broken, or uses tables of a hidden database. The grant below would be advised for ever.
+    if scope == Scope::Upstream
+        && key.kind == ObjectKind::View
+        && server.missing_on(Capability::ReadViews, &key.name).is_empty()
+    {
+        return untranslatable(key, &format!("the source does not show it to the task's account: {reason}"));
+    }
     lacking(scope, &format!("read {key}: {reason}"), [read_grant(server, key.kind.group(), &key.name.schema)])
 }
 
@@ -103,12 +110,7 @@ fn missing_database_grants(
 ) -> Vec<String> {
     let mut missing = MissingPrivileges::new(target);
     for Definition { key, .. } in objects {
-        let capability = match key.kind {
-            ObjectKind::View => Capability::CreateViews,
-            ObjectKind::Event => Capability::ManageEvents,
-            ObjectKind::Trigger => Capability::ManageTriggers,
-            _ => Capability::CreateRoutines,
-        };
+        let capability = creation_capability(key.kind);
         missing.require_on(capability, &TableName::schema_only(&key.name.schema));
         if key.kind == ObjectKind::Trigger {
             // Triggers are tried in the meta schema.
@@ -116,4 +118,14 @@ fn missing_database_grants(
         }
     }
     missing.into_statements()
+}
+
+/// Returns what creating an object needs on its database.
+pub fn creation_capability(kind: ObjectKind) -> Capability {
+    match kind {
+        ObjectKind::View => Capability::CreateViews,
+        ObjectKind::Event => Capability::ManageEvents,
+        ObjectKind::Trigger => Capability::ManageTriggers,
+        _ => Capability::CreateRoutines,
+    }
 }

@@ -1,10 +1,11 @@
 //! Describes why an object is not migrated. A problem is a line of the cutover's checklist.
-use dm_proto::error::{Code, Scope};
+use dm_dial::{ServerErrorClass, classify_server_error};
+use dm_proto::error::{Code, Scope, shell_word};
 use dm_worker_db::{
     failure::{Failure, server_role},
     problem::Problem,
 };
-use mysql_async::{Error, Result};
+use mysql_async::{Error, Result, ServerError};
 
 use super::definition::{ObjectKey, ObjectKind};
 
@@ -16,6 +17,10 @@ pub const PRIVILEGES: &str = "privileges";
 pub const IGNORE_ADVICE: &str = "add `other_objects` to the task's `ignore-checking-items`";
 /// A syntax error quotes the body from here on, and a body may hold secrets.
 const SYNTAX_ERROR_EXCERPT: &str = " near '";
+/// The errors for a missing privilege.
+const DENIED: [u16; 6] = [1044, 1045, 1142, 1143, 1227, 1370];
+/// The errors that `log_bin_trust_function_creators` prevents.
+pub const UNTRUSTED_CREATOR: [u16; 2] = [1418, 1419];
 const MAX_MESSAGE_CHARS: usize = 500;
 /// The number of problems that are described one by one.
 const MAX_PROBLEMS: usize = 20;
@@ -27,10 +32,8 @@ pub struct Rejection {
     pub message: String,
 }
 
-impl Rejection {
-    /// Separates the server's error for one statement from the failure of the connection.
-    pub fn of(outcome: Result<()>) -> Result<Option<Self>> {
-        let Err(Error::Server(error)) = outcome else { return outcome.map(|()| None) };
+impl From<ServerError> for Rejection {
+    fn from(error: ServerError) -> Self {
         let message = match error.message.split_once(SYNTAX_ERROR_EXCERPT) {
             Some((_, excerpt)) => {
                 let word: String = excerpt.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
@@ -41,18 +44,39 @@ impl Rejection {
             }
             None => error.message.chars().take(MAX_MESSAGE_CHARS).collect(),
         };
-        Ok(Some(Self { code: error.code, message }))
+        Self { code: error.code, message }
+    }
+}
+
+impl Rejection {
+    /// Separates the server's error for one statement from the failure of the connection.
+    pub fn of(outcome: Result<()>) -> Result<Option<Self>> {
+        match outcome {
+            Err(Error::Server(error)) => Ok(Some(error.into())),
+            outcome => outcome.map(|()| None),
+        }
+    }
+
+    pub fn is_permanent(&self) -> bool {
+        classify_server_error(self.code, &self.message) == ServerErrorClass::Permanent
+    }
+
+    /// Returns whether neither a privilege, nor a setting, nor a retry would make the target accept the definition.
+    pub fn concerns_definition(&self) -> bool {
+        self.is_permanent() && !DENIED.contains(&self.code) && !UNTRUSTED_CREATOR.contains(&self.code)
     }
 
     pub fn problem(&self, key: &ObjectKey) -> Problem {
         let message = format!("the target rejects {key}: Error {}: {}", self.code, self.message);
         let advice = match self.code {
-            1044 | 1045 | 1142 | 1143 | 1227 | 1370 => {
+            code if DENIED.contains(&code) => {
                 "Grant the privilege in the error to the task's account on the target.".to_owned()
             }
             1205 => "End the transaction that uses the object on the target.".to_owned(),
             1298 => "Load the time zone tables on the target with mysql_tzinfo_to_sql.".to_owned(),
-            1418 | 1419 => "Enable `log_bin_trust_function_creators` on the target.".to_owned(),
+            code if UNTRUSTED_CREATOR.contains(&code) => {
+                "Enable `log_bin_trust_function_creators` on the target.".to_owned()
+            }
             _ => return needs_manual_work(key, message),
         };
 
@@ -62,8 +86,8 @@ impl Rejection {
 
 /// Describes an object that cannot be created on the target as it is.
 fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
-    let problem = ignorable(message, |ignore| match key.kind {
-        ObjectKind::Trigger | ObjectKind::Event => {
+    let problem = ignorable(key, message, |ignore| match key.kind {
+        ObjectKind::Trigger => {
             format!("Change or drop it on the source. To create it yourself after the switch, {ignore}.")
         }
         _ => format!(
@@ -71,12 +95,13 @@ fn needs_manual_work(key: &ObjectKey, message: String) -> Problem {
              without it, {ignore}."
         ),
     });
-    Problem { concerns_view: key.kind == ObjectKind::View, ..problem }
+    Problem { concerns_view: key.kind == ObjectKind::View, object: key.plain_name(), ..problem }
 }
 
 /// Creates a blocker. `advice` receives the instruction for ignoring it, once for task files and once for flags.
-fn ignorable(message: String, advice: impl Fn(&str) -> String) -> Problem {
-    let flag_advice = advice("add `other_objects` to --ignore-checks");
+fn ignorable(key: &ObjectKey, message: String, advice: impl Fn(&str) -> String) -> Problem {
+    let flag_advice =
+        advice(&format!("add `--exclude-objects {}` to `dmctl migrate`", shell_word(&key.plain_name())));
     Problem { flag_advice, ..Problem::blocker(OBJECTS, message, advice(IGNORE_ADVICE)) }
 }
 
@@ -87,8 +112,10 @@ pub fn untranslatable(key: &ObjectKey, reason: &str) -> Problem {
 /// Describes an object that the task must not overwrite. `origin` completes "it".
 pub fn occupied(key: &ObjectKey, origin: &str) -> Problem {
     let message = format!("{key} on the target differs from the source's, and it {origin}");
-    ignorable(message, |ignore| format!("To keep it, {ignore}. To get this source's, drop it on the target."))
-        .with_statements([key.drop_sql()])
+    ignorable(key, message, |ignore| {
+        format!("To keep it, {ignore}. To get this source's, drop it on the target.")
+    })
+    .with_statements([key.drop_sql()])
 }
 
 /// Describes missing privileges, with the statements that grant them.

@@ -8,7 +8,9 @@ use mysql_async::{Conn, Error, Result};
 use tracing::warn;
 
 use super::{
+    apply::drop_object,
     definition::{Definition, ObjectKey, ObjectKind},
+    pipeline::{DdlScript, run_scripts},
     privileges::ACCESS_DENIED,
 };
 use crate::accounts::Account;
@@ -32,7 +34,7 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
         trial.key.name =
             TableName::new(&key.name.schema, format!("{OWN_OBJECT_PREFIX}trial_{}", wanted.fingerprint()));
         let outcome = recreate(conn, &trial, &grants).await;
-        outcome.and(conn.query_drop(trial.key.drop_sql()).await)?;
+        outcome.and(drop_object(conn, &trial.key).await)?;
     }
     if has_or_replace {
         wanted.create_with(conn, None, "CREATE OR REPLACE").await
@@ -45,11 +47,14 @@ async fn recreate(conn: &mut Conn, definition: &Definition, grants: &[RoutineGra
     let ObjectKey { kind, name } = &definition.key;
     let drop = format!("DROP {} IF EXISTS {}", kind.keyword(), quote_identifier(&name.table));
     definition.create_with(conn, Some(drop), "CREATE").await?;
-    for RoutineGrant { grantee, privileges } in grants {
-        conn.query_drop(format!("GRANT {privileges} ON {} {name} TO {}", kind.keyword(), grantee.quoted()))
-            .await?;
-    }
-    Ok(())
+    let grant = |RoutineGrant { grantee, privileges }: &RoutineGrant| {
+        DdlScript::new(
+            &name.schema,
+            [format!("GRANT {privileges} ON {} {name} TO {}", kind.keyword(), grantee.quoted())],
+        )
+    };
+    let scripts = Vec::from_iter(grants.iter().map(grant));
+    run_scripts(conn, &scripts, |_| true).await?.pop().flatten().map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// Reads the grants of other accounts on a routine.

@@ -18,7 +18,7 @@ use super::{
 pub struct DottedName {
     pub parts: Vec<String>,
     /// The index of the first token.
-    first: usize,
+    pub first: usize,
 }
 
 /// Returns every identifier of a text together with its qualifiers. Keywords count as identifiers.
@@ -47,6 +47,12 @@ pub fn mentions_database(text: &str, schema: &str) -> bool {
         let rest = text[at + schema.len()..].trim_start_matches(['`', '"']);
         !text[..at].ends_with(is_name_character) && rest.trim_start().starts_with('.')
     })
+}
+
+/// Returns whether an entry of `exclude-objects` names an object. Servers ignore the case of most object names.
+pub fn names_object(entry: &str, name: &TableName) -> bool {
+    let object = entry.strip_prefix(&name.schema).and_then(|rest| rest.strip_prefix('.'));
+    object.is_some_and(|object| object.to_lowercase() == name.table.to_lowercase())
 }
 
 /// Returns a name in lower case.
@@ -198,7 +204,7 @@ impl Routes {
 }
 
 /// Returns whether a table or a sequence follows these tokens of a printed view.
-fn expects_table(before: &[Token<'_>]) -> bool {
+pub fn expects_table(before: &[Token<'_>]) -> bool {
     const KEYWORDS: [&str; 6] = ["FROM", "JOIN", "STRAIGHT_JOIN", "NEXTVAL", "LASTVAL", "SETVAL"];
     let previous = before.iter().rfind(|token| !token.is_punct('('));
     previous.is_some_and(|token| KEYWORDS.iter().any(|word| token.is_word(word)))

@@ -1,13 +1,12 @@
-//! The session settings that a server stores with an object, and requests that run under them.
-use dm_dial::Query as _;
-use dm_schema::{SqlMode, charset::normalise_charset, quote_identifier, quote_string};
+//! The session settings that a server stores with an object.
+use dm_schema::{SqlMode, charset::normalise_charset, quote_string};
 use dm_worker_core::transaction::text::encoding_of;
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
-use mysql_async::{Conn, Result};
 use serde::{Deserialize, Serialize};
 
 /// Maps every byte to a character and back, so it preserves text that is invalid in its character set.
 pub const RAW_BYTES: &Encoding = WINDOWS_1252;
+const VARIABLES: [&str; 4] = ["sql_mode", "character_set_client", "collation_connection", "time_zone"];
 
 /// The settings of the session that created an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,46 +50,35 @@ impl Settings {
         (self.encode(&text)? == bytes).then(|| text.into_owned())
     }
 
-    /// Returns the statement that applies these settings, and the statement that restores the previous ones.
-    pub fn enter_and_restore_sql(&self) -> (String, String) {
-        let mut variables = vec![
-            ("sql_mode", &self.sql_mode),
-            ("character_set_client", &self.charset),
-            ("collation_connection", &self.collation),
-        ];
-        variables.extend(self.time_zone.iter().map(|zone| ("time_zone", zone)));
-        let (mut save, mut set, mut restore) = (Vec::new(), Vec::new(), Vec::new());
-        for (name, value) in variables {
-            save.push(format!("@dm_{name} = @@SESSION.{name}"));
-            set.push(format!("SESSION {name} = {}", quote_string(value)));
-            restore.push(format!("SESSION {name} = @dm_{name}"));
-        }
-        (format!("SET {}, {}", save.join(", "), set.join(", ")), format!("SET {}", restore.join(", ")))
+    fn variables(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        VARIABLES
+            .into_iter()
+            .zip([&self.sql_mode, &self.charset, &self.collation].into_iter().chain(&self.time_zone))
     }
 
-    /// Runs encoded statements under these settings. `schema` stays the default database.
-    ///
-    /// Restoring the session takes a second round trip. MySQL 8.0 would store a delimiter after the last statement
-    /// with a trigger's body.
-    pub async fn execute(&self, conn: &mut Conn, schema: &str, statements: Vec<Vec<u8>>) -> Result<()> {
-        let (enter, restore) = self.enter_and_restore_sql();
-        let mut request = vec![format!("USE {}", quote_identifier(schema)).into_bytes(), enter.into_bytes()];
-        let preamble = request.len();
-        request.extend(statements);
-        let mut succeeded = 0;
-        let outcome = async {
-            let mut results = conn.query_iter(request.join(&b';')).await?;
-            while succeeded < request.len() {
-                // Only `next` reports the error of a later statement.
-                while results.next().await?.is_some() {}
-                succeeded += 1;
-            }
-            results.drop_result().await
-        }
-        .await;
-        if matches!(outcome, Ok(()) | Err(mysql_async::Error::Server(_))) && succeeded >= preamble {
-            conn.query_drop(restore).await?;
-        }
-        outcome
+    /// Returns the assignments of a SET statement that applies these settings.
+    pub fn assignments(&self) -> String {
+        Vec::from_iter(
+            self.variables().map(|(name, value)| format!("SESSION {name} = {}", quote_string(value))),
+        )
+        .join(", ")
     }
+
+    /// Returns the statement that applies these settings, and the statement that restores the previous ones.
+    pub fn enter_and_restore_sql(&self) -> (String, String) {
+        let (save, restore) = save_and_restore_sql(self.variables().map(|(name, _)| name));
+        (format!("{save}, {}", self.assignments()), restore)
+    }
+
+    /// Returns the statements that save and restore all variables that any settings change.
+    pub fn save_and_restore_all_sql() -> (String, String) {
+        save_and_restore_sql(VARIABLES.into_iter())
+    }
+}
+
+fn save_and_restore_sql(names: impl Iterator<Item = &'static str>) -> (String, String) {
+    let (save, restore): (Vec<_>, Vec<_>) = names
+        .map(|name| (format!("@dm_{name} = @@SESSION.{name}"), format!("SESSION {name} = @dm_{name}")))
+        .unzip();
+    (format!("SET {}", save.join(", ")), format!("SET {}", restore.join(", ")))
 }

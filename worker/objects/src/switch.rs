@@ -1,10 +1,7 @@
-//! What a cutover and the pre-check need to know and do about objects.
+//! What a cutover needs to know and do about objects.
 use std::collections::BTreeSet;
 
-use dm_proto::{
-    config::{ObjectGroup, SourceConfig, SubtaskConfig},
-    error::Code,
-};
+use dm_proto::config::{ObjectGroup, SourceConfig, SubtaskConfig};
 use dm_worker_core::guards::{format_name_list, is_ignored};
 use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo, source};
 use futures::future::BoxFuture;
@@ -13,13 +10,14 @@ use tracing::warn;
 
 use super::{
     apply::ObjectWriter,
-    compare::{Comparison, MigratedObject, SourceObjects, TARGET_ERROR},
+    compare::{ComparedObject, Comparison, MigratedObject, Need, SourceObjects, TARGET_ERROR},
     definition::ObjectKey,
     privileges::hidden_on_source,
     problem::{IGNORE_ADVICE, ITEM, OBJECTS, PRIVILEGES, abbreviate, to_failure},
     read::list_objects,
+    rehearsal::{Outcome, Rehearsal},
     server::{TARGET_TIMEOUT, connect_target},
-    triggers::{Trigger, try_triggers},
+    triggers::Trigger,
 };
 use crate::accounts::review_accounts;
 
@@ -42,6 +40,12 @@ impl Tolerance {
     fn apply(self, subtask: &SubtaskConfig, problems: &mut [Problem]) {
         for problem in problems {
             if self.covers_all(subtask) || (self == Self::Views && problem.concerns_view) {
+                // The operator has followed this advice already.
+                if problem.advice.contains(IGNORE_ADVICE) && problem.statements.is_empty() {
+                    problem.advice.clear();
+                    problem.flag_advice.clear();
+                    problem.is_consequence = true;
+                }
                 problem.tolerate();
             }
             let flag = "add `--allow objects`";
@@ -92,29 +96,6 @@ pub fn review_objects<'a>(
     })
 }
 
-/// Returns what would keep the objects that a task selects from being migrated. Changes nothing.
-pub fn preview_objects<'a>(
-    source: &'a mut Conn,
-    target: &'a mut Conn,
-    subtask: &'a SubtaskConfig,
-) -> BoxFuture<'a, Vec<Problem>> {
-    Box::pin(async move {
-        match Box::pin(review_selected(source, target, subtask)).await {
-            Ok(review) => review.problems.into_iter().map(with_code_if_blocker).collect(),
-            Err(failure) => vec![Problem::from_failure(ITEM, &failure)],
-        }
-    })
-}
-
-/// The pre-check reports every problem as a warning. The code shows `dmctl migrate` which must be solved before the copy.
-fn with_code_if_blocker(problem: Problem) -> Problem {
-    if problem.is_blocker() && problem.error.is_none() && !problem.waits_for_copy {
-        problem.with_code(Code::ObjectNotMigrated)
-    } else {
-        problem
-    }
-}
-
 /// Returns the selected objects that the target has or will get.
 pub async fn read_migrated_objects(
     source: &SourceConfig,
@@ -128,32 +109,28 @@ pub async fn read_migrated_objects(
     Ok(Box::pin(Comparison::read(&mut conn, &mut target, subtask, &subtask.objects)).await?.migrated)
 }
 
-/// Returns what would keep the selected accounts from being migrated. Changes nothing.
-pub async fn preview_accounts(
-    source: &SourceConfig,
-    conn: &mut Conn,
-    subtask: &SubtaskConfig,
-) -> Result<Vec<Problem>, Failure> {
-    if !subtask.objects.contains(&ObjectGroup::Accounts) {
-        return Ok(Vec::new());
-    }
-    let definers = SourceObjects::definers(conn, subtask).await?;
-    let lines = review_accounts(source, subtask, &definers).await?;
-    Ok(lines.into_iter().filter(Problem::is_blocker).map(with_code_if_blocker).collect())
+/// The result of [`prepare_switch`].
+#[derive(Debug, Default)]
+pub struct PreparedObjects {
+    /// The triggers that the target lacks and has accepted on a scratch table, in the order of their creation.
+    pub triggers: Vec<Trigger>,
+    /// The objects that the target lacks after the switch.
+    pub left_behind: Vec<String>,
+    /// The objects of which the target has the user's version.
+    pub replaced: Vec<String>,
 }
 
-/// Makes the selected accounts, routines, views and events current, with new events disabled. Returns the
-/// triggers that the target lacks, in the order of their creation, after it has accepted each on a scratch table.
+/// Makes the selected accounts, routines, views and events current, with new events disabled.
 /// `restored` are triggers that the target had before, and that the source has never had.
 pub fn prepare_switch<'a>(
     source: &'a SourceConfig,
     subtask: &'a SubtaskConfig,
     restored: &'a [Trigger],
     tolerance: Tolerance,
-) -> BoxFuture<'a, Result<Vec<Trigger>, Failure>> {
+) -> BoxFuture<'a, Result<PreparedObjects, Failure>> {
     Box::pin(async move {
         if subtask.objects.is_empty() {
-            return Ok(Vec::new());
+            return Ok(PreparedObjects::default());
         }
         let mut writer = Box::pin(ObjectWriter::open(source, subtask)).await?;
         let (comparison, mut problems) = Box::pin(writer.reconcile(&subtask.objects)).await?;
@@ -169,31 +146,73 @@ pub fn prepare_switch<'a>(
         }
         tolerance.apply(subtask, &mut problems);
         let tried_from = problems.len();
-        if !problems.iter().any(Problem::is_blocker) {
-            let trying = Box::pin(try_triggers(&mut writer.target, subtask, &mut triggers));
-            problems.extend(TARGET_TIMEOUT.query("cannot try the triggers on the target", trying).await?);
+        let mut prepared = PreparedObjects::default();
+        if !triggers.is_empty() && !problems.iter().any(Problem::is_blocker) {
+            let rehearsal = Rehearsal {
+                server: comparison.target.clone(),
+                meta_schema: subtask.meta_schema.clone(),
+                objects: triggers.iter().map(|trigger| trigger.definition.clone()).collect(),
+                functions: BTreeSet::new(),
+            };
+            let trying = async {
+                rehearsal.lock(&mut writer.target).await?;
+                rehearsal.run(&mut writer.target, Vec::new()).await
+            };
+            let outcomes =
+                TARGET_TIMEOUT.query("cannot try the triggers on the target", Box::pin(trying)).await?;
+            for (trigger, outcome) in triggers.into_iter().zip(outcomes) {
+                let key = &trigger.definition.key;
+                problems.push(match outcome {
+                    Outcome::Accepted => {
+                        prepared.triggers.push(trigger);
+                        continue;
+                    }
+                    Outcome::Rejected(rejection) => rejection.problem(key),
+                    Outcome::Untried => {
+                        let message = format!(
+                            "cannot try {key} on a copy of {} in the meta schema of the target",
+                            trigger.table
+                        );
+                        return Err(to_failure(&Problem::blocker(
+                            OBJECTS,
+                            message,
+                            "Check that the target has the table.",
+                        )));
+                    }
+                });
+                prepared.left_behind.push(key.to_string());
+            }
         }
         tolerance.apply(subtask, &mut problems[tried_from..]);
         for problem in &problems {
             if problem.is_blocker() {
-                return Err(to_failure(problem));
+                return Err(to_failure(&problem.clone().for_task(subtask)));
             }
             warn!(problem = problem.message, "ignoring an object that is not migrated");
         }
-        Ok(triggers)
+        prepared.left_behind.extend(comparison.excluded.iter().map(ToString::to_string));
+        for ComparedObject { key, need, .. } in &comparison.objects {
+            match need {
+                Need::Nothing(_) => {}
+                Need::Write(_) if key.kind.group() == ObjectGroup::Triggers => {}
+                Need::Substitute(_) | Need::Occupied(_) => prepared.replaced.push(key.to_string()),
+                _ => prepared.left_behind.push(key.to_string()),
+            }
+        }
+        Ok(prepared)
     })
 }
 
 /// The state of the objects in the groups that the task selects.
 #[derive(Default)]
-struct Review {
+pub struct Review {
     count: usize,
-    problems: Vec<Problem>,
+    pub problems: Vec<Problem>,
     /// The triggers that the task's account may be unable to create.
     endangered: Vec<String>,
 }
 
-async fn review_selected(
+pub async fn review_selected(
     source: &mut Conn,
     target: &mut Conn,
     subtask: &SubtaskConfig,
@@ -211,6 +230,13 @@ async fn review_selected(
     triggers.retain(|key| key.kind.group() == ObjectGroup::Triggers);
     let may_reject = problems.iter().any(|problem| problem.name == PRIVILEGES);
     let endangered = triggers.iter().filter(|_| may_reject).map(|key| key.name.quoted()).collect();
+    if !comparison.excluded.is_empty() {
+        let names = format_name_list(&Vec::from_iter(comparison.excluded.iter().map(ToString::to_string)));
+        problems.push(
+            Problem::passed(OBJECTS, format!("these objects are excluded, and stay behind: {names}"))
+                .into_consequence(),
+        );
+    }
     problems.extend(comparison.caveats);
     Ok(Review { count: comparison.objects.len(), problems: abbreviate(problems), endangered })
 }

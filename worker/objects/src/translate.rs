@@ -190,7 +190,9 @@ impl<'a> Translator<'a> {
         if let Some(table) = self.routes.excluded_table(original) {
             let message = format!("{key} may use {table}, which the task does not migrate");
             let advice = "Add the table to the task's `block-allow-list`, or create it on the target.";
-            warnings.push(Problem::warning(OBJECTS, message, advice));
+            let flag_advice =
+                "Change --tables or --exclude to include the table, or create it on the target.".to_owned();
+            warnings.push(Problem { flag_advice, ..Problem::warning(OBJECTS, message, advice) });
         }
 
         warnings

@@ -87,6 +87,7 @@ impl WorkerSession for SessionService {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
+        let _running = self.process.statuses.announce_check();
         Ok(Response::new(
             dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache).await,
         ))
@@ -104,6 +105,7 @@ impl WorkerSession for SessionService {
         &self,
         request: Request<AssignedCutover>,
     ) -> Result<Response<CheckCutoverResponse>, Status> {
+        let _running = self.process.statuses.announce_check();
         Ok(Response::new(check_cutover(&self.process, request.get_ref()).await))
     }
 

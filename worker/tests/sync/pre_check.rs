@@ -211,8 +211,7 @@ async fn a_start_without_meta_on_a_mariadb_source() -> Result<()> {
     start_without_meta(Flavor::MariaDb, false).await
 }
 
-/// The pre-check reads all target tables at once. On a slow source it compares as many tables as its timeout
-/// allows.
+/// The pre-check reads the definitions of many tables in each round trip, and skips none.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
@@ -232,7 +231,9 @@ async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let proxy = Proxy::start(fixture.source.port()).await?;
     (fixture.source_port, fixture.target_port) = (Some(proxy.port()), None);
     proxy.delay(Duration::from_millis(25));
-    assert_eq!(incomplete_warning(&fixture).await?.context("no warning")?.state, "warning");
+    assert_eq!(incomplete_warning(&fixture).await?, None);
+    fixture.source.run(&["CREATE TABLE many.zzz (id INT PRIMARY KEY) ENGINE=MyISAM"]).await?;
+    assert_eq!(check_item(&fixture, "table_engine", "`many`.`zzz`").await?.state, "warning");
     Ok(())
 }
 

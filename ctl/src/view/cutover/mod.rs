@@ -4,7 +4,7 @@
 mod plan;
 mod status;
 
-pub use plan::{render_checklist, render_finish_plan, render_switch_plan};
+pub use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
 pub use status::{render_foreign_writes, render_outcome, render_status, render_update, summarise};
 
 use super::pages::paragraph;

@@ -11,7 +11,9 @@ use dm_proto::pb::{
 
 /// Renders the blockers, the warnings, and what has passed. Unless the output is `verbose`, that takes one line.
 pub fn render_checklist(checks: &[CutoverCheck], verbose: bool, screen: &Screen) -> Vec<Line> {
-    let is_shown = |check: &&CutoverCheck| verbose || check.state() != CutoverCheckState::CutoverCheckPassed;
+    let is_shown = |check: &&CutoverCheck| {
+        verbose || check.is_consequence || check.state() != CutoverCheckState::CutoverCheckPassed
+    };
     let (mut shown, passed): (Vec<_>, Vec<_>) = checks.iter().partition(is_shown);
     shown.sort_by_key(|check| std::cmp::Reverse(check.state()));
     let mut lines = Vec::from_iter(shown.iter().flat_map(|check| render_check(check, screen)));
@@ -28,7 +30,9 @@ fn render_check(check: &CutoverCheck, screen: &Screen) -> Vec<Line> {
         CutoverCheckState::CutoverCheckWarning => Tone::Warning,
         CutoverCheckState::CutoverCheckBlocker => Tone::Bad,
     };
-    let head = Line::styled(tone, format!("{:9}", check_state_name(check.state()).to_uppercase()))
+    let state =
+        if tone == Tone::Good && check.is_consequence { "note" } else { check_state_name(check.state()) };
+    let head = Line::styled(tone, format!("{:9}", state.to_uppercase()))
         .with_span(Tone::Strong, format!("{:11} ", check.name));
     let indent = head.width();
     [
@@ -53,7 +57,10 @@ pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: 
         side_name(!options.back)
     );
     let is_blocked = plan.checks.iter().any(CutoverCheck::is_blocker);
-    let checklist = render_checklist(&plan.checks, verbose, screen);
+    // The consequences come last, directly above the prompt. They can wait while the switch is blocked.
+    let (consequences, checks): (Vec<_>, Vec<_>) =
+        plan.checks.iter().cloned().partition(|check| check.is_consequence && !check.is_blocker());
+    let checklist = render_checklist(&checks, verbose, screen);
     if is_blocked && !verbose {
         return checklist;
     }
@@ -62,6 +69,7 @@ pub fn render_switch_plan(plan: &OperateCutoverResponse, verbose: bool, screen: 
         plan.servers.iter().flat_map(|server| render_accounts(server, screen)).collect(),
         render_open_sql(&plan.servers, true, &heading, screen),
         if is_blocked { Vec::new() } else { render_consequences(&options, screen) },
+        render_checklist(&consequences, verbose, screen),
     ])
 }
 
@@ -128,4 +136,24 @@ pub fn render_finish_plan(cutover: &Cutover, force: bool, screen: &Screen) -> Ve
         describe_stage(cutover)
     );
     paragraph(Tone::Plain, &text, screen)
+}
+
+/// Renders the SQL that remains after `--finish`: that of the `checks`, and the lines that restore `settings`.
+pub fn render_cleanup(checks: &[CutoverCheck], settings: &[String], screen: &Screen) -> Vec<Line> {
+    let mut lines = Vec::new();
+    for check in checks {
+        lines.push(Line::default());
+        lines.extend(paragraph(Tone::Strong, &check.message, screen));
+        lines.extend(render_statements(&check.statements, 2));
+    }
+    if !settings.is_empty() {
+        lines.push(Line::default());
+        lines.extend(paragraph(
+            Tone::Strong,
+            "To restore the settings that `dmctl migrate` has asked for:",
+            screen,
+        ));
+        lines.extend(settings.iter().map(|line| Line::spaces(2).with_span(Tone::Accent, line)));
+    }
+    lines
 }

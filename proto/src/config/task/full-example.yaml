@@ -123,6 +123,7 @@ syncers:
     enable-ansi-quotes: true
 objects: [views, routines, triggers, events, accounts]
 definers: {"root@localhost": "admin@%"}
+exclude-objects: [shop.old_report]
 diff:
   after-load: false
   auto-repair: false

@@ -33,6 +33,7 @@ pub(super) struct SharedSettings {
     pub diff: DiffConfig,
     pub objects: BTreeSet<ObjectGroup>,
     pub definers: super::DefinerMap,
+    pub exclude_objects: Vec<String>,
     pub shard_mode: Option<ShardMode>,
 }
 
@@ -259,6 +260,7 @@ pub(super) fn resolve_instance(
         diff: common.diff.clone(),
         objects: common.objects.clone(),
         definers: common.definers.clone(),
+        exclude_objects: common.exclude_objects.clone(),
         is_from_migrate,
         source_id: source,
     })

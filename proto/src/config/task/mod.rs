@@ -86,6 +86,8 @@ pub struct SubtaskConfig {
     pub objects: BTreeSet<ObjectGroup>,
     /// The definers that views and stored programs get on the target.
     pub definers: DefinerMap,
+    /// The views and stored programs that are not migrated, as `DATABASE.NAME` on the source.
+    pub exclude_objects: Vec<String>,
     /// `dmctl migrate` has generated the task, so advice names its flags instead of keys.
     pub is_from_migrate: bool,
 }

@@ -63,6 +63,8 @@ pub(super) struct TaskYaml {
     pub objects: Option<Vec<String>>,
     /// Replaces the definers of views and stored programs, as in `{"root@localhost": "admin@%"}`. Default: definers are kept.
     pub definers: Option<BTreeMap<String, String>>,
+    /// The views and stored programs that `objects` does not include, each as `DATABASE.NAME` on the source.
+    pub exclude_objects: Option<Vec<String>>,
     /// Recognise schema changes made with gh-ost and pt-online-schema-change: skip the tools' own tables, and
     /// alter the original table on the target. Default: `true`.
     pub online_ddl: Option<bool>,

@@ -93,6 +93,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         diff: task.diff.take().unwrap_or_default().validate(mode)?,
         objects: parse_objects(&task.objects.take().unwrap_or_default(), mode)?,
         definers: parse_definers(task.definers.take().unwrap_or_default())?,
+        exclude_objects: task.exclude_objects.take().unwrap_or_default(),
         shard_mode,
     };
 

@@ -26,6 +26,7 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
             () = sleep_until(deadline) => {}
         }
     }
+    let proposed = ctx.leader.proposed_switches.lock().get(task).cloned();
     Ok(ctx.state(|state| {
         let (cutover, now_ms) = (state.cutover_of(task), now_ms());
         let error = cutover.and_then(|cutover| cutover_stall(state, &ctx.leader.workers, cutover, now_ms));
@@ -33,7 +34,14 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
             foreign_writes: cutover.unresolved_writes(state).into_iter().cloned().collect(),
             ..cutover.status.clone()
         });
-        GetCutoverResponse { result: true, msg: String::new(), cutover, error: error.map(Into::into), now_ms }
+        GetCutoverResponse {
+            result: true,
+            msg: String::new(),
+            cutover,
+            error: error.map(Into::into),
+            now_ms,
+            proposed,
+        }
     }))
 }
 

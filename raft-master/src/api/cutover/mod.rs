@@ -1,6 +1,7 @@
 //! `dmctl cutover`.
 
 mod checklist;
+mod cleanup;
 mod get;
 mod operate;
 mod workers;

@@ -10,6 +10,7 @@ use tracing::info;
 
 use super::{
     checklist::{check_replication, is_loading, obstacle_line},
+    cleanup::check_finish,
     get::check_task_known,
     workers::{check_databases, check_queries, check_workers},
 };
@@ -44,6 +45,13 @@ pub async fn operate(
         CutoverOp::Check => return run_checklist(&ctx, &task, &options, true).await,
         CutoverOp::CheckQueries => {
             return try_queries(&ctx, &task, request.queries.unwrap_or_default()).await;
+        }
+        CutoverOp::CheckFinish => return Ok(check_finish(&ctx, &task, request.force).await?),
+        CutoverOp::Propose => {
+            let mut proposals = ctx.leader.proposed_switches.lock();
+            ctx.state(|state| proposals.retain(|task, _| state.tasks.contains_key(task)));
+            proposals.insert(task, options);
+            return Ok(OperateCutoverResponse { result: true, ..Default::default() });
         }
         CutoverOp::Start => return start(&ctx, &task, &options, &request.plan_digest).await,
         CutoverOp::Undo => Body::UndoSwitch(undo_command(&ctx, task)),
@@ -92,7 +100,7 @@ fn request_problem(request: &OperateCutoverRequest, options: &CutoverOptions) ->
         format!("`--allow` accepts each of these once: {}", Risk::NAMES.join(", "))
     } else if options.force && !options.back {
         "only a switch back can be forced".to_owned()
-    } else if request.force && request.op() != CutoverOp::Finish {
+    } else if request.force && !matches!(request.op(), CutoverOp::Finish | CutoverOp::CheckFinish) {
         "`--force` applies only to `--finish`".to_owned()
     } else {
         format!("`--admin` must be `user` or `user@host`, not {:?}", options.admins.iter().find(is_invalid)?)

@@ -1,5 +1,5 @@
 //! Checks that the workers can run a cutover, and requests the coordinator's lines of the checklist.
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use dm_proto::{
     CheckState,
@@ -10,11 +10,13 @@ use dm_proto::{
     worker::{AssignedCutover, CheckCutoverResponse, CheckItem, SubtaskFiles},
 };
 use dm_state::{CUTOVERS_SINCE, Cutover};
-use tokio::time::timeout;
-use tonic::transport::Channel;
 
 use crate::{
-    api::{check::worker_client, forward::MAX_MESSAGE_BYTES, source_access::SourceAccess},
+    api::{
+        check::{wait_for_check, worker_client},
+        forward::MAX_MESSAGE_BYTES,
+        source_access::SourceAccess,
+    },
     context::LeaderContext,
     handler_error::RETRY_WHEN_WORKER_ONLINE,
     leader::CutoverAssignment,
@@ -22,13 +24,16 @@ use crate::{
 
 /// The share of the coordinator's assignment that a cutover may take. An assignment that is too large is not sent.
 const MAX_ASSIGNED_BYTES: usize = MAX_MESSAGE_BYTES / 4;
+/// The cluster version from which every master can read `exclude-objects`.
+const EXCLUDED_OBJECTS_SINCE: u64 = 13;
 
 /// Fails if the task uses `objects`, and a master or an online worker could not read its file.
 pub fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Result<(), Error> {
     if config.subtasks.iter().all(|subtask| subtask.objects.is_empty()) {
         return Ok(());
     }
-    ctx.require_cluster_version(CUTOVERS_SINCE)?;
+    let has_exclusions = config.subtasks.iter().any(|subtask| !subtask.exclude_objects.is_empty());
+    ctx.require_cluster_version(if has_exclusions { EXCLUDED_OBJECTS_SINCE } else { CUTOVERS_SINCE })?;
     check_versions(ctx, Code::InvalidOperation, &format!("the key `objects` of task {}", config.name))
 }
 
@@ -74,7 +79,7 @@ fn reject_workers(
 
 /// Has the coordinator check the databases. A request that fails results in a blocker.
 pub async fn check_databases(ctx: &LeaderContext, proposed: &Cutover) -> CheckCutoverResponse {
-    request_check(ctx, proposed, None).await.unwrap_or_else(|error| {
+    request_check(ctx, proposed, |_| {}).await.unwrap_or_else(|error| {
         let source = proposed.coordinating_source();
         let message =
             format!("the worker of source {source} has not checked the databases: {}", error.message);
@@ -89,7 +94,7 @@ pub async fn check_queries(
     proposed: &Cutover,
     queries: QueryCheck,
 ) -> Result<Vec<CutoverCheck>, Error> {
-    let response = request_check(ctx, proposed, Some(queries)).await?;
+    let response = request_check(ctx, proposed, |request| request.queries = Some(queries)).await?;
     let message = format!("cannot check the queries of task {}", proposed.status.task);
     let error = Code::CutoverFailed.error(message);
     match response.checks.iter().find(|check| check.name != APPLICATION_CHECK) {
@@ -121,8 +126,8 @@ pub async fn preview_switch(
         before_copy: true,
         ..Default::default()
     };
-    let channel = sources.first().and_then(|source| ctx.leader.workers.get(&source.worker)?.channel);
-    let cause = match send_check(ctx, channel, request).await {
+    let worker = sources.first().map_or("", |source| &source.worker);
+    let cause = match send_check(ctx, worker, request).await {
         Ok(response) if response.checks.is_empty() => return response.items,
         Ok(_) => "the worker runs an earlier version".to_owned(),
         Err(error) => error.message.clone(),
@@ -136,32 +141,32 @@ pub async fn preview_switch(
     }]
 }
 
-async fn request_check(
+/// Sends a request to the coordinator. `select` chooses the part of the checklist.
+pub async fn request_check(
     ctx: &LeaderContext,
     proposed: &Cutover,
-    queries: Option<QueryCheck>,
+    select: impl FnOnce(&mut AssignedCutover),
 ) -> Result<CheckCutoverResponse, Error> {
-    let request =
+    let mut request =
         ctx.state(|state| CutoverAssignment::new(state, proposed)).to_message(&ctx.node.settings.vault)?;
-    let channel =
-        ctx.binding(proposed.coordinating_source()).and_then(|binding| ctx.owner(&binding)?.channel);
-    send_check(ctx, channel, AssignedCutover { queries, ..request }).await
+    select(&mut request);
+    let binding = ctx.binding(proposed.coordinating_source()).filter(|binding| ctx.owner(binding).is_some());
+    send_check(ctx, &binding.map(|binding| binding.worker).unwrap_or_default(), request).await
 }
 
 async fn send_check(
     ctx: &LeaderContext,
-    channel: Option<Channel>,
+    worker: &str,
     request: AssignedCutover,
 ) -> Result<CheckCutoverResponse, Error> {
     let failure = |cause: &str| Code::WorkerTimeout.error(cause).with_workaround(RETRY_WHEN_WORKER_ONLINE);
-    let trial_time = Duration::from_millis(request.queries.as_ref().map_or(0, |queries| queries.timeout_ms));
-    let limit = ctx.node.settings.timing.rpc_timeout.saturating_add(trial_time);
+    let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
     let mut client = worker_client(channel.ok_or_else(|| failure("no worker is connected"))?);
-    match timeout(limit, client.check_cutover(request)).await {
+    match wait_for_check(ctx, worker, client.check_cutover(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(failure(status.message())),
-        Err(_) => Err(failure(&format!("timed out after {} s", limit.as_secs())).with_workaround(
-            "Check that the databases respond. If the check needs more time, raise `rpc-timeout` on the masters.",
-        )),
+        Err(_) => {
+            Err(failure(&format!("timed out after {} s", ctx.node.settings.timing.rpc_timeout.as_secs())))
+        }
     }
 }

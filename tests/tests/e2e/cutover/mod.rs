@@ -6,6 +6,7 @@ mod clusters;
 pub mod commands;
 mod handover;
 mod hook;
+mod locks;
 mod proxysql_hook;
 mod replicas;
 mod shared_servers;

@@ -141,7 +141,7 @@ async fn check_undo(browser: &Browser, hook_dir: &Scratch) -> Result<()> {
 async fn check_switch(fixture: &Fixture, browser: &Browser) -> Result<()> {
     browser.click(".planner", "Lock accounts").await?;
     browser.click(".planner", "Check").await?;
-    browser.wait_for_text(".checklist", &["Nothing blocks"]).await?;
+    browser.wait_for_text(".checklist", &["Nothing blocks", "no way back"]).await?;
     browser.click(".planner", "Keep a way back").await?;
     ensure!(browser.text(".checklist button").await?.is_empty(), "the checklist of other options is shown");
     browser.click(".planner", "Check").await?;
@@ -238,5 +238,22 @@ mod extended {
             check_back_and_finish(&fixture, &browser).await
         };
         browser.screenshot_on_failure("cutover", Box::pin(scenario).await).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn page_offers_the_switch_that_migrate_was_given() -> Result<()> {
+        let (user, browser) = tokio::try_join!(crate::migrate::user::User::new(), Browser::start())?;
+        let run = user.migrate(&["--reverse", "--admin", "root", "--stop-writes", "databases"])?;
+        run.wait_for(&["ready to switch"]).await?;
+        let address = String::from_iter(run.after("http://")?.chars().take_while(|c| *c != '/'));
+        let token = fs::read_to_string(run.after("export DM_DATA_DIR=")? + "/token")?;
+        browser.open(&format!("http://admin:{}@{address}/dashboard/login", token.trim())).await?;
+        browser.open(&format!("http://{address}/dashboard/#/tasks/shop/cutover")).await?;
+        browser.click(".planner", "Check").await?;
+        browser.click(".checklist", "Switch").await?;
+        browser
+            .wait_for_text("dialog", &["write barrier", "dmctl cutover shop --reverse --admin root"])
+            .await
+            .map(drop)
     }
 }

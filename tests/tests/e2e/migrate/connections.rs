@@ -24,6 +24,26 @@ async fn passwords_come_from_the_environment_or_an_option_file_and_may_change() 
     let file = "\u{feff}[client]\r\npassword = \"hunter2 #a\" # old\r\n[client_target]\r\npassword=0123\r\n";
     std::fs::write(user.path(".my.cnf"), file)?;
     migrate(&[])?.expect(0, &["Resumed", "4 rows", "all equal"]).await?;
+    let file = "[client]\nuser=root\npassword=other\nssl-ca=\n[client_source]\npassword='hunter2 #a'\n[client_target]\npassword=0123\n";
+    std::fs::write(user.path(".my.cnf"), file)?;
+    user.dmctl(
+        &[],
+        &[
+            "migrate",
+            &source,
+            &target,
+            "--dry-run",
+            "--tables",
+            "orders, ",
+            "--objects=views,",
+            "--overwrite",
+        ],
+    )?
+    .expect(0, &["1 table"])
+    .await?;
+    user.dmctl(&[], &["migrate", &source, &target, "--dry-run", "--tables", ","])?
+        .expect(2, &["--tables"])
+        .await?;
     let mut printed = user.dmctl(&[], &["migrate", "--print-config", &source, &target])?;
     printed.expect(0, &[&format!("port: {}", user.source.port()), "# task.yaml"]).await.map(drop)
 }

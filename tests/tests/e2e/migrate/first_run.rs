@@ -1,80 +1,105 @@
 //! The first run reports all that the copy, the switch and the way back need.
 
 use anyhow::{Result, ensure};
-use dm_tests::{DatabaseOptions, Server};
+use dm_tests::Server;
 
-use super::user::{User, run_as, value};
+use super::user::{User, run_as, run_in_client, sql_below, value};
 
 const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
+const TWO_SCREENS: usize = 60;
 const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
 
 /// Runs the command and its scripts until it passes the check, and then switches in both directions. Returns the output.
-async fn migrate_in_runs(servers: [Server; 2], first_grant: &str, max_runs: usize) -> Result<String> {
-    // Only MySQL 8 has a binlog by default.
-    let options = |server| DatabaseOptions {
-        binlog: matches!(server, Server::MySql80 | Server::MySql84),
-        gtid: false,
-        flush: dm_tests::Flush::Durable,
-        ..Default::default()
-    };
-    let mut user = User::between(servers.map(|server| (server, options(server)))).await?;
+async fn migrate_in_runs(
+    servers: [Server; 2],
+    first_grant: &str,
+    engine: &str,
+    max_runs: usize,
+) -> Result<String> {
+    let mut user = User::with_vendor_defaults(servers).await?;
     user.source.run(&[
         "CREATE USER app IDENTIFIED BY 'app'",
         "GRANT ALL ON shop.* TO app",
-        "CREATE TABLE shop.search (id INT PRIMARY KEY) ENGINE = MyISAM",
+        &format!("CREATE TABLE shop.search (id INT PRIMARY KEY) ENGINE = {engine}"),
         "CREATE DEFINER = app TRIGGER shop.mark BEFORE INSERT ON shop.orders FOR EACH ROW SET NEW.note = 'trigger'",
         "CREATE DEFINER = app EVENT shop.sweep ON SCHEDULE EVERY 1 YEAR STARTS NOW() + INTERVAL 1 DAY DO DELETE FROM shop.search",
     ]).await?;
     for server in [&user.source, &user.target] {
-        server.run(&[&format!("GRANT {first_grant} ON *.* TO mover")]).await?;
+        server
+            .run(&[&format!("GRANT {first_grant} ON *.* TO mover"), "ALTER USER owner ACCOUNT LOCK"])
+            .await?;
     }
-    let mut runs = 0;
-    let run = loop {
-        runs += 1;
-        for server in [&user.source, &user.target] {
-            server
-                .run(&["DROP USER IF EXISTS dm_source, dm_target", "ALTER USER owner ACCOUNT LOCK"])
-                .await?;
-        }
-        let run = user.migrate(&FLAGS)?;
-        if run.passes_check().await? {
-            break run;
-        }
-        ensure!(runs < max_runs, "run {runs} is still refused");
-        for (side, server) in [("source", &mut user.source), ("target", &mut user.target)] {
-            if run.script(side)?.iter().any(|line| line.starts_with("-- Add log_bin and binlog_format = ROW"))
-            {
-                server.enable_binlog().await?;
-            }
-        }
-        user.run_scripts(&run).await?;
-    };
+    // The conversion of this many tables goes into a file.
+    for n in 0..12 {
+        user.source.run(&[&format!("CREATE TABLE shop.search_{n} LIKE shop.search")]).await?;
+    }
+    let (run, refusals) = user.follow_scripts("shop", &FLAGS, max_runs).await?;
+    ensure!(
+        refusals[1..]
+            .iter()
+            .all(|output| !output.lines().any(|line| line.contains("GRANT ") && line.contains("mover"))),
+        "a second round of grants"
+    );
+    for output in &refusals {
+        let before_conversion = output.split("\nConvert ").next().unwrap_or_default();
+        ensure!(
+            !before_conversion.contains("ALTER TABLE")
+                && !output.contains("Run the script")
+                && output.lines().count() <= TWO_SCREENS
+        );
+    }
     run.wait_for(&["has switched", "task shop_reverse, 0 s behind"]).await?;
     let output = run.output()?;
+    println!("{output}");
+    // A terminal draws the progress in place.
+    let is_progress =
+        |line: &&str| ["Copying ", "Following ", "Verifying "].iter().any(|phase| line.starts_with(phase));
+    ensure!(output.lines().filter(|line| !is_progress(line)).count() <= TWO_SCREENS);
     ensure!(!output.contains("shop_barrier"), "a dedicated server needs no write barrier: {output}");
     run_as(&user.target, "app", ORDER).await?;
+    // The application has used no default database, so any statement there would be ours.
+    user.beside(&run, "check-queries shop --output table")?
+        .expect(0, &["no statement of the application is known"])
+        .await?;
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
     run_as(&user.source, "app", ORDER).await?;
     assert_eq!(value::<u32>(&user.source, "SELECT SUM(note = 'trigger') FROM shop.orders").await?, 2);
+    let finished = user
+        .beside(&run, "cutover shop --finish --output table")?
+        .expect(0, &["REVOKE", "To restore the settings", "log_bin = OFF"])
+        .await?;
+    for server in [&user.source, &user.target] {
+        run_in_client(server, &[], sql_below(&finished, &format!(":{}).", server.port())).as_bytes()).await?;
+        let grants = run_in_client(server, &[], b"SHOW GRANTS FOR mover").await?;
+        ensure!(grants.lines().count() == 1 && grants.starts_with("GRANT USAGE"), "{grants}");
+    }
+    run_as(&user.source, "app", ORDER).await?;
     Ok(output)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_account_without_privileges_succeeds_in_the_third_run_without_a_warning() -> Result<()> {
-    let output = migrate_in_runs([Server::MariaDb; 2], "USAGE", 3).await?;
+async fn an_account_without_privileges_succeeds_in_the_second_run_without_a_warning() -> Result<()> {
+    let output = migrate_in_runs([Server::MariaDb; 2], "USAGE", "InnoDB", 2).await?;
     assert!(!output.to_lowercase().contains("warning") && output.matches("PASSED").count() == 1, "{output}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_holds_from_mysql_57_to_84() -> Result<()> {
-    migrate_in_runs([Server::MySql57, Server::MySql84], "USAGE", 3).await.map(drop)
+async fn only_a_conversion_and_a_password_need_a_third_run_from_mysql_57_to_84() -> Result<()> {
+    migrate_in_runs([Server::MySql57, Server::MySql84], "USAGE", "MyISAM ROW_FORMAT = FIXED", 3)
+        .await
+        .map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_that_sees_everything_succeeds_in_the_second_run() -> Result<()> {
-    let output =
-        migrate_in_runs([Server::MariaDb, Server::MySql80], "SELECT, SHOW VIEW, TRIGGER, EVENT", 2).await?;
+    let output = migrate_in_runs(
+        [Server::MariaDb, Server::MySql80],
+        "SELECT, SHOW VIEW, TRIGGER, EVENT",
+        "Aria TRANSACTIONAL = 1",
+        2,
+    )
+    .await?;
     assert!(output.contains("adds NO_ZERO_DATE") && !output.contains("STRICT_TRANS_TABLES"), "{output}");
     Ok(())
 }

@@ -1,13 +1,17 @@
 //! `dmctl migrate` between real servers, as a user without a cluster runs it.
 
 mod access;
+mod after_exit;
 mod application;
 mod connections;
+mod consequences;
 mod copy;
+mod distance;
 mod first_run;
 mod healing;
 mod lifecycle;
 mod managed_services;
+mod rehearsal;
 mod selection;
 mod switch;
 pub mod user;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    ChildProcess, Database, DatabaseOptions, Program, Scratch, Server, bin_dir, compare_databases,
-    wait_until, within,
+    ChildProcess, Database, DatabaseOptions, Flavor, Flush, Program, Scratch, Server, bin_dir,
+    check_printed_commands, compare_databases, wait_until, within,
 };
 use mysql_async::prelude::{FromRow, Queryable};
 use rustix::process::Signal;
@@ -70,7 +70,54 @@ impl User {
                 within(TIMEOUT, line, session.query_drop(line.replace("<password>", "app"))).await?;
             }
         }
+        let conversion = run.lines_below("blocks writes to each table on the source:")?;
+        if !conversion.is_empty() {
+            run_in_client(&self.source, &[], conversion.join("\n").as_bytes()).await?;
+        }
         Ok(())
+    }
+
+    /// Starts two servers with their vendors' binlog, durability and statistics.
+    pub async fn with_vendor_defaults(servers: [Server; 2]) -> Result<Self> {
+        let options = |server: Server| {
+            let binlog = matches!(server, Server::MySql80 | Server::MySql84);
+            let options =
+                DatabaseOptions { binlog, gtid: false, flush: Flush::Durable, ..Default::default() };
+            if server.flavor() == Flavor::MySql { options.line("performance-schema=ON") } else { options }
+        };
+        Self::between(servers.map(|server| (server, options(server)))).await
+    }
+
+    /// Repeats `migrate`, and does what it prints, until it passes the check. Returns the outputs of the refused runs too.
+    pub async fn follow_scripts(
+        &mut self,
+        database: &str,
+        flags: &[&str],
+        max_runs: usize,
+    ) -> Result<(Run, Vec<String>)> {
+        let mut refusals = Vec::new();
+        loop {
+            // A restart creates the accounts of the test servers again.
+            for server in [&self.source, &self.target] {
+                server.run(&["DROP USER IF EXISTS dm_source, dm_target"]).await?;
+            }
+            let mut run = self.migrate_with(&[], [database, ""], flags)?;
+            if run.wait_for(&["Checked "]).await.is_ok() {
+                return Ok((run, refusals));
+            }
+            refusals.push(run.expect(2, &[]).await?);
+            ensure!(refusals.len() < max_runs, "run {max_runs} is still refused");
+            for (side, server) in [("source", &mut self.source), ("target", &mut self.target)] {
+                if run
+                    .script(side)?
+                    .iter()
+                    .any(|line| line.starts_with("-- Add log_bin and binlog_format = ROW"))
+                {
+                    server.enable_binlog().await?;
+                }
+            }
+            self.run_scripts(&run).await?;
+        }
     }
 
     pub async fn grant_everything(&self) -> Result<()> {
@@ -94,7 +141,7 @@ impl User {
         let program =
             Program::new("env").args(["-i", "PATH=/usr/bin:/bin", &format!("HOME={}", self.path(""))]);
         let process = program.args(prefix).arg(path).args(args).output_to(&log).start()?;
-        Ok(Run { process, log })
+        Ok(Run { process, log, words: prefix.iter().chain(args).map(ToString::to_string).collect() })
     }
 
     /// Migrates `shop`.
@@ -140,6 +187,36 @@ pub async fn run_as(server: &Database, user: &str, sql: &str) -> mysql_async::Re
     mysql_async::Conn::new(server.opts_for(user, "app")).await?.query_drop(sql).await
 }
 
+/// Runs a script as root with the mysql client, and returns the rows.
+pub async fn run_in_client(server: &Database, args: &[&str], script: &[u8]) -> Result<String> {
+    let scratch = Scratch::new("script")?;
+    let input = scratch.path().join("input.sql");
+    std::fs::write(&input, script)?;
+    let mut client = tokio::process::Command::new("mariadb");
+    client.args([
+        "--no-defaults",
+        "--default-character-set=utf8mb4",
+        "--host=127.0.0.1",
+        "--user=root",
+        "-Nr",
+    ]);
+    client.arg(format!("--port={}", server.port())).args(args).env("MYSQL_PWD", server.password());
+    let output =
+        within(TIMEOUT, "the client", client.stdin(std::fs::File::open(input)?).kill_on_drop(true).output())
+            .await?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Returns the statements that `cutover` has printed below each line that contains `heading`.
+pub fn sql_below(output: &str, heading: &str) -> String {
+    let blocks = output
+        .split("\n\n")
+        .filter_map(|block| block.split_once('\n'))
+        .filter(|(first, _)| first.contains(heading));
+    Vec::from_iter(blocks.map(|(_, statements)| statements)).join("\n")
+}
+
 pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) -> Result<T> {
     server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
 }
@@ -148,6 +225,8 @@ pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) ->
 pub struct Run {
     pub process: ChildProcess,
     log: PathBuf,
+    /// The variables and the arguments.
+    words: Vec<String>,
 }
 
 impl Run {
@@ -167,9 +246,13 @@ impl Run {
 
     /// Returns the lines of the script for `side`.
     pub fn script(&self, side: &str) -> Result<Vec<String>> {
+        self.lines_below(&format!("Run as an administrator on the {side}:"))
+    }
+
+    /// Returns the commands or statements that follow the line which ends in `heading`.
+    pub fn lines_below(&self, heading: &str) -> Result<Vec<String>> {
         let text = self.output()?;
-        let rest =
-            text.split_once(&format!("Run as an administrator on the {side}:\n")).unwrap_or_default().1;
+        let rest = text.split_once(&format!("{heading}\n")).unwrap_or_default().1;
         Ok(rest.lines().map_while(|line| line.strip_prefix("            ")).map(str::to_owned).collect())
     }
 
@@ -199,7 +282,34 @@ impl Run {
             "{status:?}:\n{}",
             self.output()?
         );
+        self.check_advice().await?;
         self.assert_output(parts)
+    }
+
+    /// Fails if the user could not follow the advice of the command, which has exited.
+    async fn check_advice(&self) -> Result<()> {
+        let output = self.output()?;
+        let has = |word: &str| self.words.iter().any(|other| other == word);
+        let mut data_dir =
+            self.words.iter().find_map(|word| word.strip_prefix("DM_DATA_DIR=")).map(str::to_owned);
+        if has("migrate") && !has("--print-config") {
+            for text in ["block-allow-list", "Restart dm-worker", "short_error", "rpc-timeout` on"] {
+                ensure!(!output.contains(text), "{text:?} is of no use with migrate:\n{output}");
+            }
+            // The advice of a run that follows the binlog was valid while it did.
+            let has_ended_by_itself =
+                (has("--once") || has("--copy-only") || has("--cutover")) && !output.contains("Way back");
+            data_dir = if has_ended_by_itself { self.after("export DM_DATA_DIR=").ok() } else { None };
+        }
+        for flag in self.words.windows(2).filter(|pair| pair[0].starts_with("--")).map(|pair| pair.join(" "))
+        {
+            let is_advised = [format!("add `{flag}`"), format!("use {flag}."), format!("with {flag}.")]
+                .iter()
+                .any(|text| output.contains(text));
+            ensure!(!is_advised, "the advice names {flag}, which was given:\n{output}");
+        }
+        // The heading of `dmctl top` says that it is for another terminal.
+        check_printed_commands(&output.replace(" dmctl top\n", "\n"), data_dir.as_deref()).await
     }
 
     /// Presses Ctrl-C, and checks that the servers have exited before the command.

@@ -40,6 +40,7 @@ async fn collect_reports(m: &mut Migration) -> Result<Json> {
     }
     if let Some(lines) = checklist["checks"].as_array_mut() {
         lines.retain(|line| line["name"] != "lag" && line["name"] != "diff");
+        lines.retain(|line| line["name"] != "settings" || line["state"] != "passed");
     }
     Ok(json!({"migrate": migrate, "check-task": pre_check, "cutover": checklist, "doctor": doctor}))
 }

@@ -11,7 +11,6 @@ use dm_worker_db::{
     server::ServerInfo,
 };
 use mysql_async::Conn;
-use tokio::time::Instant;
 
 use super::{READ_BATCH_SIZE, shapes::Route};
 use crate::CheckItems;
@@ -22,12 +21,12 @@ const SHARDS_PER_TABLE: usize = 2;
 /// Limits the size of the response.
 const MAX_COUNTERS: usize = 5000;
 
-/// Adds the counters of `shards` to the response, as far as they can be read until `deadline`.
+/// Adds the counters of `shards` to the response.
 pub async fn report_counters(
     mut shards: Vec<Route>,
     server: &ServerInfo,
     (source, target): (&mut Conn, &mut Conn),
-    deadline: Instant,
+
     items: &mut CheckItems,
 ) {
     let mut counts: HashMap<TableName, usize> = HashMap::new();
@@ -35,7 +34,7 @@ pub async fn report_counters(
         *counts.entry(to.clone()).and_modify(|count| *count += 1).or_insert(1) <= SHARDS_PER_TABLE
     });
     for batch in shards.chunks(READ_BATCH_SIZE) {
-        if Instant::now() >= deadline || items.counters.len() > MAX_COUNTERS {
+        if items.counters.len() > MAX_COUNTERS {
             let advice = "Make sure that no two shards of a merged table generate the same key.";
             return items.warn(ITEM, "there are too many tables to check all AUTO_INCREMENT keys", advice);
         }

@@ -3,6 +3,7 @@
 //! Translation rules are never complete, so the target itself decides: each distinct definition is created as a scratch
 //! table and dropped again.
 mod counters;
+mod objects;
 mod shapes;
 mod shards;
 pub mod trial;
@@ -28,28 +29,22 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     catalog,
+    connection::QueryTimeout,
     failure::{Failure, from_mysql},
+    problem::Problem,
     server::ServerInfo,
 };
 use mysql_async::Conn;
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::mpsc::Receiver;
 
-pub use self::shards::report_shard_definitions;
-use self::{
-    shapes::{DefinitionGroup, DefinitionGroups, Route},
-    trial::Candidate,
-};
-use super::{CatalogCache, CheckItems, items::PRE_CHECK_TIMEOUT};
+use self::shapes::{DefinitionGroup, DefinitionGroups, Route};
+pub use self::{objects::rehearse_objects, shards::report_shard_definitions};
+use super::{CatalogCache, CheckItems};
 
 const ITEM: &str = "target_definitions";
-/// The part of the pre-check's timeout that is reserved for the last request and for the later checks.
-const TIME_RESERVE: Duration = Duration::from_secs(4);
-/// The reserve for a task with a checkpoint, whose later checks read the binlog.
-const TIME_RESERVE_WITH_CHECKPOINT: Duration = Duration::from_secs(12);
-/// How long the check waits for the request that was sent last.
-const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time for definitions that only combine columns, indexes and options that others have shown to work.
-const COMBINATIONS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A target whose DDL is blocked, for example by a backup, causes a warning before the whole pre-check times out.
+const STALL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(15));
 /// Definitions that one request reads from the source.
 const READ_BATCH_SIZE: usize = 200;
 /// Limits of a message: its entries, and the tables that one entry names.
@@ -62,16 +57,14 @@ struct TrialReport {
     rejected: Vec<String>,
     /// The clauses that the translation omits, each with the affected tables.
     omitted: BTreeMap<String, Vec<TableName>>,
-    /// The number of tables that the load will create.
-    missing: usize,
-    /// The number of those tables for which the check has a result.
-    decided: usize,
+    /// The CREATE TABLE of each entry of `rejected` that has one, as the basis of a substitute.
+    rejected_sql: String,
     /// The error that ended the trial early, if any.
     error: Option<Failure>,
 }
 
 /// Checks that the target accepts the definitions of the tables that the load will create, by creating and
-/// dropping scratch tables there. Runs only in the task modes `all` and `full`, and warns if time runs out.
+/// dropping scratch tables there. Runs only in the task modes `all` and `full`.
 ///
 /// If the task `resumes` from a checkpoint, a rejection is only a warning, because a statement in the unread
 /// binlog may still create the table.
@@ -83,93 +76,70 @@ pub async fn check_target_definitions(
     target: &mut Conn,
     items: &mut CheckItems,
 ) {
-    let is_ignored = [ITEM, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
-    // The other modes take their definitions from the binlog or from files. Another item reports a missing
-    // profile.
-    if is_ignored
-        || !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
-        || profile.version.is_empty()
-    {
+    if !is_tried(ITEM, subtask, profile) {
         return;
     }
-    let reserve = if resumes { TIME_RESERVE_WITH_CHECKPOINT } else { TIME_RESERVE };
-    let time = PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + reserve);
-    if time.is_zero() {
-        // Even listing the tables could exceed the deadline, which fails the pre-check.
-        let advice = "No action is needed. The load stops at a table that the target rejects.";
-        return items.warn(
-            ITEM,
-            "the table definitions were not tested on the target because the pre-check ran out of time",
-            advice,
-        );
-    }
-    let deadline = Instant::now() + time;
     let mut report = TrialReport::default();
-    if let Err(failure) =
-        Box::pin(try_definitions(subtask, profile, source, target, deadline, &mut report)).await
-    {
+    if let Err(failure) = Box::pin(try_definitions(subtask, profile, source, target, &mut report)).await {
         report.error = Some(failure);
     }
     report.add_to(items, resumes);
 }
 
-/// Creates each distinct definition as a scratch table on the target until `deadline`, and records the
+fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
+    let is_ignored = [item, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
+    // The other modes take their definitions from the binlog or from files. Another item reports a missing profile.
+    !is_ignored && matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) && !profile.version.is_empty()
+}
+
+/// Creates each distinct definition as a scratch table on the target, and records the
 /// results in `report`.
 async fn try_definitions(
     subtask: &SubtaskConfig,
     profile: &Profile,
     (source, cache): (&mut Conn, &CatalogCache),
     target: &mut Conn,
-    deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
     let missing = missing_tables(&rules, profile, cache.list_tables(source).await?, target).await?;
-    report.missing = missing.len();
+
     if missing.is_empty() {
         return Ok(());
     }
     let dialect = translation::definition_dialect(ServerInfo::of_source(source).await?.flavor, profile);
-    // A third of the time is kept for the target.
-    let read_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 2 / 3;
-    let groups = read_definitions(missing, &dialect, (source, cache), read_end, report).await?;
-    let (mut tried, mut candidates) = (Vec::new(), Vec::new());
-    let translate_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 3;
-    for group in groups.iter().take_while(|_| Instant::now() < translate_end) {
-        match report.translate(group, &rules, &dialect)? {
-            Some(sql) => {
-                tried.push(group);
-                candidates.push((sql, group.is_new_kind));
-            }
-            None => report.decided += group.tables.len(),
-        }
+    let groups = read_definitions(missing, &dialect, (source, cache), report).await?;
+    let mut tried = Vec::new();
+    for group in &groups {
+        tried.extend(report.translate(group, &rules, &dialect)?.map(|sql| (group, sql)));
     }
-    if candidates.is_empty() {
+    if tried.is_empty() {
         return Ok(());
     }
-    let combinations_end = deadline.min(Instant::now() + COMBINATIONS_TIMEOUT);
-    let candidates = candidates.into_iter().map(|(sql, is_new_kind)| Candidate {
-        sql,
-        deadline: if is_new_kind { deadline } else { combinations_end },
-    });
-    let mut verdicts = trial::start_trial(subtask, profile, candidates.collect());
+    let mut verdicts =
+        trial::start_trial(subtask, profile, tried.iter().map(|(_, sql)| sql.clone()).collect());
     let scratch = trial::scratch_table(subtask);
-    for group in tried {
-        let Ok(Some(verdict)) = timeout_at(deadline + LAST_REQUEST_TIMEOUT, verdicts.recv()).await else {
-            break;
-        };
+    for (group, sql) in tried {
+        let verdict = next_verdict(&mut verdicts)
+            .await?
+            .ok_or_else(|| Failure::internal("the trial has ended early"))?;
         if let (Some(error), Some((_, first))) = (verdict?, group.tables.first()) {
             let message =
                 error.message.replace(&scratch.schema, &first.schema).replace(&scratch.table, &first.table);
-            report.reject(group, &format!("Error {} ({}): {message}", error.code, error.state));
+            report.reject(group, &sql, &format!("Error {} ({}): {message}", error.code, error.state));
         }
-        report.decided += group.tables.len();
     }
     // The trial closes the channel after it has removed a meta schema that it created. The task must not start before.
-    if let Ok(Some(Err(failure))) = timeout_at(deadline + LAST_REQUEST_TIMEOUT, verdicts.recv()).await {
+    if let Some(Err(failure)) = next_verdict(&mut verdicts).await? {
         return Err(failure);
     }
     Ok(())
+}
+
+async fn next_verdict(
+    verdicts: &mut Receiver<trial::TrialResult>,
+) -> Result<Option<trial::TrialResult>, Failure> {
+    STALL_TIMEOUT.run("cannot create a scratch table", async { Ok(verdicts.recv().await) }).await
 }
 
 /// Lists the tables that the load would create. For merged shards, the first shard supplies the definition.
@@ -214,20 +184,16 @@ async fn without_existing(
     Ok(routes)
 }
 
-/// Reads the source's definitions until `deadline`, and groups equivalent ones. Also reports constraint names
+/// Reads the source's definitions, and groups equivalent ones. Also reports constraint names
 /// that conflict between tables, which a single scratch table cannot reveal.
 async fn read_definitions(
     routes: Vec<Route>,
     dialect: &Dialect,
     (source, cache): (&mut Conn, &CatalogCache),
-    deadline: Instant,
     report: &mut TrialReport,
 ) -> Result<Vec<DefinitionGroup>, Failure> {
     let (mut groups, mut constraints) = (DefinitionGroups::default(), HashMap::new());
     for batch in routes.chunks(READ_BATCH_SIZE) {
-        if Instant::now() >= deadline {
-            break;
-        }
         let names: Vec<&TableName> = batch.iter().map(|(name, _)| name).collect();
         let results = cache.read_definitions(source, &names).await;
         let results =
@@ -235,7 +201,7 @@ async fn read_definitions(
         for (route @ (_, to), result) in batch.iter().zip(results) {
             let Some(create) = result else {
                 // The table was dropped after it was listed.
-                report.decided += 1;
+
                 continue;
             };
             for name in dialect.database_wide_check_names(&create) {
@@ -249,7 +215,7 @@ async fn read_definitions(
             groups.add(route.clone(), create);
         }
     }
-    Ok(groups.in_trial_order())
+    Ok(groups.groups)
 }
 
 /// Returns whether the trial skips a table, because another item reports it or because it depends on a
@@ -283,12 +249,15 @@ impl TrialReport {
                     .extend(group.tables.iter().map(|(_, to)| to.clone()));
             })?;
         let Some(reason) = dialect.rejection_reason(&sql) else { return Ok(Some(sql)) };
-        self.reject(group, &reason);
+        self.reject(group, &sql, &reason);
         Ok(None)
     }
 
     /// Records that the tables of `group` cannot be created on the target.
-    fn reject(&mut self, group: &DefinitionGroup, reason: &str) {
+    fn reject(&mut self, group: &DefinitionGroup, sql: &str, reason: &str) {
+        if self.rejected.len() < MAX_ENTRIES {
+            self.rejected_sql += &format!("{sql};\n");
+        }
         let names: Vec<&TableName> = group.tables.iter().map(|(_, to)| to).collect();
         self.rejected.push(format!("{}: {reason}", join_truncated(&names, ", ", MAX_NAMES)));
     }
@@ -318,13 +287,6 @@ impl TrialReport {
                 obstacle.message_with_cause()
             );
             items.warn(ITEM, message, "The load stops at a table that the target rejects, and names it.");
-        } else if self.decided < self.missing {
-            items.warn(
-                ITEM,
-                format!("the pre-check ran out of time after testing the definitions of {} of {} tables", self.decided, self.missing),
-                "No action is needed. Unusual definitions were tried first, and the load stops at a table that the \
-                 target rejects.",
-            );
         }
         if self.rejected.is_empty() {
             return items.pass(ITEM);
@@ -338,10 +300,9 @@ impl TrialReport {
         if resumes {
             items.warn(ITEM, message, advice);
         } else {
-            items.fail(
-                ITEM,
-                &Failure::new(Code::DefinitionRejected, message).scope(Scope::Downstream).workaround(advice),
-            );
+            let failure =
+                Failure::new(Code::DefinitionRejected, message).scope(Scope::Downstream).workaround(advice);
+            items.add(Problem { rejected_sql: self.rejected_sql, ..Problem::from_failure(ITEM, &failure) });
         }
     }
 }

@@ -1,6 +1,5 @@
-//! Chooses which definitions are tried, and in which order. A CREATE TABLE takes milliseconds, so there is no time to
-//! try 10,000 of them.
-use std::collections::{HashMap, HashSet};
+//! Groups equivalent definitions, so that 10,000 shards of one table take one trial.
+use std::collections::HashMap;
 
 use dm_schema::{
     SqlMode, TableName,
@@ -20,16 +19,13 @@ pub struct DefinitionGroup {
     /// The definition of the first table.
     pub create: String,
     pub tables: Vec<Route>,
-    /// The definition has a kind of column, index or option that no earlier group has.
-    pub is_new_kind: bool,
 }
 
 /// Collects definitions into groups.
 #[derive(Debug, Default)]
 pub struct DefinitionGroups {
-    groups: Vec<DefinitionGroup>,
+    pub groups: Vec<DefinitionGroup>,
     by_shape: HashMap<u64, usize>,
-    line_kinds: HashSet<u64>,
 }
 
 impl DefinitionGroups {
@@ -41,17 +37,7 @@ impl DefinitionGroups {
         if let Some(group) = self.groups.get_mut(index) {
             return group.tables.push(route);
         }
-        let known = self.line_kinds.len();
-        let lines = tokens.chunk_by(|left, right| !create[left.end..right.start].contains('\n'));
-        self.line_kinds.extend(lines.map(hash_line_keywords));
-        let is_new_kind = self.line_kinds.len() > known;
-        self.groups.push(DefinitionGroup { create, tables: vec![route], is_new_kind });
-    }
-
-    /// Returns the groups. Groups that introduce a new kind of column, index or option come first.
-    pub fn in_trial_order(mut self) -> Vec<DefinitionGroup> {
-        self.groups.sort_by_key(|group| !group.is_new_kind);
-        self.groups
+        self.groups.push(DefinitionGroup { create, tables: vec![route] });
     }
 }
 
@@ -75,18 +61,6 @@ fn hash_shape(tokens: &[Token<'_>]) -> u64 {
     hash.digest()
 }
 
-/// Hashes the keywords of a line: one column, one index, or the table options.
-fn hash_line_keywords(tokens: &[Token<'_>]) -> u64 {
-    let mut hash = Xxh3::new();
-    for (at, token) in tokens.iter().enumerate() {
-        if token.kind == TokenKind::Word || (token.kind == TokenKind::QuotedIdent && is_setting(tokens, at)) {
-            hash.update(token.text.as_bytes());
-            hash.update(b" ");
-        }
-    }
-    hash.digest()
-}
-
 /// Returns whether a quoted name is an option of MariaDB, a tablespace or a full-text parser, which a target may lack.
 fn is_setting(tokens: &[Token<'_>], at: usize) -> bool {
     let previous = tokens[..at].iter().rfind(|token| !token.is_punct('='));
@@ -99,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_definitions_are_tried_once_and_new_kinds_first() {
+    fn equal_definitions_are_tried_once() {
         let mut groups = DefinitionGroups::default();
         for (name, column, options) in [
             ("a", "`x` varchar(5) COMMENT 'one'", "AUTO_INCREMENT=5"),
@@ -115,6 +89,6 @@ mod tests {
         let names = |group: &DefinitionGroup| {
             group.tables.iter().map(|(name, _)| name.table.as_str()).collect::<String>()
         };
-        assert_eq!(groups.in_trial_order().iter().map(names).collect::<Vec<_>>(), ["ab", "d", "e", "f", "c"]);
+        assert_eq!(groups.groups.iter().map(names).collect::<Vec<_>>(), ["ab", "c", "d", "e", "f"]);
     }
 }

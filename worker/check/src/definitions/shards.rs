@@ -1,8 +1,5 @@
 //! Reads the definitions of the tables that the load would merge. The leader compares those of all sources.
-use std::{
-    collections::{HashMap, HashSet},
-    time::Duration,
-};
+use std::collections::{HashMap, HashSet};
 
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
@@ -17,16 +14,13 @@ use dm_worker_db::{
     failure::{Failure, from_mysql},
 };
 use mysql_async::Conn;
-use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    READ_BATCH_SIZE, TIME_RESERVE, counters::report_counters, routed_tables, shapes::Route, without_existing,
-};
-use crate::{CatalogCache, CheckItems, Servers, items::PRE_CHECK_TIMEOUT};
+use super::{READ_BATCH_SIZE, counters::report_counters, routed_tables, shapes::Route, without_existing};
+use crate::{CatalogCache, CheckItems, Servers};
 
 const ITEM: &str = "schema_of_shard_tables";
-const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Limits the size of the response.
 const MAX_DEFINITION_BYTES: usize = 2 << 20;
 
@@ -49,16 +43,12 @@ pub async fn report_shard_definitions(
             let missing = without_existing(shards.clone(), servers.profile, target).await?;
             read_distinct_definitions(&missing, source, items).await?;
         }
-        report_counters(shards, servers.source, (source, target), read_deadline(items), items).await;
+        report_counters(shards, servers.source, (source, target), items).await;
         Ok(())
     };
     if let Err(failure) = read.await {
         items.fail(ITEM, &failure);
     }
-}
-
-fn read_deadline(items: &CheckItems) -> Instant {
-    Instant::now() + READ_TIMEOUT.min(PRE_CHECK_TIMEOUT.saturating_sub(items.elapsed() + TIME_RESERVE))
 }
 
 /// Lists the tables that share their target table with another table, or may share it with another source.
@@ -83,10 +73,9 @@ async fn read_distinct_definitions(
     source: &mut Conn,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    let deadline = read_deadline(items);
     let (mut seen, mut bytes, mut read) = (HashSet::new(), 0, 0);
     for batch in shards.chunks(READ_BATCH_SIZE) {
-        if Instant::now() >= deadline || bytes > MAX_DEFINITION_BYTES {
+        if bytes > MAX_DEFINITION_BYTES {
             let message = format!("only {read} of {} shards were compared", shards.len());
             items.warn(ITEM, message, "No action is needed. The load stops at a shard that does not fit.");
             break;

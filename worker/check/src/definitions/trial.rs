@@ -17,7 +17,7 @@ use dm_worker_db::{
 };
 use futures::future::BoxFuture;
 use mysql_async::{Conn, Error, ServerError};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::sync::mpsc;
 use tracing::{Instrument as _, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,12 +29,6 @@ const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120
 const GUARD_FAILED: u16 = 1242;
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
 const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
-
-/// A translated CREATE TABLE, and the time after which it is no longer tried.
-pub struct Candidate {
-    pub sql: String,
-    pub deadline: Instant,
-}
 
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
 pub type TrialResult = Result<Option<ServerError>, Failure>;
@@ -51,23 +45,25 @@ pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
 pub fn start_trial(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    candidates: Vec<Candidate>,
+    candidates: Vec<String>,
 ) -> mpsc::Receiver<TrialResult> {
     let (results, receiver) = mpsc::channel(candidates.len() + 1);
-    let session = trial_session(subtask, profile);
     // Each DDL job of TiDB takes about a second.
     let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_DEFINITIONS };
-    let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
-    let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
-    let drop_schema = [
-        profile.guard.text(&[(&other_tables, 0)]),
-        format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
-    ];
-    let trial = Trial { scratch: scratch_table(subtask), session, drop_schema, batch, results };
+    let trial = Trial {
+        scratch: scratch_table(subtask),
+        schema: ScratchSchema::new(subtask, profile),
+        batch,
+        results,
+    };
     let subtask = subtask.clone();
     let work = async move {
         let message = "cannot create scratch tables on the target";
-        let Err(failure) = TRIAL_TIMEOUT.run(message, trial.run(&subtask, &candidates)).await else { return };
+        let Err(failure) =
+            TRIAL_TIMEOUT.run_while_progressing(message, trial.run(&subtask, &candidates)).await
+        else {
+            return;
+        };
         warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
         // The check may have ended already.
         let _ = trial.results.send(Err(failure)).await;
@@ -122,18 +118,62 @@ fn trial_session(subtask: &SubtaskConfig, profile: &Profile) -> Vec<String> {
     .concat()
 }
 
-struct Trial {
+/// The meta schema as a place for scratch objects. A check that has created it removes it again.
+pub struct ScratchSchema {
     scratch: TableName,
     session: Vec<String>,
     /// Drops the meta schema, unless a task has begun to use it: then the first statement fails.
     drop_schema: [String; 2],
+}
+
+impl ScratchSchema {
+    pub fn new(subtask: &SubtaskConfig, profile: &Profile) -> Self {
+        let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
+        let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
+        let drop_schema = [
+            profile.guard.text(&[(&other_tables, 0)]),
+            format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
+        ];
+        Self { scratch: scratch_table(subtask), session: trial_session(subtask, profile), drop_schema }
+    }
+
+    /// Applies the load's session settings to `conn` and drops a leftover scratch table. If the meta schema
+    /// is missing, creates it and returns true.
+    pub async fn prepare(&self, conn: &mut Conn) -> Result<bool, Error> {
+        let schema = quote_identifier(&self.scratch.schema);
+        let statements = [
+            self.session.as_slice(),
+            &[format!("USE {schema}"), format!("DROP TABLE IF EXISTS {}", self.scratch.quoted())],
+        ]
+        .concat();
+        let mut replies = query_until_error(conn, &statements).await?;
+        // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
+        // transactions in it.
+        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
+        if is_missing {
+            replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
+        }
+        replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
+    }
+
+    pub async fn drop_if_unused(&self, conn: &mut Conn) -> Result<(), Error> {
+        match query_until_error(conn, &self.drop_schema).await?.pop() {
+            Some(Err(error)) if error.code != GUARD_FAILED => Err(Error::Server(error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+struct Trial {
+    scratch: TableName,
+    schema: ScratchSchema,
     batch: usize,
     results: mpsc::Sender<TrialResult>,
 }
 
 impl Trial {
     /// Connects to the target, tests the candidate definitions and disconnects.
-    async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
+    async fn run(&self, subtask: &SubtaskConfig, candidates: &[String]) -> Result<(), Failure> {
         let mut conn = target_server::connect(subtask).await?;
         let tried = self.try_all(&mut conn, candidates).await;
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
@@ -143,29 +183,26 @@ impl Trial {
         })
     }
 
-    /// Creates and drops the scratch table for each candidate whose deadline has not passed, and sends each
+    /// Creates and drops the scratch table for each candidate, and sends each
     /// result. Drops the meta schema afterwards if the trial created it.
-    async fn try_all(&self, conn: &mut Conn, mut remaining: &[Candidate]) -> Result<(), Error> {
+    async fn try_all(&self, conn: &mut Conn, mut remaining: &[String]) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
-        let mut created_schema = self.prepare(conn, &drop_table).await?;
-        while remaining.first().is_some_and(|next| Instant::now() < next.deadline)
-            && !self.results.is_closed()
-        {
+        let mut created_schema = self.schema.prepare(conn).await?;
+        while !remaining.is_empty() && !self.results.is_closed() {
             let (mut statements, mut bytes) = (Vec::new(), 0);
             for candidate in remaining.iter().take(self.batch) {
-                bytes += candidate.sql.len();
+                bytes += candidate.len();
                 if bytes > MAX_BATCH_BYTES && !statements.is_empty() {
                     break;
                 }
-                statements
-                    .extend([rewrite_for_scratch_table(&candidate.sql, &self.scratch)?, drop_table.clone()]);
+                statements.extend([rewrite_for_scratch_table(candidate, &self.scratch)?, drop_table.clone()]);
             }
             for replies in query_until_error(conn, &statements).await?.chunks(2) {
                 let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
                     // The check of another source has ended, and has dropped the schema that it had created.
                     [.., Err(error)] if error.code == UNKNOWN_DATABASE => {
-                        created_schema |= self.prepare(conn, &drop_table).await?;
+                        created_schema |= self.schema.prepare(conn).await?;
                         break;
                     }
                     [.., Err(error)] => return Err(Error::Server(error.clone())),
@@ -178,28 +215,9 @@ impl Trial {
         }
         // Once the check has ended, the task may be creating its tables in the schema.
         if created_schema && !self.results.is_closed() {
-            match query_until_error(conn, &self.drop_schema).await?.pop() {
-                Some(Err(error)) if error.code != GUARD_FAILED => return Err(Error::Server(error)),
-                _ => {}
-            }
+            self.schema.drop_if_unused(conn).await?;
         }
         Ok(())
-    }
-
-    /// Applies the load's session settings to `conn` and drops a leftover scratch table. If the meta schema
-    /// is missing, creates it and returns true.
-    async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<bool, Error> {
-        let schema = quote_identifier(&self.scratch.schema);
-        let statements =
-            [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
-        let mut replies = query_until_error(conn, &statements).await?;
-        // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
-        // transactions in it.
-        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
-        if is_missing {
-            replies = query_until_error(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
-        }
-        replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
     }
 }
 
@@ -212,7 +230,7 @@ fn is_rejection(error: &ServerError) -> bool {
 
 /// Rewrites a CREATE TABLE so that it touches no other table: its foreign keys refer to a table that does not exist, and
 /// its constraints, whose names must be unique in the database, are named after the scratch table.
-fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
+pub fn rewrite_for_scratch_table(sql: &str, scratch: &TableName) -> Result<String, Error> {
     let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
     let [create] = parsed.as_slice() else {
         return Err(Error::Other("the table definition is not a single statement".into()));

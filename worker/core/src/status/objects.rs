@@ -7,6 +7,7 @@ use tokio::sync::{Mutex, Notify};
 #[derive(Default)]
 pub struct ObjectChanges {
     read: AtomicU64,
+    /// The number of changes that an update has followed, plus one. It is 0 before the first update.
     applied: AtomicU64,
     changed: Notify,
     /// Held while objects are written, and while the stream applies DDL that needs one of their names.
@@ -34,11 +35,11 @@ impl ObjectChanges {
 
     /// Records the end of an update that began after `changes` changes.
     pub fn set_applied(&self, changes: u64) {
-        self.applied.store(changes, Ordering::SeqCst);
+        self.applied.store(changes + 1, Ordering::SeqCst);
     }
 
-    /// Returns whether every change has been followed by an update.
+    /// Returns whether the objects have been copied, and updated after every change.
     pub fn is_current(&self) -> bool {
-        self.applied.load(Ordering::SeqCst) == self.changes()
+        self.applied.load(Ordering::SeqCst) > self.changes()
     }
 }

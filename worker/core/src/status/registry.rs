@@ -48,6 +48,8 @@ struct Inner {
 #[derive(Default)]
 pub struct StatusRegistry {
     inner: Mutex<Inner>,
+    /// Each running check holds a clone.
+    running_checks: Arc<()>,
     changes: ChangeSignal,
 }
 
@@ -60,6 +62,11 @@ impl StatusRegistry {
     /// Returns the signal through which a status announces its changes.
     pub fn changes(&self) -> ChangeSignal {
         self.changes.clone()
+    }
+
+    /// Makes the leader wait for a check, for as long as the returned value exists.
+    pub fn announce_check(&self) -> Arc<()> {
+        Arc::clone(&self.running_checks)
     }
 
     /// Triggers a status report to the leader.
@@ -197,6 +204,7 @@ impl StatusRegistry {
         let mut report = Report {
             obeyed: inner.obeyed.clone(),
             leaving: inner.leaving,
+            runs_checks: Arc::strong_count(&self.running_checks) > 1,
             disk: None,
             storage_error: String::new(),
             sources: inner

@@ -20,7 +20,7 @@ use tracing::warn;
 
 use super::{
     BinlogGoal, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats, Unsynced,
-    VerificationState,
+    VerificationState, unsynced::CatchUp,
 };
 use crate::desired::DesiredSubtask;
 
@@ -79,6 +79,7 @@ pub struct SubtaskStatus {
     pub diff: super::DiffStatus,
     pub target_activity: TargetActivity,
     pub guards: GuardState,
+    catch_up: Mutex<CatchUp>,
     host_names: Mutex<Option<HostNames>>,
     pub verification: VerificationState,
     pub lookalikes: Lookalikes,
@@ -96,6 +97,7 @@ impl SubtaskStatus {
             changes,
             sync: SyncStats::default(),
             guards: GuardState::default(),
+            catch_up: Mutex::default(),
             host_names: Mutex::default(),
             verification: VerificationState::default(),
             lookalikes: Lookalikes::default(),
@@ -398,6 +400,11 @@ impl SubtaskStatus {
             // Without a request, the polled end may be older than a transaction that the stream is stuck at.
             sync.synced = sync.reached_end && self.sync.is_idle();
             sync.unsynced_reason = reason.map(|reason| reason.to_string()).unwrap_or_default();
+            if let Some(latest) = self.sync.last_poll().filter(|_| s.stage == Stage::Running) {
+                sync.last_poll = latest.0;
+                sync.caught_up_poll =
+                    self.catch_up.lock().advance(latest, |goal| self.unsynced_reasons_in(&s, Some(goal)));
+            }
         }
         report
     }
@@ -417,6 +424,7 @@ impl SubtaskStatus {
                 s.findings.get(STAGING_COLUMNS).is_some_and(|findings| !findings.is_empty()),
                 Unsynced::StagingColumns,
             ),
+            (s.stage == Stage::Running && !self.guards.objects.is_current(), Unsynced::Objects),
             // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
             (self.verification.read(Ledger::withholds_synced), Unsynced::Healing),
         ];

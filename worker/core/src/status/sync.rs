@@ -52,6 +52,7 @@ struct State {
     server: String,
     /// The end of the source's binlog at the last poll.
     end: Option<Arc<SourceEnd>>,
+    polls: u64,
     /// `synced` needs a guard check that began after the end of the binlog was applied.
     needs_guard_check: bool,
     /// The last end of the binlog that has had such a check.
@@ -249,9 +250,16 @@ impl SyncStats {
             s.caught_up_at = s.caught_up_at.max(s.end.as_ref().map(|previous| previous.read_at));
         }
         s.end = Some(end);
+        s.polls += 1;
         if s.has_reached_end() {
             s.caught_up_at = Some(Instant::now());
         }
+    }
+
+    /// Returns the number and the result of the last poll.
+    pub(super) fn last_poll(&self) -> Option<(u64, Arc<SourceEnd>)> {
+        let s = self.lock();
+        Some((s.polls, s.end.clone()?))
     }
 
     /// Returns whether everything up to the last polled end of the binlog is applied.

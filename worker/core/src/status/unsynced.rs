@@ -1,5 +1,9 @@
 //! The one definition of `synced`: a subtask is synced up to a position if no [`Unsynced`] reason applies.
-use std::fmt;
+use dm_worker_db::source::SourceEnd;
+
+use std::{fmt, sync::Arc};
+
+use super::BinlogGoal;
 
 /// Why the target is not known to equal the source. The variants are in the order in which the status names them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -12,11 +16,17 @@ pub enum Unsynced {
     StagingColumns,
     Behind,
     Healing,
+    Objects,
     SourceLags,
     GuardCheck,
 }
 
 impl Unsynced {
+    /// Returns whether a diff would find differences that the task is about to remove by itself.
+    fn delays_verification(self) -> bool {
+        self.delays_drain() || self == Self::Objects
+    }
+
     /// Returns whether a cutover's drain waits for the reason to end. Its checklist has decided about the others.
     pub fn delays_drain(self) -> bool {
         matches!(self, Self::Behind | Self::Healing)
@@ -33,8 +43,38 @@ impl fmt::Display for Unsynced {
             Self::StagingColumns => "a merged table has values in a staging column",
             Self::Behind => "the end of the source's binlog is not applied yet",
             Self::Healing => "a changed table has not been verified yet",
+            Self::Objects => "views, routines or accounts are still being copied",
             Self::SourceLags => "the source is a replica that is behind its primary",
             Self::GuardCheck => "the check for triggers, events and lost cascades has not finished",
         })
+    }
+}
+
+/// Tracks up to which poll of the binlog's end a subtask has caught up. A busy source is always ahead of the subtask,
+/// which is then never synced, so an earlier end serves as the goal until it is reached.
+#[derive(Debug, Default)]
+pub(super) struct CatchUp {
+    goal: Option<(u64, Arc<SourceEnd>)>,
+    reached_poll: u64,
+}
+
+impl CatchUp {
+    /// Takes the `latest` poll, and returns the number of the last poll that is reached.
+    pub fn advance(
+        &mut self,
+        latest: (u64, Arc<SourceEnd>),
+        reasons: impl Fn(&BinlogGoal<'_>) -> Vec<Unsynced>,
+    ) -> u64 {
+        // A failover may have lost the last transactions of the previous server.
+        let earlier = self.goal.take().filter(|(_, end)| end.server == latest.1.server);
+        for (poll, end) in [latest].into_iter().chain(earlier) {
+            let goal = BinlogGoal { server: &end.server, position: &end.position, gtids: Some(&end.gtids) };
+            if !reasons(&goal).into_iter().any(Unsynced::delays_verification) {
+                self.reached_poll = poll;
+                break;
+            }
+            self.goal = Some((poll, end));
+        }
+        self.reached_poll
     }
 }

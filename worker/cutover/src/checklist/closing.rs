@@ -185,7 +185,13 @@ fn describe_barrier(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         if !method.shared.is_empty() {
             message += &format!(", and these accounts stay unlocked: {shared}");
         }
-        return Some(Problem::passed(NAME, message));
+        if server.side == Side::Old {
+            message += ". The barrier adds three triggers to each table";
+        }
+        return Some(Problem {
+            is_consequence: server.side == Side::Old || !topology.options.back,
+            ..Problem::passed(NAME, message)
+        });
     }
     let is_requested = server.side == Side::Old && topology.options.stop_writes() == StopWrites::Databases;
     let message = format!("on {server}, these can still write to {databases}: {writers}");

@@ -1,12 +1,15 @@
 //! Checks the servers for a switch, and plans its changes. Nothing here writes to a server.
 mod application;
+mod cleanup;
 mod closing;
+mod consequences;
 mod forced;
 mod method;
 mod opening;
 mod privileges;
 mod roles;
 mod servers;
+mod settings;
 mod survey;
 mod usability;
 mod way_back;
@@ -39,7 +42,8 @@ use super::{
     topology::{Side, Topology},
 };
 
-const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(300));
+/// Ends a checklist to which no server has responded for this long.
+const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
 /// Why the checklist runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,10 +71,13 @@ pub fn check_cutover<'a>(
     Box::pin(async move {
         let record = assigned.record.clone().unwrap_or_default();
         let mut response = CheckCutoverResponse::default();
-        let checked = TIMEOUT.run("cannot check the servers", async {
+        let checked = TIMEOUT.run_while_progressing("cannot check the servers", async {
             let topology = Topology::parse(assigned)?;
             if let Some(request) = &assigned.queries {
                 return Box::pin(check_queries(&topology, request)).await;
+            }
+            if assigned.for_finish {
+                return Ok(Box::pin(cleanup::describe_cleanup(&topology, &Plan::parse(&record.plan)?)).await);
             }
             let occasion = if assigned.before_copy { Occasion::BeforeCopy } else { Occasion::DryRun };
             let Checklist { checks, plan, .. } =
@@ -101,9 +108,19 @@ fn to_pre_check_item(mut line: Problem) -> CheckItem {
     }
     let mut flag_advice = line.advice.clone();
     if !line.grants.is_empty() {
-        for words in ["this SQL", "this statement", "the SQL"] {
-            flag_advice = flag_advice.replace(words, "the script");
-        }
+        // The script's heading replaces the sentences that refer to the statements.
+        let is_reference = |sentence: &&str| {
+            ["Run this SQL", "Run this statement", "Run the SQL"]
+                .iter()
+                .any(|start| sentence.starts_with(start))
+                && !sentence.contains(", so that")
+        };
+        let sentences =
+            String::from_iter(line.advice.split_inclusive(". ").filter(|sentence| !is_reference(sentence)));
+        flag_advice = sentences
+            .replace("If you cannot,", "Without these privileges,")
+            .replace("this SQL", "the script")
+            .replace("this statement", "the script");
     }
     Problem { name: format!("cutover_{}", line.name), flag_advice, ..line }.into()
 }
@@ -155,6 +172,9 @@ impl Checklist {
         // The new side's tables, accounts and events are derived from the old side's.
         for server in [topology.servers_of(Side::Old), topology.servers_of(Side::New)].concat() {
             let (link, mut survey) = Box::pin(Survey::read(server, topology, surveys)).await?;
+            if self.occasion != Occasion::Switch {
+                survey.read_behaviour(&link).await?;
+            }
             let mut changes = plan_closing(topology, surveys, &mut survey);
             match server.side {
                 Side::Old => checks
@@ -170,6 +190,7 @@ impl Checklist {
         }
         servers::compare_servers(topology, self);
         closing::describe_closing(topology, self);
+        consequences::describe_consequences(topology, self);
         for channel in topology.channels() {
             let reviewed = review_objects(&channel.source, &channel.subtask, topology.tolerance()).await;
             for line in reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]) {

@@ -45,12 +45,23 @@ pub async fn plan_opening(
             accounts.extend(read_held_accounts(link, channel).await?);
         }
         accounts = &accounts - &withdrawn_accounts(plan, old);
+        // An event that no scheduler has run must not wake up, unless it was enabled on this server before.
+        let may_run = |name: &TableName| {
+            !wakes_events(old, survey) || earlier.events.iter().any(|event| event.name == *name)
+        };
         for event in &plan.server(&channel.from).events {
-            events.extend(survey.counterparts(channel, &event.name)?);
+            events.extend(survey.counterparts(channel, &event.name)?.into_iter().filter(may_run));
+        }
+        let mut handed_over = Vec::new();
+        for event in plan.opened.get(&channel.from).iter().flat_map(|opened| &opened.events) {
+            handed_over.extend(survey.counterparts(channel, &event.name)?);
         }
         // A migrated event follows its counterpart, which the operator may have disabled since the earlier switch.
+        // An event that the earlier switch has not enabled there gets its previous state back.
         let is_migrated = |name: &TableName| {
-            channel.subtask.objects.contains(&ObjectGroup::Events) && survey.schemas.contains(&name.schema)
+            channel.subtask.objects.contains(&ObjectGroup::Events)
+                && survey.schemas.contains(&name.schema)
+                && (handed_over.contains(name) || !plan.opened.contains_key(&channel.from))
         };
         events
             .extend(earlier.events.iter().map(|event| event.name.clone()).filter(|name| !is_migrated(name)));
@@ -67,6 +78,11 @@ pub async fn plan_opening(
         changes.tls = opened.filter_map(|login| Some((login.account, login.tls?))).collect();
     }
     Ok(())
+}
+
+/// Returns whether only the new side runs the events that are enabled.
+pub fn wakes_events(old: &Survey, new: &Survey) -> bool {
+    !old.info.is_on("event_scheduler") && new.info.is_on("event_scheduler")
 }
 
 /// Returns the accounts that the subtask has copied, and keeps locked until a switch.

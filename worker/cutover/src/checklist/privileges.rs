@@ -16,7 +16,7 @@ use dm_worker_db::{
 };
 use dm_worker_objects::accounts::Account;
 
-use super::{Survey, closing::list};
+use super::{Survey, application::grant_digests, closing::list};
 use crate::{
     plan::ServerPlan,
     topology::{Side, Topology},
@@ -125,6 +125,13 @@ impl<'a> Missing<'a> {
     }
 }
 
+/// Returns whether an account that cannot see the writers should get the means to disconnect them.
+fn may_disconnect(survey: &Survey) -> bool {
+    let info = &survey.info;
+    let is_possible = info.provider().is_some() || info.can(KillSessions) || info.can_obtain(KillSessions);
+    is_possible && !info.is_tidb() && !survey.cannot_kill_sessions()
+}
+
 /// Checks the privileges for the changes that `plan` makes on one server.
 pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> Vec<Problem> {
     let mut missing = Missing::new(survey);
@@ -137,10 +144,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     if is_blind || !plan.unlock.is_empty() {
         missing.global(LockAccounts, "lock and unlock accounts");
     }
-    // A blind account may not know yet that it is on a managed service, which has other means.
-    if (is_blind && !survey.info.is_tidb() && !topology.is_before_copy && !survey.cannot_kill_sessions())
-        || !survey.writers.users.is_empty()
-    {
+    if (is_blind && may_disconnect(survey)) || !survey.writers.users.is_empty() {
         missing.for_disconnecting();
     }
     missing.for_definers(
@@ -152,6 +156,9 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
     }
     if survey.server.side == Side::Old {
         missing.on_migrated(&[ManageEvents], "see the events");
+        if topology.anticipates_programs() && survey.is_blind() && survey.info.can_obtain(SetDefiner) {
+            missing.privileges.require(SetDefiner);
+        }
         if (survey.uses_xa && plan.barrier.is_none()) || !topology.options.stop_writes().is_enforced() {
             missing.on_migrated(&[LockTables], "wait for open transactions");
         }
@@ -165,7 +172,7 @@ pub fn check_switch(topology: &Topology, survey: &Survey, plan: &ServerPlan) -> 
         "switch the application by hand"
     };
     let mut checks = missing.into_blockers(NAME, way_out);
-    // Proof that the server has no other database avoids a write barrier, whose DDL can deadlock with the application.
+    // Proof that the server has no other database avoids a write barrier, whose triggers take time.
     // That does not justify a line of its own.
     if let Some(line) = checks.first_mut()
         && topology.is_before_copy
@@ -252,11 +259,24 @@ pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<P
     let mut missing = Missing::new(survey);
     if survey.server.side == Side::New {
         missing.global(ReadBinlog, "read the binlog");
-        return missing.into_blockers(name, WAY_OUT);
+        let mut lines = missing.into_blockers(name, WAY_OUT);
+        // `--back` tries the application's statements. That does not justify a line of its own.
+        if let Some(line) = lines.first_mut()
+            && topology.is_before_copy
+        {
+            line.grants.extend(
+                grant_digests(&survey.info).map(|statement| MissingGrant { on_target: true, statement }),
+            );
+        }
+        return lines;
     }
     missing.on_migrated(&[WriteRows, ChangeTables, ManageTriggers], "apply changes");
     missing.on_schema(topology.meta_schema(), &[WriteRows, DropTables], "keep a checkpoint");
     missing.for_definers(survey.trigger_definers.iter(), "restore the triggers of other definers");
+    if topology.anticipates_programs() && survey.is_blind() {
+        missing.privileges.anticipate_programs();
+        missing.on_schema(topology.meta_schema(), &[ManageTriggers], "try the triggers");
+    }
     let mut alternative = "";
     if !survey.trigger_definers.is_empty() && !survey.info.can(LogPrograms) {
         missing.global(LogPrograms, "remove and restore triggers");
@@ -271,10 +291,9 @@ pub fn check_way_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<P
 pub fn check_switch_back(name: &str, topology: &Topology, survey: &Survey) -> Vec<Problem> {
     let mut missing = Missing::new(survey);
     let method = topology.options.stop_writes();
-    let selects = |group| topology.forward.iter().any(|channel| channel.subtask.objects.contains(&group));
     let mut lines = Vec::new();
     if survey.server.side == Side::Old {
-        if selects(ObjectGroup::Triggers) && !survey.trigger_definers.is_empty() {
+        if topology.selects(ObjectGroup::Triggers) && !survey.trigger_definers.is_empty() {
             missing.on_schema(topology.meta_schema(), &[ManageTriggers], "try the triggers");
         }
     } else if method.is_enforced() && survey.logins.is_some() {

@@ -1,4 +1,4 @@
-//! Checks that the old side can be closed, and compares the settings that change an application's behaviour.
+//! Checks that the old side can be closed, and what concerns both servers.
 use std::{collections::BTreeSet, time::Duration};
 
 use dm_binlog::Flavor;
@@ -10,23 +10,13 @@ use super::{
     Checklist, Survey,
     closing::{is_admin, lax_settings, list},
     roles::check_role,
+    settings::compare_settings,
     unless_allowed,
 };
 use crate::{gate::Link, plan::ServerPlan, sessions::undecided_xa, topology::Topology};
 
 const NAME: &str = "servers";
 
-const MUST_BE_EQUAL: [&str; 8] = [
-    "time_zone",
-    "sql_mode",
-    "collation_server",
-    "transaction_isolation",
-    "lower_case_table_names",
-    "auto_increment_increment",
-    "auto_increment_offset",
-    "explicit_defaults_for_timestamp",
-];
-const MUST_NOT_SHRINK: [&str; 2] = ["max_connections", "max_allowed_packet"];
 /// A prepared XA transaction is a blocker if it outlasts this many of the waits that closing grants it.
 const XA_WAITS: usize = 5;
 /// The checklist announces the next execution of an event with at least this interval.
@@ -176,7 +166,8 @@ async fn check_transactions(link: &Link, survey: &Survey) -> Result<Vec<Problem>
 pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &mut Checklist) {
     for channel in topology.channels() {
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
-        checks.extend(compare_settings(old, new));
+        checks.extend(compare_settings(&old.variables, &new.variables, topology.options.back));
+        checks.extend(check_durability(new));
         if !old.sequences.is_empty() && new.info.flavor != Flavor::MariaDb {
             let message =
                 format!("these sequences are not migrated to {}: {}", new.server, list(&old.sequences));
@@ -203,65 +194,10 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
     }
 }
 
-fn compare_settings(old: &Survey, new: &Survey) -> Vec<Problem> {
-    let number =
-        |survey: &Survey, name| survey.info.variable(name).parse::<u64>().ok().filter(|limit| *limit > 0);
-    let differing =
-        MUST_BE_EQUAL.into_iter().filter(|name| effective_value(old, name) != effective_value(new, name));
-    let shrinking = MUST_NOT_SHRINK
-        .into_iter()
-        .filter(|name| number(old, name).zip(number(new, name)).is_some_and(|(old, new)| new < old));
-    let scheduler = (!old.events.is_empty()
-        && old.info.is_on("event_scheduler") != new.info.is_on("event_scheduler"))
-    .then_some("event_scheduler");
-    let warn = |name| {
-        let values = [old, new].map(|survey| effective_value(survey, name));
-        let message = if name == "sql_mode" {
-            format!("sql_mode on {} {}", new.server, describe_mode_change(&values))
-        } else {
-            format!("{name} is '{}' on {}, but '{}' on {}", values[0], old.server, values[1], new.server)
-        };
-        Problem::warning(
-            "settings",
-            message,
-            "Use the same value, or check that the application works with the new one.",
-        )
-    };
-    let mut checks: Vec<Problem> = differing.chain(shrinking).chain(scheduler).map(warn).collect();
-    if checks.is_empty() {
-        checks.push(Problem::passed(
-            "settings",
-            format!("{} has the time zone, sql_mode and collation of {}", new.server, old.server),
-        ));
-    }
+fn check_durability(new: &Survey) -> Option<Problem> {
     let lax: Vec<String> = lax_settings(new).into_iter().map(|(name, _)| name).collect();
-    if !lax.is_empty() && !new.info.can(Capability::SetDurability) {
-        let message =
-            format!("a crash of {} right after the switch could lose the last replicated rows", new.server);
-        checks.push(Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and "))));
-    }
-    checks
-}
-
-/// Names only the modes in which the new side differs.
-fn describe_mode_change(values: &[String; 2]) -> String {
-    let [old, new] = values.each_ref().map(|modes| BTreeSet::from_iter(modes.split_terminator(',')));
-    let changes =
-        [("adds", &new - &old), ("lacks", &old - &new)].into_iter().filter(|(_, modes)| !modes.is_empty());
-    Vec::from_iter(changes.map(|(verb, modes)| format!("{verb} {}", Vec::from_iter(modes).join(", "))))
-        .join(", and ")
-}
-
-/// Returns a setting without the differences in spelling between server versions.
-fn effective_value(survey: &Survey, name: &str) -> String {
-    match (name, survey.info.variable(name)) {
-        ("time_zone", "SYSTEM") => survey.info.variable("system_time_zone").to_owned(),
-        ("time_zone", "+00:00") => "UTC".to_owned(),
-        ("transaction_isolation", "") => survey.info.variable("tx_isolation").to_owned(),
-        ("sql_mode", modes) => Vec::from_iter(
-            modes.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect::<BTreeSet<_>>(),
-        )
-        .join(","),
-        (_, value) => value.replace("utf8mb3", "utf8"),
-    }
+    let message =
+        format!("a crash of {} right after the switch could lose the last replicated rows", new.server);
+    let warning = Problem::warning("settings", message, format!("Set {} to 1 there.", lax.join(" and ")));
+    (!lax.is_empty() && !new.info.can(Capability::SetDurability)).then_some(warning)
 }

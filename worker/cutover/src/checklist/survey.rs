@@ -2,8 +2,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
-use dm_schema::{TableName, is_system_schema};
-use dm_worker_core::checkpoint::lookalikes::read_lookalikes;
+use dm_schema::{TableName, is_system_schema, quote_string};
+use dm_worker_core::{checkpoint::lookalikes::read_lookalikes, guards::visibility::named_schemas};
 use dm_worker_db::{
     catalog,
     failure::Failure,
@@ -55,6 +55,14 @@ pub struct Survey {
     pub logins: Option<Vec<Login>>,
     /// The enabled events that can change migrated tables.
     pub events: Vec<EventState>,
+    /// The enabled events of other databases that name a migrated database.
+    pub foreign_events: Vec<TableName>,
+    /// The tables of the migrated databases that stay on the server, if the switch locks accounts.
+    pub excluded_tables: Vec<TableName>,
+    /// All global variables; set by [`Self::read_behaviour`].
+    pub variables: BTreeMap<String, String>,
+    /// Those of `non_transactional` that have a FULLTEXT index; set by the same function.
+    pub full_text_tables: Vec<TableName>,
     /// The definers of the triggers of migrated tables.
     pub trigger_definers: BTreeSet<Account>,
     pub writers: WriterSessions,
@@ -104,6 +112,10 @@ impl Survey {
             whole_schemas: BTreeSet::new(),
             logins: None,
             events: Vec::new(),
+            foreign_events: Vec::new(),
+            excluded_tables: Vec::new(),
+            variables: BTreeMap::new(),
+            full_text_tables: Vec::new(),
             trigger_definers: BTreeSet::new(),
             writers: WriterSessions::default(),
             schedules: BTreeMap::new(),
@@ -123,6 +135,9 @@ impl Survey {
         if server.side == Side::Old {
             survey.events = survey.read_events(&link).await?;
             survey.events.retain(|event| event.enabled);
+            let names = survey.events.iter().map(|event| &event.name);
+            survey.foreign_events =
+                names.filter(|name| !survey.schemas.contains(&name.schema)).cloned().collect();
         }
         if !survey.info.is_tidb() {
             survey.read_programs(&link).await?;
@@ -132,6 +147,27 @@ impl Survey {
             Box::pin(survey.read_clients(&link, topology)).await?;
         }
         Ok((link, survey))
+    }
+
+    /// Reads the facts that can cause only warnings, and that a switch itself does not need.
+    pub async fn read_behaviour(&mut self, link: &Link) -> Result<(), Failure> {
+        self.variables =
+            link.call("read the settings", |conn| Box::pin(ServerInfo::read_all_variables(conn))).await?;
+        for schema in BTreeSet::from_iter(self.non_transactional.iter().map(|table| &table.schema)) {
+            let sql = format!(
+                "SELECT DISTINCT TABLE_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = {} AND INDEX_TYPE = 'FULLTEXT'",
+                quote_string(schema)
+            );
+            let names: Vec<String> = link.rows("list the FULLTEXT indexes", sql).await?;
+            let tables = names.into_iter().map(|name| TableName::new(schema, name));
+            self.full_text_tables.extend(tables.filter(|table| self.non_transactional.contains(table)));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the account cannot see the schema yet, so that only the flags show what it will need.
+    pub fn is_blind(&self) -> bool {
+        !self.info.grants.has_anywhere(&["SELECT"])
     }
 
     /// Returns the other databases that are in use, and the tables that are left out of the migrated databases.
@@ -183,6 +219,7 @@ impl Survey {
             self.info_without_role = Some(other.call("read the settings", ServerInfo::read).await?);
         }
         let staying = self.read_staying(link, topology).await?;
+        self.excluded_tables = staying.iter().filter(|object| !object.is_schema()).cloned().collect();
         let objects = self
             .tables
             .iter()
@@ -307,6 +344,9 @@ impl Survey {
         self.non_transactional = engines.into_iter().map(|(table, _)| table).filter(migrates).collect();
         let mut schemas =
             link.call("list the databases", |conn| Box::pin(catalog::list_user_databases(conn))).await?;
+        if topology.is_before_copy && self.is_blind() {
+            schemas.extend(channels.iter().flat_map(|channel| named_schemas(&channel.subtask)).cloned());
+        }
         schemas.retain(|schema| migrates(&TableName::new(schema, NEW_TABLE)));
         self.whole_schemas.extend(schemas.clone());
         self.schemas =

@@ -43,7 +43,7 @@ pub async fn check_way_back(
     }
     let can_invert = found.is_empty();
     if can_invert {
-        found.extend(check_binlog(target, surveys));
+        found.extend(check_binlog(topology, target, surveys));
         found.extend(surveys.values().flat_map(|survey| privileges::check_way_back(NAME, topology, survey)));
         found.extend(surveys.values().filter_map(check_engines));
     }
@@ -82,14 +82,31 @@ pub async fn check_way_back(
     Ok(())
 }
 
-fn check_binlog(Survey { info, server, .. }: &Survey, surveys: &BTreeMap<String, Survey>) -> Option<Problem> {
+fn check_binlog(
+    topology: &Topology,
+    Survey { info, server, tables, .. }: &Survey,
+    surveys: &BTreeMap<String, Survey>,
+) -> Option<Problem> {
+    // Without a visible table, there is no reverse task whose pre-check would find this.
+    if topology.is_before_copy
+        && tables.is_empty()
+        && info.has_binlog()
+        && info.variable("binlog_format") != "ROW"
+    {
+        let problem = Problem::blocker(NAME, "the way back needs binlog_format = ROW on the target", "");
+        return Some(problem.with_script(server.scope(), [info.setting_statement("binlog_format", "ROW")]));
+    }
     if info.has_binlog() || info.is_tidb() {
         return None;
     }
     let mut script = vec![format!("-- {}", info.binlog_instruction())];
     let mut later = info.clone();
     later.assume_binlog();
-    if !later.can(Capability::LogPrograms) && surveys.values().any(Survey::has_programs) {
+    if !later.can(Capability::LogPrograms)
+        && surveys
+            .values()
+            .any(|survey| survey.has_programs() || (survey.is_blind() && topology.anticipates_programs()))
+    {
         script.push(info.setting_statement("log_bin_trust_function_creators", "ON"));
     }
     let advice = format!("{}. Or switch without `--reverse`.", info.binlog_instruction());
@@ -100,18 +117,24 @@ fn check_binlog(Survey { info, server, .. }: &Survey, surveys: &BTreeMap<String,
 }
 
 /// Rows can be applied exactly once only to transactional tables.
-fn check_engines(Survey { server, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
+fn check_engines(Survey { server, info, non_transactional: tables, .. }: &Survey) -> Option<Problem> {
     tables.first()?;
     let message =
         format!("the way back needs transactional tables on {server}, which these are not: {}", list(tables));
-    let advice = format!(
-        "Convert them on {server}, which blocks their writes meanwhile. Or switch without `--reverse`."
-    );
+    let advice = "Converting them to InnoDB rebuilds each table, and blocks its writes meanwhile. To leave the source as it is, \
+                  switch without `--reverse`.";
+    // InnoDB rejects ROW_FORMAT = FIXED or PAGE, and these other options of MyISAM and Aria.
+    let aria_options = if info.is_mariadb() { " TRANSACTIONAL = DEFAULT" } else { "" };
     let mut statements = vec![ALLOW_ZERO_DATES_SQL.to_owned()];
-    statements.extend(tables.iter().map(|table| format!("ALTER TABLE {table} ENGINE = InnoDB")));
-    // GRANT statements may follow in the script, and would create a missing user without NO_AUTO_CREATE_USER.
+    statements.extend(tables.iter().map(|table| {
+        format!("ALTER TABLE {table} ENGINE = InnoDB ROW_FORMAT = DYNAMIC KEY_BLOCK_SIZE = 0{aria_options}")
+    }));
+    // GRANT statements may follow in the session, and would create a missing user without NO_AUTO_CREATE_USER.
     statements.push("SET sql_mode = DEFAULT".to_owned());
-    Some(Problem::blocker(NAME, message, advice).with_statements(statements).on_server(server.scope()))
+    Some(Problem {
+        is_conversion: true,
+        ..Problem::blocker(NAME, message, advice).with_statements(statements)
+    })
 }
 
 /// Returns each source's reverse rules, or the reason why the target's changes cannot be applied to the sources.

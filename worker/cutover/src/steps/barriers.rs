@@ -6,16 +6,18 @@ use tokio::time::timeout;
 
 use super::{Steps, confirm::ensure_primary};
 use crate::{
-    barrier::TriggerWork,
     checklist::{Survey, list},
     gate::Gate,
     plan::ServerPlan,
-    sessions::GRACE,
+    sessions::{GRACE, LOCK_CONFLICTS},
     topology::{Side, Topology},
+    trigger_work::{TriggerWork, has_nowait},
 };
 
-/// This many busy tables get their triggers in the pause, when their users are disconnected.
+/// Besides the written tables, this many busy ones get their triggers in the pause, when their users are disconnected.
 const MAX_DEFERRED_TABLES: usize = 8;
+/// Limits the search for the open writers of a busy table, which is part of the pause.
+const MAX_PROBED_ROWS: usize = 100_000;
 
 /// Creates an open barrier while the application runs, and returns the work that remains for [`close`].
 pub async fn install(
@@ -27,8 +29,33 @@ pub async fn install(
     let Some(barrier) = &plan.barrier else { return Ok(TriggerWork::default()) };
     barrier.create_counters(&gate.main).await?;
     let mut work = barrier.missing_triggers(&gate.main, topology, tables).await?;
-    work.run_patiently(gate).await?;
-    if work.tables().len() > MAX_DEFERRED_TABLES { Err(busy_failure(gate, &work)) } else { Ok(work) }
+    if has_nowait(gate) {
+        work.run_when_free(gate).await?;
+    }
+    // In the pause, the writers of these tables are turned away in any case.
+    let written = work.take_written(gate).await?;
+    work.run_if_free(gate).await?;
+    if work.tables().len() > MAX_DEFERRED_TABLES {
+        work.run_waiting(gate).await?;
+    }
+    if work.tables().len() > MAX_DEFERRED_TABLES {
+        return Err(busy_failure(gate, &work));
+    }
+    work.merge(written);
+    Ok(work)
+}
+
+/// Drops the new side's triggers on the tables that the application is about to write, while it cannot be disturbed.
+/// [`remove`] drops whatever remains, so a failure must not prolong the pause.
+pub async fn clear_written_tables(gate: &Gate, plan: &ServerPlan) {
+    let Some(barrier) = plan.barrier.as_ref() else { return };
+    let clearing =
+        async { barrier.removal(&gate.pool[0]).await?.take_written(gate).await?.run_if_free(gate).await };
+    if !has_nowait(gate)
+        && let Err(error) = Box::pin(clearing).await
+    {
+        tracing::warn!(%error, "cannot drop triggers of the write barrier before the application returns");
+    }
 }
 
 /// Closes the barrier. A transaction that has written to a migrated table may commit for a moment, and is killed then.
@@ -39,18 +66,37 @@ pub async fn close(
     mut deferred: TriggerWork,
 ) -> Result<(), Failure> {
     let Some(barrier) = &plan.barrier else { return Ok(()) };
-    let waiter = gate.pool[0].id;
+
     let commit = plan.durably(vec!["COMMIT".to_owned()]);
-    let mut closing = Box::pin(barrier.close(gate, &commit));
-    while timeout(GRACE, &mut closing).await.ok().transpose()?.is_none() {
-        survey.writers.disconnect(&gate.main).await?;
-        survey.writers.kill_blockers(&gate.main, &gate.info, waiter).await?;
-    }
+    evict_writers(gate, survey, barrier.close(gate, &commit)).await?;
     if !deferred.is_done() {
         survey.writers.disconnect(&gate.main).await?;
-        deferred.run(gate).await?;
+        deferred.run_if_free(gate).await?;
+        for table in deferred.tables() {
+            // Without a trigger, only its row locks tell a writer of this table from a transaction of another application.
+            let probe =
+                [format!("SELECT 1 FROM {table} USE INDEX () LIMIT {MAX_PROBED_ROWS}, 1 LOCK IN SHARE MODE")];
+            let probing =
+                gate.pool[0].execute_tolerating("wait for the open transactions", &probe, &LOCK_CONFLICTS);
+            evict_writers(gate, survey, probing).await?;
+        }
+        deferred.run_waiting(gate).await?;
     }
     if deferred.is_done() { Ok(()) } else { Err(busy_failure(gate, &deferred)) }
+}
+
+/// Awaits a statement on the first connection of the pool, and kills the transactions whose row locks delay it.
+async fn evict_writers<T>(
+    gate: &Gate,
+    survey: &Survey,
+    statement: impl Future<Output = Result<T, Failure>>,
+) -> Result<(), Failure> {
+    let mut statement = Box::pin(statement);
+    while timeout(GRACE, &mut statement).await.ok().transpose()?.is_none() {
+        survey.writers.disconnect(&gate.main).await?;
+        survey.writers.kill_blockers(&gate.main, &gate.info, gate.pool[0].id).await?;
+    }
+    Ok(())
 }
 
 fn busy_failure(gate: &Gate, work: &TriggerWork) -> Failure {

@@ -12,7 +12,6 @@ use super::{
     now_ms,
 };
 use crate::{
-    barrier::TriggerWork,
     checklist::Survey,
     gate::{Gate, Link, binlog_end},
     hook::HookEvent,
@@ -21,6 +20,7 @@ use crate::{
     sessions::{lock_tables, try_blocking, undecided_xa, unlock_tables},
     statement_counts::StatementCounts,
     topology::Side,
+    trigger_work::TriggerWork,
 };
 
 /// The counters that closing raises, also through a hook.

@@ -3,6 +3,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dm_proto::config::ObjectGroup;
 use dm_worker_db::failure::Failure;
+use dm_worker_objects::LEAVE_DATABASE_SQL;
 
 use super::{Steps, now_ms};
 use crate::{
@@ -60,6 +61,7 @@ pub async fn stop_events(steps: &mut Steps) -> Result<(), Failure> {
                         let drop = [
                             use_sql(&copy.name.schema),
                             format!("DROP EVENT IF EXISTS {}", copy.name.quoted()),
+                            LEAVE_DATABASE_SQL.to_owned(),
                         ];
                         steps.gate(&channel.to)?.main.execute("drop a completed event", &drop).await?;
                     }
@@ -87,7 +89,12 @@ pub async fn set_events(gate: &Gate, plan: &ServerPlan, enabled: bool) -> Result
     let mut result = Ok(true);
     for event in &plan.events {
         let action = format!("{} event {}", if enabled { "enable" } else { "disable" }, event.name);
-        let statements = [vec![use_sql(&event.name.schema)], event.alter_sql(enabled)].concat();
+        let statements = [
+            vec![use_sql(&event.name.schema)],
+            event.alter_sql(enabled),
+            vec![LEAVE_DATABASE_SQL.to_owned()],
+        ]
+        .concat();
         result = result.and(gate.main.execute_tolerating(&action, &statements, &tolerated).await);
     }
     result.map(drop)

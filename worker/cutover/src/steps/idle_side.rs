@@ -8,12 +8,13 @@ use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{Steps, audit_entry, barriers, confirm::ensure_primaries};
 use crate::{
-    barrier::{Barrier, TriggerWork},
+    barrier::Barrier,
     gate::{Link, MISSING_TABLE, use_sql},
     plan::ServerPlan,
     protocol::StepResult,
     reverse_task::reverse_files,
     topology::{Server, Side, TARGET, Topology},
+    trigger_work::TriggerWork,
     triggers::{SavedTriggers, list_migrated_tables},
 };
 
@@ -71,7 +72,9 @@ pub async fn bar_new_tables(steps: &Steps) -> StepResult {
     for (key, idle) in &mut plan.idle {
         let gate = steps.gate(key)?;
         match unbarred_tables(steps, &gate.main, &gate.info).await? {
-            Some((barrier, mut work)) if idle.barrier.as_ref() == Some(&barrier) => work.run(gate).await?,
+            Some((barrier, mut work)) if idle.barrier.as_ref() == Some(&barrier) => {
+                work.run_waiting(gate).await?
+            }
             // A new database is stored first, so that its triggers are found again.
             Some((barrier, _)) => idle.barrier = Some(barrier),
             None => {}

@@ -32,7 +32,6 @@ use futures::future::{BoxFuture, join_all};
 use tokio::sync::watch::Receiver;
 
 use super::{
-    barrier::TriggerWork,
     checklist::Survey,
     counters::Counters,
     gate::Gate,
@@ -41,6 +40,7 @@ use super::{
     protocol::{Databases, StepResult},
     statement_counts::StatementCounts,
     topology::{Server, Side, Topology},
+    trigger_work::TriggerWork,
 };
 
 /// The connections and the knowledge of one coordinator. Its maps are by server key.

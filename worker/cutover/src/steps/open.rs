@@ -6,6 +6,7 @@ use tracing::warn;
 
 use super::{
     Steps,
+    barriers::clear_written_tables,
     confirm::ensure_primaries,
     events::{missed_events_note, start_events},
     forced::recover_source,
@@ -35,7 +36,13 @@ pub async fn open_new_side(steps: &mut Steps) -> StepResult {
         // No server opens unless all can, because the remedy for a lost seal is to reopen the old side.
         shared.on_each(Side::New, |gate, _| Box::pin(ensure_sealed(shared, gate))).await?;
     }
-    shared.on_each(Side::New, |gate, plan| Box::pin(admit_application(gate, plan))).await?;
+    let admitted = shared.on_each(Side::New, |gate, plan| {
+        Box::pin(async move {
+            clear_written_tables(gate, &plan).await;
+            admit_application(gate, plan).await
+        })
+    });
+    admitted.await?;
     // The application must wait neither for the events nor for a commit. `repoint` retries a failed hook.
     let pause_ms = repoint(steps)
         .await

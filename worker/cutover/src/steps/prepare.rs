@@ -1,5 +1,5 @@
 //! The work that is done while the application still writes.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_proto::{config::ObjectGroup, error::Code, worker::CutoverStep};
 use dm_schema::TableName;
@@ -10,7 +10,7 @@ use tracing::info;
 
 use super::{Steps, forced::abandon_target};
 use crate::{
-    checklist::{Checklist, Occasion, plan_opening},
+    checklist::{Checklist, Occasion, list, plan_opening},
     counters::Counters,
     protocol::StepResult,
     topology::{Channel, Side},
@@ -44,7 +44,7 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
                 .workaround("Start the switch again."));
         }
     }
-    copy_objects(steps).await?;
+    let note = copy_objects(steps).await?;
     for server in topology.servers_of(Side::New) {
         // The accounts and events to open may exist only now.
         let mut plan = steps.plan.server(&server.key);
@@ -62,8 +62,9 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
         steps.plan.servers.insert(server.key.clone(), plan);
     }
     read_counters(steps).await?;
-    let step = steps
-        .step("The checks have passed, and the objects are ready. The application still writes.".to_owned());
+    let step = steps.step(format!(
+        "The checks have passed, and the objects are ready.{note} The application still writes."
+    ));
     for server in step.servers.iter().filter(|server| server.old_side) {
         info!(
             server = server.address,
@@ -74,8 +75,11 @@ pub async fn prepare(steps: &mut Steps) -> StepResult {
     Ok(CutoverStep { changes: steps.audit(Side::New, |plan| plan.durably(plan.lock_sql())), ..step })
 }
 
-/// Brings the new side's objects up to date, and collects the triggers that sealing creates.
-async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
+/// Brings the new side's objects up to date, and collects the triggers that sealing creates. Returns the
+/// timeline's note about the objects that are not copied.
+async fn copy_objects(steps: &mut Steps) -> Result<String, Failure> {
+    let mut left_behind = BTreeSet::new();
+    let mut replaced = BTreeSet::new();
     let topology = Arc::clone(&steps.topology);
     for channel in topology.channels() {
         // The objects are copied on other connections, which a successor does not kill.
@@ -95,9 +99,11 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
                     failure.error.message = channel.name_hosts(&failure.error.message);
                     failure.edit_workaround(|advice| channel.name_hosts(advice))
                 })?;
+        left_behind.extend(prepared.left_behind);
+        replaced.extend(prepared.replaced);
         if topology.options.back && !channel.subtask.definers.is_empty() {
             // Several definers can have the same substitute, so the inverted mapping is not enough.
-            for trigger in &mut prepared {
+            for trigger in &mut prepared.triggers {
                 if let Some(original) =
                     saved.iter().find(|other| qualified_name(other) == qualified_name(trigger))
                 {
@@ -105,7 +111,7 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
                 }
             }
         }
-        let triggers = if migrates_triggers { prepared } else { saved };
+        let triggers = if migrates_triggers { prepared.triggers } else { saved };
         let all = steps.triggers.entry(channel.to.clone()).or_default();
         for trigger in triggers {
             match all.iter().find(|known| qualified_name(known) == qualified_name(&trigger)) {
@@ -121,7 +127,10 @@ async fn copy_objects(steps: &mut Steps) -> Result<(), Failure> {
             }
         }
     }
-    Ok(())
+    let notes = [("Left behind", left_behind), ("Replaced", replaced)]
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty());
+    Ok(notes.map(|(title, names)| format!(" {title}: {}.", list(names))).collect())
 }
 
 /// Returns the saved triggers that the earlier switch could not create on the other side. That side lacks them, although

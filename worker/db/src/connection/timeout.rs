@@ -1,7 +1,12 @@
 //! Timeouts for queries.
 use std::time::Duration;
 
-use dm_proto::error::{Code, Scope};
+use dm_proto::{
+    cutover::MAX_CHECK_TIME,
+    error::{Code, Scope},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::Instant;
 
 use crate::failure::{Failure, RetryPolicy, from_mysql};
 
@@ -64,6 +69,34 @@ impl QueryTimeout {
         tokio::time::timeout(self.duration, work).await.unwrap_or_else(|_| Err(self.expired(message)))
     }
 
+    /// Like [`Self::run`], but each response of a server restarts the timeout, for up to [`MAX_CHECK_TIME`]. This suits
+    /// work whose number of queries grows with the schema.
+    pub async fn run_while_progressing<T>(
+        self,
+        message: &str,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        let limit = Instant::now() + MAX_CHECK_TIME;
+        let (progress, last_progress) = tokio::sync::watch::channel(Instant::now());
+        let mut work = Box::pin(work);
+        // The set polls the work only when one of the work's own sockets, channels or timers is ready.
+        let mut running = FuturesUnordered::from_iter([std::future::poll_fn(|context| {
+            let state = work.as_mut().poll(context);
+            progress.send_replace(Instant::now());
+            state
+        })]);
+        loop {
+            let deadline = limit.min(*last_progress.borrow() + self.duration);
+            if deadline <= Instant::now() {
+                let duration = if deadline == limit { MAX_CHECK_TIME } else { self.duration };
+                return Err(Self { duration, ..self }.expired(message));
+            }
+            if let Ok(Some(outcome)) = tokio::time::timeout_at(deadline, running.next()).await {
+                return outcome;
+            }
+        }
+    }
+
     /// Returns the failure for an expired timeout. The server counts as unreachable, so retries are unlimited.
     pub fn expired(self, message: impl Into<String>) -> Failure {
         Failure::new(self.code, message)
@@ -76,6 +109,23 @@ impl QueryTimeout {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_extends_a_timeout_up_to_a_limit() {
+        let run = async |steps, seconds| {
+            let work = async {
+                for _ in 0..steps {
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                }
+                Ok(())
+            };
+            let outcome = QueryTimeout::source(Duration::from_secs(20)).run_while_progressing("", work).await;
+            outcome.map_err(|failure| failure.error.raw_cause.clone())
+        };
+        assert_eq!(run(100, 19).await, Ok(()));
+        assert_eq!(run(1, 21).await, Err("timed out after 20s".to_owned()));
+        assert_eq!(run(1000, 19).await, Err("timed out after 3600s".to_owned()));
+    }
 
     #[tokio::test]
     async fn an_expired_timeout_reports_an_unreachable_server() {

@@ -181,6 +181,21 @@ impl<'a> MissingPrivileges<'a> {
         !missing.is_empty()
     }
 
+    /// Adds what stored programs of other definers would need, as far as it can be granted. SUPER is too much to ask on a
+    /// guess if a setting can replace it.
+    pub fn anticipate_programs(&mut self) {
+        for capability in [Capability::SetDefiner, Capability::ManageSystemUsers] {
+            if !self.server.is_tidb() && self.server.can_obtain(capability) {
+                self.require(capability);
+            }
+        }
+        let is_adjustable = self.server.can_obtain(Capability::LogPrograms)
+            || self.server.withholder(Capability::LogPrograms).is_some();
+        if is_adjustable && !self.global.contains("SUPER") {
+            self.setting = Some(self.server.setting_statement("log_bin_trust_function_creators", "ON"));
+        }
+    }
+
     /// Requires a capability on a table or a database, and returns whether the account lacks it.
     pub fn require_on(&mut self, capability: Capability, object: &TableName) -> bool {
         let missing = self.server.missing_on(capability, object);

@@ -21,7 +21,7 @@ pub use self::{
     replication::{Cluster, Role, Upstream},
 };
 use crate::{
-    connection::convert_rows,
+    connection::{BatchQuery, convert_rows},
     failure::{Failure, from_mysql},
     privileges::{Grants, NameMatching},
 };
@@ -35,7 +35,7 @@ const VARIABLES: &str = "aurora_version auto_increment_increment auto_increment_
     gtid_strict_mode innodb_flush_log_at_trx_commit innodb_native_foreign_keys innodb_read_only lc_time_names log_bin \
     log_bin_trust_function_creators log_replica_updates log_slave_updates max_allowed_packet max_connections old_mode \
     partial_revokes performance_schema read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
-    tx_isolation wsrep_gtid_mode wsrep_on";
+    sql_require_primary_key tx_isolation wsrep_gtid_mode wsrep_on";
 /// The error of SHOW GRANTS under `skip-grant-tables`.
 const NO_GRANT_TABLES: u16 = 1290;
 
@@ -78,6 +78,15 @@ impl ServerInfo {
             server.read_provider(conn).await?;
             Ok(server)
         })
+    }
+
+    /// Reads every global variable. [`Self::read`] runs too often for that, also in the pause of a switch.
+    pub async fn read_all_variables(conn: &mut Conn) -> mysql_async::Result<BTreeMap<String, String>> {
+        let rows: Vec<(String, Option<Vec<u8>>)> =
+            conn.query_rows("SHOW GLOBAL VARIABLES".to_owned()).await?;
+        let decode =
+            |value: Option<Vec<u8>>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
+        Ok(rows.into_iter().map(|(name, value)| (name.to_lowercase(), decode(value))).collect())
     }
 
     /// Reads the description of a source.

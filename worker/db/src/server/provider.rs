@@ -77,6 +77,17 @@ impl ServerInfo {
         }
     }
 
+    /// Returns whether a global capability is missing, and the administrator can be expected to grant it. Aiven's and
+    /// DigitalOcean's servers show only in their accounts, which a new account cannot list, and in this unusual default.
+    pub fn can_obtain(&self, capability: Capability) -> bool {
+        let may_be_aiven = self.is_on("sql_require_primary_key") && self.provider().is_none();
+        let provider_of_accounts =
+            if may_be_aiven { Some(Provider::Aiven) } else { self.provider_of_accounts };
+        let suspected = Self { provider_of_accounts, ..self.clone() };
+        let missing = self.missing_globally(capability);
+        !missing.is_empty() && !missing.iter().any(|name| suspected.withholds_privilege(name))
+    }
+
     fn is_aurora(&self) -> bool {
         !self.variable("aurora_version").is_empty()
     }

@@ -14,6 +14,7 @@ use super::{
     catalog::AccountCatalog,
     plan::{AccountPlan, Step, plan_accounts},
     right::{Level, Right, WRITE_PRIVILEGES, escape_pattern},
+    selection::supported_right,
     snapshot::AccountSnapshot,
 };
 use crate::{MigratedObject, definers::advise_mapping, definition::ObjectKind};
@@ -114,6 +115,13 @@ impl AccessCheck<'_> {
             checked.push(account.to_string());
         }
         lines.extend(self.check_definers(&plans)?);
+        if self.snapshot.is_after_switch {
+            for account in
+                source.accounts.keys().filter(|account| !is_exempt(account) && !source.is_system(account))
+            {
+                lines.extend(self.check_revoked(account)?);
+            }
+        }
         if lines.is_empty() && !checked.is_empty() {
             let message = format!(
                 "these accounts will have their privileges on the target: {}",
@@ -293,6 +301,37 @@ impl AccessCheck<'_> {
                 .with_script(Scope::Downstream, early)
                 .with_statements(grant_statements(missing.into_iter(), account)),
         )
+    }
+
+    /// Names the privileges that an account has lost since the previous switch, and still has on the idle side.
+    fn check_revoked(&self, account: &Account) -> Result<Option<Problem>, Failure> {
+        let AccountSnapshot { source, target, router, .. } = self.snapshot;
+        let is_reopened = self.switch.unlocked.contains(account);
+        if !target.accounts.get(account).is_some_and(|user| is_reopened || user.is_role || !user.locked) {
+            return Ok(None);
+        }
+        let mut kept = BTreeSet::new();
+        for grantee in source.with_roles([account]) {
+            kept.extend(router.route_rights(source, grantee)?);
+        }
+        let rights = target.rights(account);
+        let revoked = Vec::from_iter(rights.iter().filter(|right| {
+            // Each server has its own monitors, which have only global privileges.
+            right.concerns_data()
+                && (is_reopened || right.global_name().is_none())
+                && router.affects_migrated_database(right, rights)
+                && router.may_be_copied(right)
+                && supported_right(right, source).is_some()
+                && !kept.iter().any(|held| held.includes(right, target.names))
+        }));
+        let labels = group_by_level(revoked.into_iter());
+        let message = format!(
+            "account {account} regains {}, which it has only on the target",
+            format_name_list(&labels)
+        );
+        let statements = labels.iter().map(|label| format!("REVOKE {label} FROM {}", target.quote(account)));
+        let problem = Problem::warning(NAME, message, "To keep that revoked, run this SQL on the target.");
+        Ok((!labels.is_empty()).then(|| problem.with_statements(statements).into_consequence()))
     }
 
     /// Warns about a user that can log in only on the database's own machine, which changes with the switch.

@@ -56,7 +56,7 @@ impl Account {
     }
 
     /// Returns whether the account is only for clients on the server's own machine.
-    pub(super) fn is_local(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         ["localhost", "127.0.0.1", "::1"].contains(&self.host.as_str())
     }
 

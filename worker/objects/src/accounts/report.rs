@@ -162,8 +162,10 @@ impl Reporter<'_> {
         let steps = plan.steps.iter().filter(|step| is_essential(step) || !self.lacks_privilege(step));
         let script =
             steps.map(|step| step.sql(account, target) + if step.is_create() { " ACCOUNT LOCK" } else { "" });
-        let flag_advice =
-            format!("Create the account yourself, or enable {plugins} on the target. {FILL_IN_PASSWORD}");
+        // MySQL 8.4 has only disabled this plugin. Any other plugin that a server lacks cannot be added.
+        let can_enable = plugins == "mysql_native_password" && !target.server.is_mysql_since([9]);
+        let alternative = if can_enable { ", or enable mysql_native_password on the target" } else { "" };
+        let flag_advice = format!("Create the account yourself{alternative}. {FILL_IN_PASSWORD}");
         Some(Problem { flag_advice, ..line }.with_script(Scope::Downstream, script))
     }
 
@@ -215,7 +217,11 @@ impl Reporter<'_> {
 
     fn manual_line(&self, plan: &AccountPlan) -> Option<Problem> {
         let account = &plan.account;
-        let steps: Vec<&Step> = plan.manual_steps.iter().collect();
+        let mut steps: Vec<&Step> = plan.manual_steps.iter().collect();
+        // The check of the access reports these, with their consequence.
+        steps.retain(|step| {
+            !(self.snapshot.is_after_switch && matches!(step, Step::Revoke(right) if right.concerns_data()))
+        });
         let message = match &plan.shadows {
             _ if steps.is_empty() => return None,
             Some(other) => format!(
@@ -324,6 +330,7 @@ pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<Diff
     let reason = format!("the target's account {}", summarize(&steps));
     Some(DiffObject {
         kind: "account".to_owned(),
+        is_substitute: false,
         name: plan.account.to_string(),
         state: state.into(),
         reason,
@@ -334,6 +341,7 @@ pub fn difference(plan: &AccountPlan, snapshot: &AccountSnapshot) -> Option<Diff
 pub fn not_compared(blocker: &Problem) -> DiffObject {
     DiffObject {
         kind: "account".to_owned(),
+        is_substitute: false,
         name: "*".to_owned(),
         state: DiffObjectState::DiffObjectNotCompared.into(),
         reason: format!("{}. Run there: {}", blocker.message, blocker.statements.join("; ")),

@@ -10,6 +10,7 @@ use super::{
     catalog::AccountCatalog,
     right::{Level, Right, database_privileges, escape_pattern, is_table_privilege},
 };
+use crate::routes::names_object;
 
 /// Where the migrated objects are on the target.
 pub struct GrantRouter {
@@ -21,6 +22,8 @@ pub struct GrantRouter {
     tables: BTreeMap<TableName, TableName>,
     /// The tables that are routed away from the rest of their database: their target names by source database.
     separated: BTreeMap<String, Vec<TableName>>,
+    /// The entries of `exclude-objects`. A GRANT on such an object would fail for ever.
+    excluded: Vec<String>,
 }
 
 impl GrantRouter {
@@ -30,6 +33,7 @@ impl GrantRouter {
         target_names: NameMatching,
         databases: Vec<String>,
         tables: Vec<TableName>,
+        excluded: Vec<String>,
     ) -> Result<Self, Failure> {
         let mut router = Self {
             rules,
@@ -37,6 +41,7 @@ impl GrantRouter {
             databases: BTreeMap::new(),
             tables: BTreeMap::new(),
             separated: BTreeMap::new(),
+            excluded,
         };
         for database in databases {
             let target = router.route_database(&database)?;
@@ -74,6 +79,21 @@ impl GrantRouter {
             Right::PartialRevoke { database, .. } => names.equal(database, migrated),
             _ => false,
         })
+    }
+
+    /// Returns false for a right of the target on a table or an object that the task does not migrate.
+    pub fn may_be_copied(&self, right: &Right) -> bool {
+        match right {
+            Right::Privilege { level: Level::Table(name) | Level::Column(name, _), .. } => {
+                self.tables.values().any(|table| table == name)
+            }
+            Right::Privilege { level, .. } => !self.is_excluded(&level.object()),
+            _ => true,
+        }
+    }
+
+    fn is_excluded(&self, name: &TableName) -> bool {
+        self.excluded.iter().any(|entry| names_object(entry, name))
     }
 
     fn fold(&self, name: &str) -> String {
@@ -182,7 +202,7 @@ impl GrantRouter {
                 self.tables.contains_key(&object) || (names.folds_names && self.tables.keys().any(is_same));
             !exists && !rights.contains(&Right::privilege(level.clone(), "CREATE"))
         };
-        Ok(match level {
+        let routed = match level {
             Level::Global => Some(Level::Global),
             Level::Database(pattern) => {
                 let matches_unrenamed = self.databases.iter().any(|(source, target)| {
@@ -203,6 +223,8 @@ impl GrantRouter {
             Level::Routine(routine, kind) => self
                 .route_database(&routine.schema)?
                 .map(|database| Level::Routine(TableName::new(database, &routine.table), kind.clone())),
-        })
+        };
+
+        Ok(routed.filter(|routed| !self.is_excluded(&object) && !self.is_excluded(&routed.object())))
     }
 }

@@ -47,6 +47,8 @@ pub struct AccountSnapshot {
     pub router: GrantRouter,
     pub wanted: BTreeMap<Account, WantedAccount>,
     pub definers: BTreeSet<Account>,
+    /// A switch has started the subtask, so the target has been in charge before.
+    pub is_after_switch: bool,
 }
 
 /// The connections of one comparison.
@@ -95,7 +97,8 @@ impl Connections {
         read_lookalikes(&rules, subtask, &tables).await?;
         let is_after_switch =
             StartDefinitions::new(&subtask.meta_schema, &subtask.task, &source_id).is_among(&tables);
-        let router = GrantRouter::new(rules, target.names, databases, tables)?;
+        let router =
+            GrantRouter::new(rules, target.names, databases, tables, subtask.exclude_objects.clone())?;
         let wanted = AccountSelector::new(&source, &target, &router)?.select(
             definers,
             &ledger.copied_from(&source_id),
@@ -109,6 +112,7 @@ impl Connections {
             router,
             wanted,
             definers: definers.clone(),
+            is_after_switch,
         }))
     }
 

@@ -32,6 +32,8 @@ pub struct Login {
     pub writes_globally: bool,
     /// The databases and tables that stay on the server, and on which the user has privileges too.
     pub other_uses: BTreeSet<TableName>,
+    /// The user has any privilege on what stays, be it only through its grant on a migrated database.
+    pub reaches_staying: bool,
     /// The text after REQUIRE, if the user needs TLS.
     pub tls: Option<String>,
     /// The user belongs to the server or to its provider.
@@ -66,7 +68,8 @@ pub fn read_logins<'a>(
                 can_write: writers.contains(account),
                 is_system: catalog.is_system(account),
                 has_system_user: global.contains(&"SYSTEM_USER"),
-                has_access: analysis.has_access(account),
+                has_access: analysis.has_access(account, analysis.databases.iter()),
+                reaches_staying: analysis.has_access(account, staying.iter()),
                 has_write_grant: granted.contains(account),
                 writes_globally: global.iter().any(|name| WRITE_PRIVILEGES.contains(name)),
                 other_uses: analysis.other_uses(account, staying),
@@ -100,13 +103,15 @@ impl<'c> WriteAnalysis<'c> {
         Ok(Self { catalog, entry_points, tables, databases })
     }
 
-    fn has_access(&self, account: &Account) -> bool {
+    fn has_access<'o>(
+        &self,
+        account: &Account,
+        objects: impl Iterator<Item = &'o TableName> + Clone,
+    ) -> bool {
         let catalog = self.catalog;
         let rights = catalog.with_roles([account]).into_iter().flat_map(|grantee| catalog.rights(grantee));
         rights.filter(|right| right.concerns_data()).any(|right| match right {
-            Right::Privilege { level, .. } => {
-                self.databases.iter().any(|name| level.overlaps(name, catalog.names))
-            }
+            Right::Privilege { level, .. } => objects.clone().any(|name| level.overlaps(name, catalog.names)),
             _ => false,
         })
     }

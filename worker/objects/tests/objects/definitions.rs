@@ -94,7 +94,7 @@ async fn follow_advice(m: &Migration) -> Result<()> {
 async fn switch(m: &Migration) -> Result<()> {
     let ((config, subtask), source, target) = (m.configs()?, &m.source, &m.target);
     assert_eq!(m.blockers().await?, []);
-    let triggers = prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?;
+    let triggers = prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?.triggers;
     m.change(&["INSERT INTO t VALUES (2, 'b')"]).await?;
     m.wait_findings(&[]).await?;
     m.assert_target(TRIGGERS, "").await?;
@@ -145,7 +145,7 @@ async fn reverse(m: &Migration) -> Result<()> {
     new.run(&["DROP VIEW shop.latin"]).await?;
     let task = TaskFile { extra: m.task.extra.clone(), ..TaskFile::new("back", "new", old, &["shop"]) };
     let (config, subtask) = parse_files(&SourceFile::new("new", new), &task)?;
-    assert_eq!(prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?.len(), 2);
+    assert_eq!(prepare_switch(&config, &subtask, &[], Tolerance::Nothing).await?.triggers.len(), 2);
     assert_eq!(select(old, CREATED).await?, created);
     assert_eq!(select(old, "SHOW TABLES FROM shop").await?, "a; t; z");
 

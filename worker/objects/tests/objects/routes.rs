@@ -39,7 +39,7 @@ async fn views_are_routed_and_misdirected_programs_are_reported() -> Result<()> 
         let (source, subtask) = m.configs()?;
         assert!(prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await.is_err());
         m.change(&["DROP PROCEDURE renamed", "DROP PROCEDURE qualified", "DROP PROCEDURE prepared"]).await?;
-        let triggers = prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await?;
+        let triggers = prepare_switch(&source, &subtask, &[], Tolerance::Nothing).await?.triggers;
         assert_eq!(Vec::from_iter(triggers.iter().map(|trigger| trigger.table.quoted())), ["`store`.`items`"]);
         Ok(())
     })

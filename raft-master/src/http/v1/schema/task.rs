@@ -48,6 +48,9 @@ pub struct Task {
     /// The definer on the target for each definer of the source, both as `user@host`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definers: Option<BTreeMap<String, String>>,
+    /// The views and stored programs that are not migrated, as `database.name` on the source.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exclude_objects: Option<Vec<String>>,
 }
 
 /// Units that a task runs.

@@ -52,6 +52,7 @@ pub(super) fn task_tree(task: &Task) -> Result<Map<String, Value>, Error> {
     file.insert("online-ddl".into(), task.enhance_online_schema_change.into());
     set_if_some(&mut file, "ignore-checking-items", task.ignore_checking_items.clone());
     set_if_some(&mut file, "definers", task.definers.as_ref().map(|definers| json!(definers)));
+    set_if_some(&mut file, "exclude-objects", task.exclude_objects.as_ref().map(|names| json!(names)));
     set_if_some(&mut file, "objects", task.objects.clone().filter(|groups| !groups.is_empty()));
     file.insert("target-database".into(), target_section(task));
     file.insert("mysql-instances".into(), instances?.into());

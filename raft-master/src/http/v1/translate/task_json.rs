@@ -51,6 +51,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
         },
         ignore_checking_items: checks.filter(|items| !items.is_empty()),
         definers: Some(first.definers.clone()).filter(|definers| !definers.is_empty()),
+        exclude_objects: Some(first.exclude_objects.clone()).filter(|names| !names.is_empty()),
         objects: Some(objects).filter(|groups| !groups.is_empty()),
         ..Task::default()
     }

@@ -41,6 +41,7 @@ pub fn patch_task_file(task: &Task, stored: &str) -> Result<String, Error> {
     // DM's clients do not know these fields.
     desired.objects = desired.objects.or_else(|| current.objects.clone());
     desired.definers = desired.definers.or_else(|| current.definers.clone());
+    desired.exclude_objects = desired.exclude_objects.or_else(|| current.exclude_objects.clone());
     if desired == current {
         return Ok(stored.to_owned());
     }

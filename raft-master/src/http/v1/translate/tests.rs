@@ -363,6 +363,7 @@ fn optional_fields_reach_the_files() {
     let security = json!({"ssl_ca_content": "a", "ssl_cert_content": "b", "ssl_key_content": "c", "cert_allowed_cn": ["n"]});
     given.target_config.security = serde_json::from_value(security).unwrap();
     given.definers = Some([("a@%".into(), "b@%".into())].into());
+    given.exclude_objects = Some(vec!["shop.old".into()]);
     given.source_config.source_conf[0].binlog_name = None;
     given.source_config.source_conf[0].binlog_gtid = None;
     given.source_config.source_conf[0].binlog_pos = Some(900);
@@ -380,6 +381,7 @@ fn optional_fields_reach_the_files() {
         [1, 2, 3]
     );
     assert_eq!(task["/definers/a@%"], "b@%");
+    assert_eq!(task["/exclude-objects"], json!(["shop.old"]));
     assert_eq!(task["/mysql-instances/0/meta/binlog-pos"], 900);
 
     let body = json!({"stop_writes": "hook", "allow": ["objects"], "force": true});

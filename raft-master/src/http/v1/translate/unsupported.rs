@@ -93,6 +93,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         diff,
         objects,
         definers,
+        exclude_objects,
         is_from_migrate: _,
     } = subtask;
     // Secrets are never shown.
@@ -111,6 +112,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("diff", *diff != back.diff),
         ("objects", *objects != back.objects),
         ("definers", *definers != back.definers),
+        ("exclude-objects", *exclude_objects != back.exclude_objects),
     ];
     let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {

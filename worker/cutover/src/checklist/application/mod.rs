@@ -12,8 +12,11 @@ mod text;
 mod trial;
 mod workload;
 
+pub use workload::grant_digests;
+
 use std::{cmp::Reverse, time::Duration};
 
+use self::{trial::Verdict, workload::Statement};
 use dm_proto::{
     cutover::{APPLICATION_CHECK as NAME, MAX_QUERY_CHECK_TIME},
     pb::QueryCheck,
@@ -30,12 +33,14 @@ use self::{
 };
 use crate::{
     checklist::{Occasion, Survey},
-    topology::Channel,
+    topology::{Channel, TARGET},
 };
 
-/// The masters wait 30 s for the whole checklist by default.
+/// After this time, a checklist tries only the statements of stored programs, and compares no more query plans.
 const CHECKLIST_TIME: Duration = Duration::from_secs(10);
 const MAX_CHECKLIST_LINES: usize = 10;
+/// Each statement is sent in hexadecimal, and can have 64 KiB.
+const STATEMENTS_PER_REQUEST: usize = 24;
 const MAX_LINES: usize = 200;
 
 /// The two servers of one subtask.
@@ -57,7 +62,6 @@ pub async fn check_application(
 ) -> Result<Vec<Problem>, Failure> {
     let time =
         request.map(|request| Duration::from_millis(request.timeout_ms)).filter(|time| !time.is_zero());
-    let deadline = Instant::now() + time.unwrap_or(CHECKLIST_TIME).min(MAX_QUERY_CHECK_TIME) / subtasks;
     // A switch needs only the blockers, because its dry run has shown the rest.
     let is_switch = occasion == Occasion::Switch;
     let mut workload = Workload::default();
@@ -84,7 +88,9 @@ pub async fn check_application(
             None => general.extend(workload.add_digests(sides, &trial.old).await?),
         }
         general.extend(Box::pin(differences::find_differences(sides, &trial)).await?);
-        if trial.old.info.product_name() != trial.new.info.product_name() {
+        // The application has worked on the source, whatever its reserved words.
+        let is_way_back = sides.channel.from == TARGET && request.is_none();
+        if trial.old.info.product_name() != trial.new.info.product_name() && !is_way_back {
             let names = &differences::read_names(sides, &trial).await? | &workload.names;
             general.extend(differences::find_reserved_words(&trial, names).await?);
         }
@@ -96,17 +102,43 @@ pub async fn check_application(
     });
     let mut report = Report::default();
     let mut has_timed_out = false;
-    for statement in &workload.statements {
-        // The triggers decide whether the switch is blocked, so only the checklist's own timeout applies to them.
-        has_timed_out = Instant::now() >= deadline && !matches!(statement.origin, Origin::Trigger(_));
-        let verdict = match occasion {
-            _ if has_timed_out => break,
-            Occasion::BeforeCopy => {
-                trial.judge_tables(statement, |table| !sides.channel.rules.migrates(table)).await?
-            }
-            _ => Box::pin(trial.judge(statement)).await?,
+    let deadline = Instant::now() + time.unwrap_or(CHECKLIST_TIME).min(MAX_QUERY_CHECK_TIME) / subtasks;
+    for batch in workload.statements.chunks(STATEMENTS_PER_REQUEST) {
+        // The triggers decide whether the switch is blocked, so no deadline applies to them.
+        let is_due = |statement: &Statement| {
+            Instant::now() < deadline
+                || match statement.origin {
+                    Origin::Trigger(_) => true,
+                    Origin::Program(_) => request.is_none(),
+                    Origin::Executions(_) => false,
+                }
         };
-        report.add(sides, statement, &verdict);
+        let due = Vec::from_iter(batch.iter().filter(|statement| is_due(statement)));
+        has_timed_out |= due.len() < batch.len();
+        if occasion == Occasion::BeforeCopy {
+            for statement in due {
+                let verdict =
+                    trial.judge_tables(statement, |table| !sides.channel.rules.migrates(table)).await?;
+                report.add(sides, statement, &verdict);
+            }
+            continue;
+        }
+        let texts = Vec::from_iter(due.iter().map(|statement| &statement.new));
+        let errors = trial.new.prepare_each(&texts).await?;
+        for (statement, error) in due.into_iter().zip(errors) {
+            let verdict = match error {
+                Some(error) => Box::pin(trial.judge_error(statement, &error)).await?,
+                None if !is_switch && Instant::now() < deadline => {
+                    Box::pin(trial.judge_prepared(statement)).await?
+                }
+                None if is_due(statement) => Verdict::Works,
+                None => {
+                    has_timed_out = true;
+                    continue;
+                }
+            };
+            report.add(sides, statement, &verdict);
+        }
     }
     trial.old.close().await?;
     trial.new.close().await?;

@@ -63,16 +63,33 @@ impl TrialSession {
 
     /// Prepares a statement, and returns the server's error.
     pub async fn prepare(&self, statement: &SessionStatement) -> Result<Option<ServerError>, Failure> {
-        let request = vec![
-            format!("USE {}", quote_identifier(statement.database.as_deref().unwrap_or(NO_DATABASE))),
-            format!("SET @dm_trial = CONVERT(X'{}' USING utf8mb4)", hex::encode(&statement.sql)),
-            format!(
-                "SET SESSION sql_mode = {}",
-                statement.sql_mode.as_deref().map_or("DEFAULT".to_owned(), quote_string)
-            ),
-            "PREPARE trial FROM @dm_trial".to_owned(),
-        ];
-        Ok(self.link.execute_until_error(ACTION, request).await?.1)
+        Ok(self.prepare_each(&[statement]).await?.pop().flatten())
+    }
+
+    /// Prepares the statements in as few requests as possible, and returns the server's error for each.
+    pub async fn prepare_each(
+        &self,
+        statements: &[&SessionStatement],
+    ) -> Result<Vec<Option<ServerError>>, Failure> {
+        let scripts = Vec::from_iter(statements.iter().map(|statement| {
+            [
+                format!("USE {}", quote_identifier(statement.database.as_deref().unwrap_or(NO_DATABASE))),
+                format!("SET @dm_trial = CONVERT(X'{}' USING utf8mb4)", hex::encode(&statement.sql)),
+                format!(
+                    "SET SESSION sql_mode = {}",
+                    statement.sql_mode.as_deref().map_or("DEFAULT".to_owned(), quote_string)
+                ),
+                "PREPARE trial FROM @dm_trial".to_owned(),
+            ]
+        }));
+        let mut errors = Vec::new();
+        while errors.len() < scripts.len() {
+            let (done, error) =
+                self.link.execute_until_error(ACTION, scripts[errors.len()..].concat()).await?;
+            errors.resize(errors.len() + done / scripts[0].len(), None);
+            errors.extend(error.map(Some));
+        }
+        Ok(errors)
     }
 
     /// Returns the error of reading a table.

@@ -109,11 +109,15 @@ pub fn named_tables(tokens: &[Token<'_>], default_schema: &str) -> Vec<TableName
     tables
 }
 
+/// Replaces each placeholder by a string, which can use the index of a numeric column too.
+pub fn fill_placeholders(tokens: &[Token<'_>]) -> String {
+    join(tokens, |at| tokens[at].is_punct('?').then_some("'1'"))
+}
+
 /// Returns a SELECT that finds the statement's rows in the same way, with a value for each placeholder. EXPLAIN of an
 /// UPDATE or DELETE would need a session that can write.
 pub fn lookup_query(tokens: &[Token<'_>]) -> Option<String> {
-    // A string can use the index of a numeric column, but not the reverse.
-    let fill = |tokens: &[Token<'_>]| join(tokens, |at| tokens[at].is_punct('?').then_some("'1'"));
+    let fill = fill_placeholders;
     let verb = tokens.first()?;
     if verb.is_word("UPDATE") {
         let tables = tokens.get(1..find_outside(tokens, &["SET"])?)?;

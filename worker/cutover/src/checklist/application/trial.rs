@@ -3,23 +3,26 @@
 //! The old side is the control: a statement that it rejects too is stale or was restored wrongly, and is not reported.
 use std::time::Duration;
 
-use dm_schema::TableName;
+use dm_schema::{TableName, lex::tokenize};
 use dm_worker_db::{connection::is_missing_object_code, failure::Failure};
 use mysql_async::ServerError;
 
 use super::{
     session::{SessionStatement, TableAccess, TrialSession},
-    text::{DefinedResult, defined_result, is_repeatable_query, lookup_query, named_tables},
+    text::{
+        DefinedResult, defined_result, fill_placeholders, is_repeatable_query, lookup_query, named_tables,
+    },
     workload::Statement,
 };
 use crate::gate::ACCESS_DENIED;
 
 pub const SYNTAX_ERROR: u16 = 1064;
 /// The errors about a missing database, table, variable, collation or routine, about mixed collations, and about a view
-/// that cannot be updated. No placeholder causes them, and their messages quote only names.
+/// that cannot be updated. Their messages quote only names.
 const NAME_ERRORS: [u16; 11] = [1049, 1146, 1193, 1267, 1270, 1271, 1273, 1288, 1305, 1471, 1630];
-/// The same holds for these errors about columns, grouping and arguments, but an obsolete statement can cause them.
-const USAGE_ERRORS: [u16; 7] = [1052, 1054, 1055, 1140, 1235, 1582, 3065];
+const MIXED_COLLATIONS: [u16; 3] = [1267, 1270, 1271];
+/// The same holds for these errors about columns, indexes, grouping and arguments, but an obsolete statement can cause them.
+const USAGE_ERRORS: [u16; 8] = [1052, 1054, 1055, 1140, 1191, 1235, 1582, 3065];
 /// Lock conflicts, `read_only`, and the limits of prepared statements say nothing about the statement.
 const UNRELATED_ERRORS: [u16; 6] = [1205, 1213, 1290, 1295, 1461, 1836];
 /// An optimizer may prefer a scan of a smaller table to a usable index.
@@ -50,10 +53,8 @@ pub struct Trial {
 }
 
 impl Trial {
-    pub async fn judge(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
-        if let Some(error) = self.new.prepare(&statement.new).await? {
-            return self.judge_error(statement, &error).await;
-        }
+    /// Judges a statement that the new side has prepared.
+    pub async fn judge_prepared(&mut self, statement: &Statement) -> Result<Verdict, Failure> {
         let tokens = statement.tokens();
         let mut verdict = Verdict::Works;
         if self.compares_results && statement.is_verbatim && is_repeatable_query(&statement.old.sql, &tokens)
@@ -99,10 +100,22 @@ impl Trial {
         Ok(Verdict::Unknown)
     }
 
-    async fn judge_error(&self, statement: &Statement, error: &ServerError) -> Result<Verdict, Failure> {
+    /// Judges a statement that the new side has rejected.
+    pub async fn judge_error(&self, statement: &Statement, error: &ServerError) -> Result<Verdict, Failure> {
         let code = error.code;
         if ACCESS_DENIED.contains(&code) {
             return self.judge_tables(statement, |_| true).await;
+        }
+        // A server converts a literal to a column's character set, but not always a placeholder.
+        if MIXED_COLLATIONS.contains(&code)
+            && let Ok(tokens) = tokenize(&statement.new.sql, statement.lexer_mode)
+        {
+            let with_literals = SessionStatement { sql: fill_placeholders(&tokens), ..statement.new.clone() };
+            match self.new.prepare(&with_literals).await? {
+                None => return Ok(Verdict::Works),
+                Some(error) if !MIXED_COLLATIONS.contains(&error.code) => return Ok(Verdict::Unknown),
+                Some(_) => {}
+            }
         }
         let is_certain = code == SYNTAX_ERROR || NAME_ERRORS.contains(&code);
         let fails = match self.old.prepare(&statement.old).await? {

@@ -7,7 +7,7 @@ use dm_schema::{
     lex::{Token, tokenize},
     quote_string,
 };
-use dm_worker_db::{failure::Failure, problem::Problem};
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use dm_worker_objects::{Definition, MigratedObject, ObjectKind, mentions_database};
 
 use super::{
@@ -17,6 +17,7 @@ use super::{
     session::{SessionStatement, TrialSession},
     text::is_tried,
 };
+use crate::topology::TARGET;
 
 const DIGESTS: &str = "events_statements_summary_by_digest";
 /// A server's default number of digests.
@@ -96,10 +97,9 @@ impl Workload {
         let table = TableName::new("performance_schema", DIGESTS);
         if !old.info.is_on("performance_schema") || sides.old.schemas.is_empty() {
             return Ok(None);
-        } else if !old.info.grants.has_on_table(&table, &["SELECT"]) {
+        } else if let Some(grant) = grant_digests(&old.info) {
             let message =
                 format!("account {} cannot read the application's statements on {server}", sides.old.account);
-            let grant = format!("GRANT SELECT ON {table} TO {}", old.info.grants.account());
             return Ok(Some(
                 Problem::warning(NAME, message, format!("Run this SQL on {server}."))
                     .with_grants(server.scope(), [grant]),
@@ -121,7 +121,12 @@ impl Workload {
                 String::from_utf8(sample).ok().filter(|text| !text.is_empty() && !text.ends_with("..."));
             let is_verbatim = sample.is_some();
             let sql = sample.or_else(|| restore_statement(&digest)).unwrap_or_default();
-            if !is_own_statement(&digest) {
+            // The load and the stream have set up their sessions for DDL in the migrated databases of the target.
+            let is_session_setup = sides.channel.from == TARGET && digest.starts_with("SET ");
+            if !is_own_statement(&digest)
+                && !is_session_setup
+                && !mentions_database(&digest, &sides.channel.subtask.meta_schema)
+            {
                 self.add_executions(sides, Some(database), sql, count, is_verbatim)?;
             }
         }
@@ -185,7 +190,21 @@ impl Workload {
 /// Recognises what an earlier check has sent along with its trials. An application's statements of this kind depend on
 /// their values, which a digest lacks.
 fn is_own_statement(text: &str) -> bool {
-    ["SET @? =", "SET @dm_", "SET SESSION `sql_mode` =", "SET SESSION TRANSACTION READ"]
-        .iter()
-        .any(|start| text.starts_with(start))
+    [
+        "SET @? =",
+        "SET @dm_",
+        "SET SESSION `sql_mode` =",
+        "SET SESSION TRANSACTION READ",
+        "DO `SETVAL`",
+        "DO SETVAL",
+    ]
+    .iter()
+    .any(|start| text.starts_with(start))
+}
+
+/// Returns the statement that lets the task's account read the server's digests, if it needs one.
+pub fn grant_digests(server: &ServerInfo) -> Option<String> {
+    let table = TableName::new("performance_schema", DIGESTS);
+    let is_missing = server.is_on("performance_schema") && !server.grants.has_on_table(&table, &["SELECT"]);
+    is_missing.then(|| format!("GRANT SELECT ON {table} TO {}", server.grants.account()))
 }

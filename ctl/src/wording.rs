@@ -1,0 +1,72 @@
+//! Adapts the cluster's advice to a user of `dmctl migrate`, who has flags instead of a task file.
+
+/// Longer phrases come first.
+const FLAGS: [(&str, &str); 13] = [
+    ("block-allow-list: do-dbs", "database"),
+    ("block-allow-list: do-tables", "--tables"),
+    ("block-allow-list: ignore-tables", "--exclude"),
+    ("`ignore-tables` in the task's block-allow-list", "--exclude"),
+    ("`ignore-tables` in the block-allow-list", "--exclude"),
+    ("with block-allow-list", "with --exclude"),
+    ("`block-allow-list`", "--tables or --exclude"),
+    ("block-allow-list", "selection of tables"),
+    ("`ignore-checking-items`", "--ignore-checks"),
+    ("`do-tables`", "--tables"),
+    ("`objects`", "--objects"),
+    ("`exclude-objects`", "--exclude-objects"),
+    ("`max-history-length`", "--max-history-length"),
+];
+/// These commands fail while no migration is running, on which monitoring relies.
+const OBSERVERS: [&str; 3] = ["`dmctl query-status", "`dmctl doctor", "`dmctl list-member"];
+
+/// The means by which the user can follow advice.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Wording {
+    #[default]
+    TaskFile,
+    Flags,
+    /// The private cluster also stops with this command.
+    FlagsWithoutCluster,
+}
+
+impl Wording {
+    pub fn apply(self, text: &str) -> String {
+        let mut text = text.to_owned();
+        if self == Self::TaskFile {
+            return text;
+        }
+        for (key, flag) in FLAGS {
+            if key.starts_with('`') {
+                text = text.replace(&format!("the task's {key}"), flag);
+            }
+            for at in Vec::from_iter(text.rmatch_indices(key).map(|(at, _)| at)) {
+                // A table or a database can have the name of a key.
+                if !text[..at].ends_with("`.") && !text[at + key.len()..].starts_with(".`") {
+                    text.replace_range(at..at + key.len(), flag);
+                }
+            }
+        }
+        for command in OBSERVERS {
+            while self == Self::FlagsWithoutCluster
+                && let Some((before, rest)) = text.split_once(command)
+                && let Some((_, after)) = rest.split_once('`')
+            {
+                text = format!("{before}another run of `dmctl migrate`{after}");
+            }
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_become_flags_but_names_stay() {
+        let text = "Exclude `shop`.`objects` with block-allow-list, or change the task's `objects`. Use `dmctl doctor`.";
+        let expected = "Exclude `shop`.`objects` with --exclude, or change --objects. Use another run of `dmctl migrate`.";
+        assert_eq!(Wording::FlagsWithoutCluster.apply(text), expected);
+        assert_eq!(Wording::TaskFile.apply(text), text);
+    }
+}

@@ -1,0 +1,99 @@
+//! A switch names what will behave differently, directly above its prompt, and nothing else.
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{DatabaseOptions, Server};
+
+use super::user::{User, value};
+
+const SWITCH: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root@127.0.0.1"];
+const EVENT_STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'sweep'";
+
+/// Fails unless the last block before the timeline has each of `parts`, and the output has it nowhere else.
+fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
+    let plan = output.split_once("The switch was requested").context("no switch")?.0;
+    let block = plan.rsplit("\n\n").nth(1).unwrap_or_default();
+    for part in parts {
+        ensure!(block.contains(part) && output.matches(part).count() == 1, "{part:?} in:\n{output}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dormant_event_stays_dormant_and_the_way_back_names_a_revoked_right() -> Result<()> {
+    let options = DatabaseOptions::default().line("performance-schema=ON");
+    let user = User::privileged([Server::MySql57, Server::MySql80], options).await?;
+    user.source
+        .run(&[
+            "CREATE EVENT shop.sweep ON SCHEDULE EVERY 1 SECOND DO DELETE FROM shop.orders",
+            "CREATE USER app IDENTIFIED BY 'app'",
+            "GRANT SELECT, DELETE ON shop.* TO app",
+            "USE shop",
+            // With a placeholder in place of the literal, MySQL 8 rejects this on a latin1 column.
+            "SELECT CONCAT(note, '!') FROM orders",
+        ])
+        .await?;
+    let run = user.migrate(&[&SWITCH[..], &["--reverse"]].concat())?;
+    run.wait_for(&["shop_reverse, 0 s behind"]).await?;
+    let output = run.output()?;
+    assert_above_prompt(&output, &["stay disabled: `shop`.`sweep`", "collation_server", "no known effect"])?;
+    ensure!(!output.contains("error 1267"), "{output}");
+    assert_eq!(value::<String>(&user.target, EVENT_STATUS).await?, "DISABLED");
+
+    user.target
+        .run(&[
+            "REVOKE DELETE ON shop.* FROM app",
+            "CREATE EVENT shop.fresh ON SCHEDULE EVERY 1 YEAR DO DO 1",
+        ])
+        .await?;
+    let output = user.beside(&run, "cutover shop --back --yes --output table")?.expect(0, &[]).await?;
+    assert_above_prompt(
+        &output,
+        &[
+            "app@% regains DELETE",
+            "REVOKE DELETE ON `shop`.* FROM `app`@`%`;",
+            "stop running: `shop`.`fresh`",
+        ],
+    )?;
+    ensure!(!output.contains("collation_server"));
+    assert_eq!(value::<String>(&user.source, EVENT_STATUS).await?, "ENABLED");
+    assert_eq!(value::<u32>(&user.source, "SELECT COUNT(*) FROM shop.orders").await?, 3);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn searches_settings_accounts_and_the_barrier_are_named() -> Result<()> {
+    let options = DatabaseOptions::default().line("event-scheduler=ON");
+    let user = User::privileged([Server::MariaDb, Server::MySql80], options).await?;
+    user.source
+        .run(&[
+            "CREATE TABLE shop.books (id INT PRIMARY KEY, title TEXT, FULLTEXT (title)) ENGINE = MyISAM",
+            "CREATE TABLE shop.sessions (id INT PRIMARY KEY)",
+            "CREATE USER root@'%'",
+            "GRANT ALL ON shop.* TO root@'%'",
+        ])
+        .await?;
+    let dry_run = [&SWITCH[..], &["--dry-run", "--verbose"]].concat();
+    user.migrate(&dry_run)?.expect(0, &["root@% is locked", "no such account", "`--admin root`"]).await?;
+
+    user.source
+        .run(&[
+            "CREATE DATABASE jobs",
+            "CREATE EVENT jobs.sweep ON SCHEDULE EVERY 1 YEAR DO DELETE FROM shop.books",
+        ])
+        .await?;
+    let output = user
+        .migrate(&[&SWITCH[..], &["--exclude", "sessions,", "--verbose"]].concat())?
+        .expect(0, &["sort_buffer_size is"])
+        .await?;
+    let plan = output.split_once("Verified").context("no verification")?.1;
+    assert_above_prompt(
+        plan,
+        &[
+            "FULLTEXT searches change with InnoDB on `shop`.`books`",
+            "group_concat_max_len is '1024' instead of '1048576': longer results",
+            "locking owner@% also ends the access to these excluded tables: `shop`.`sessions`",
+            "neither side: `jobs`.`sweep`",
+            "from the switch on",
+        ],
+    )
+}

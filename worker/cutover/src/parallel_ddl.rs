@@ -1,0 +1,76 @@
+//! Spreads DDL over a gate's connections, because it mostly waits for the disk and the network.
+
+use dm_worker_db::failure::Failure;
+use dm_worker_objects::{DdlScript, run_scripts};
+use futures::future::try_join_all;
+
+use super::gate::{Gate, Link};
+
+const DEADLOCK: u16 = 1213;
+/// On its own, a statement can deadlock only with other clients.
+const SERIAL_ATTEMPTS: usize = 3;
+/// The scripts that share one timeout.
+const BATCH_SIZE: usize = 16;
+
+/// A script, and the words that complete "cannot ..." if it fails.
+pub type NamedScript = (String, DdlScript);
+
+/// Runs the scripts of each group in order, and different groups concurrently.
+///
+/// MySQL 8 also locks the tables that foreign keys relate to an altered table, so two of our statements can deadlock. The
+/// server rolls one of them back, and its connection continues after the others have finished.
+pub async fn run_in_parallel(
+    gate: &Gate,
+    groups: Vec<Vec<NamedScript>>,
+    tolerated: &'static [u16],
+) -> Result<(), Failure> {
+    let mut shares = vec![Vec::new(); gate.pool.len()];
+    for group in groups {
+        if let Some(share) = shares.iter_mut().min_by_key(|share| share.len()) {
+            share.extend(group);
+        }
+    }
+    let runs = gate.pool.iter().zip(&mut shares).map(|(link, share)| run_share(link, share, tolerated, true));
+    try_join_all(Vec::from_iter(runs)).await?;
+    let mut rest = shares.concat();
+    for attempt in 1..=SERIAL_ATTEMPTS {
+        run_share(&gate.pool[0], &mut rest, tolerated, attempt < SERIAL_ATTEMPTS).await?;
+    }
+    Ok(())
+}
+
+/// Runs scripts in order on one connection.
+pub async fn run_in_order(
+    link: &Link,
+    mut scripts: Vec<NamedScript>,
+    tolerated: &'static [u16],
+) -> Result<(), Failure> {
+    run_share(link, &mut scripts, tolerated, false).await
+}
+
+/// Removes each script from `share` when it has run. If the caller `retries`, a deadlock leaves the remaining scripts.
+async fn run_share(
+    link: &Link,
+    share: &mut Vec<NamedScript>,
+    tolerated: &'static [u16],
+    retries: bool,
+) -> Result<(), Failure> {
+    while let Some((action, _)) = share.first() {
+        let scripts = Vec::from_iter(share.iter().take(BATCH_SIZE).map(|(_, script)| script.clone()));
+        let running = link.call(action, |conn| {
+            Box::pin(
+                async move { run_scripts(conn, &scripts, |error| !tolerated.contains(&error.code)).await },
+            )
+        });
+        let mut outcomes = running.await?;
+        let failed =
+            outcomes.pop_if(|last| last.as_ref().is_some_and(|error| !tolerated.contains(&error.code)));
+        share.drain(..outcomes.len());
+        match failed.flatten() {
+            None => {}
+            Some(error) if retries && error.code == DEADLOCK => break,
+            Some(error) => return Err(link.rejection(&share[0].0, error)),
+        }
+    }
+    Ok(())
+}

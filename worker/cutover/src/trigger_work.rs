@@ -1,0 +1,211 @@
+//! Creates and drops the triggers of a write barrier while the application runs.
+//!
+//! A statement that waits for a table's metadata lock queues all later users of the table. If a transaction has read the
+//! table and now writes to it, the server rolls that transaction back. So the lock is requested without waiting, on one table
+//! at a time. Decision 031 explains why MySQL needs more.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_schema::{TableName, quote_string};
+use dm_worker_db::{catalog::OWN_OBJECT_PREFIX, failure::Failure};
+use dm_worker_objects::LEAVE_DATABASE_SQL;
+use mysql_async::ServerError;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::{
+    gate::{Gate, MISSING_TABLE, SESSION_SETTINGS, use_sql},
+    sessions::LOCK_CONFLICTS,
+};
+
+const ACTION: &str = "change the write barrier";
+const QUERY_INTERRUPTED: u16 = 1317;
+/// An interrupted CREATE TRIGGER may have succeeded.
+const TRIGGER_EXISTS: u16 = 1359;
+const STATEMENTS_PER_REQUEST: usize = 48;
+/// A pass that waits stops after this many busy tables, because each has delayed the application by a second.
+const MAX_BUSY_TABLES: usize = 8;
+/// A table counts as written if a transaction has changed it within this time.
+const WRITTEN_WITHIN_SECONDS: u32 = 60;
+/// Limits what the written tables add to the pause.
+const MAX_WRITTEN_TABLES: usize = 16;
+/// For how long a server with NOWAIT is asked for the locks of busy tables.
+const RETRY_TIME: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// From further away, an interruption would come too late to justify a request for each statement.
+const MAX_ROUND_TRIP_TO_INTERRUPT: Duration = Duration::from_millis(20);
+
+/// What a statement does if a transaction uses its table.
+#[derive(Clone, Copy, PartialEq)]
+enum Waiting {
+    /// It fails at once.
+    Never,
+    /// Another connection interrupts the session with this id.
+    UntilInterrupted(u64),
+    OneSecond,
+}
+
+/// Returns whether DDL can request a lock without ever disturbing a transaction. Galera's DDL aborts its rivals.
+pub fn has_nowait(gate: &Gate) -> bool {
+    gate.info.is_mariadb() && gate.info.version_at_least([10, 3]) && gate.info.cluster().is_none()
+}
+
+/// The statements that remain to be run, by the table whose exclusive metadata lock they need.
+#[derive(Clone, Default)]
+pub struct TriggerWork(BTreeMap<TableName, Vec<String>>);
+
+impl TriggerWork {
+    pub fn add(&mut self, table: &TableName, statement: String) {
+        self.0.entry(table.clone()).or_default().push(statement);
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    pub fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn tables(&self) -> Vec<TableName> {
+        self.0.keys().cloned().collect()
+    }
+
+    /// Splits off the work for the tables that were written last. Only their writers can be rolled back.
+    pub async fn take_written(&mut self, gate: &Gate) -> Result<Self, Failure> {
+        let link = &gate.pool[0];
+        let mut written = Vec::new();
+        link.execute(ACTION, &gate.current_statistics_sql()).await?;
+        for schema in BTreeSet::from_iter(self.0.keys().map(|table| table.schema.clone())) {
+            let sql = format!(
+                "SELECT TIMESTAMPDIFF(SECOND, UPDATE_TIME, NOW()), TABLE_NAME FROM information_schema.TABLES \
+                 WHERE TABLE_SCHEMA = {} AND UPDATE_TIME > NOW() - INTERVAL {WRITTEN_WITHIN_SECONDS} SECOND",
+                quote_string(&schema)
+            );
+            let rows: Vec<(i64, String)> = link.rows("find the tables in use", sql).await?;
+            written.extend(rows.into_iter().map(|(age, table)| (age, TableName::new(&schema, table))));
+        }
+        written.sort();
+        Ok(Self(
+            written
+                .iter()
+                .filter_map(|(_, table)| self.0.remove_entry(table))
+                .take(MAX_WRITTEN_TABLES)
+                .collect(),
+        ))
+    }
+
+    /// Runs the statements of the tables that no transaction uses, with retries if those are harmless.
+    pub async fn run_when_free(&mut self, gate: &Gate) -> Result<(), Failure> {
+        self.run_if_free(gate).await?;
+        let started = Instant::now();
+        while has_nowait(gate) && !self.is_done() && started.elapsed() < RETRY_TIME {
+            sleep(POLL_INTERVAL).await;
+            self.run_if_free(gate).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the statements of the tables that no transaction uses at this moment.
+    pub async fn run_if_free(&mut self, gate: &Gate) -> Result<(), Failure> {
+        if has_nowait(gate) || self.is_done() {
+            return self.run(gate, Waiting::Never).await;
+        }
+        let started = Instant::now();
+        let id = gate.pool[0].rows::<u64>(ACTION, "SELECT CONNECTION_ID()").await?.pop();
+        match id {
+            Some(id) if started.elapsed() < MAX_ROUND_TRIP_TO_INTERRUPT && !gate.info.is_mariadb() => {
+                self.run(gate, Waiting::UntilInterrupted(id)).await
+            }
+            _ => self.run(gate, Waiting::OneSecond).await,
+        }
+    }
+
+    /// Waits a second for each table, and starts again for as long as that completes tables.
+    pub async fn run_waiting(&mut self, gate: &Gate) -> Result<(), Failure> {
+        let mut remaining = usize::MAX;
+        while (1..remaining).contains(&self.0.len()) {
+            remaining = self.0.len();
+            self.run(gate, Waiting::OneSecond).await?;
+        }
+        Ok(())
+    }
+
+    /// Tries each table once.
+    async fn run(&mut self, gate: &Gate, waiting: Waiting) -> Result<(), Failure> {
+        if self.is_done() {
+            return Ok(());
+        }
+        let link = &gate.pool[0];
+        link.execute(
+            ACTION,
+            &[format!("SET SESSION lock_wait_timeout = {}", u8::from(waiting != Waiting::Never))],
+        )
+        .await?;
+        let mut queue = Vec::new();
+        for (table, statements) in std::mem::take(&mut self.0) {
+            queue.extend(statements.into_iter().map(|sql| (table.clone(), sql)));
+        }
+        let mut rest = queue.as_slice();
+        let mut current_schema = None;
+        while let Some((TableName { schema, .. }, _)) = rest.first()
+            && (waiting != Waiting::OneSecond || self.0.len() <= MAX_BUSY_TABLES)
+        {
+            if current_schema.replace(schema) != Some(schema) {
+                link.execute(ACTION, &[use_sql(schema)]).await?;
+            }
+            let batch =
+                rest.iter().take_while(|(table, _)| table.schema == *schema).take(STATEMENTS_PER_REQUEST);
+            let batch = Vec::from_iter(batch.map(|(_, sql)| sql.clone()));
+            let (done, error) = execute(gate, batch, waiting).await?;
+            rest = &rest[done..];
+            let Some((error, (table, _))) = error.zip(rest.first()) else { continue };
+            if error.code == TRIGGER_EXISTS || MISSING_TABLE.contains(&error.code) {
+                rest = &rest[1..];
+            } else if error.code == QUERY_INTERRUPTED || LOCK_CONFLICTS.contains(&error.code) {
+                let (busy, later) = rest.split_at(rest.partition_point(|(other, _)| other == table));
+                busy.iter().for_each(|(table, sql)| self.add(table, sql.clone()));
+                rest = later;
+            } else {
+                return Err(link.rejection(&format!("{ACTION} of table {table}"), error));
+            }
+        }
+        rest.iter().for_each(|(table, sql)| self.add(table, sql.clone()));
+        link.execute(ACTION, &[LEAVE_DATABASE_SQL, SESSION_SETTINGS].map(str::to_owned)).await
+    }
+}
+
+/// Runs the first of the `statements`, or more. Returns how many have succeeded, and the error of the next one.
+async fn execute(
+    gate: &Gate,
+    mut statements: Vec<String>,
+    waiting: Waiting,
+) -> Result<(usize, Option<ServerError>), Failure> {
+    let Waiting::UntilInterrupted(id) = waiting else {
+        return gate.pool[0].execute_until_error(ACTION, statements).await;
+    };
+    // A server that is interrupted between two statements sends no further result.
+    statements.truncate(1);
+    let finished = CancellationToken::new();
+    let running = async {
+        let _finished = finished.clone().drop_guard();
+        gate.pool[0].execute_until_error(ACTION, statements).await
+    };
+    let watching = async {
+        let sql = format!(
+            "SELECT ID FROM information_schema.PROCESSLIST WHERE ID = {id} \
+             AND STATE = 'Waiting for table metadata lock' AND INSTR(INFO, '{OWN_OBJECT_PREFIX}')"
+        );
+        while finished.run_until_cancelled(sleep(POLL_INTERVAL)).await.is_some() {
+            if !gate.pool[1].rows::<u64>(ACTION, &sql).await?.is_empty() {
+                return gate.pool[1].execute(ACTION, &[format!("KILL QUERY {id}")]).await;
+            }
+        }
+        Ok(())
+    };
+    let (outcome, watched) = tokio::join!(running, watching);
+    watched.and(outcome)
+}

@@ -1,0 +1,55 @@
+//! Tells the user's substitute for a rejected object from an unrelated object of the same name.
+
+use dm_proto::config::SubtaskConfig;
+use dm_worker_db::{failure::Failure, problem::Problem};
+use mysql_async::prelude::Queryable;
+
+use super::{
+    apply::drop_object,
+    compare::{ComparedObject, Need, TARGET_ERROR},
+    definition::{ObjectKey, ObjectKind},
+    problem::{OBJECTS, Rejection},
+    records::Record,
+    server::{TARGET_TIMEOUT, connect_target},
+};
+
+/// The errors for a view, a routine and an event that exist already.
+const ALREADY_EXISTS: [u16; 3] = [1050, 1304, 1537];
+
+/// Finds the substitutes that the user has created before the task could try the originals. A server checks a definition
+/// before it checks the name, so a CREATE that is bound to fail shows whether the server would accept the definition.
+pub async fn recognise_substitutes(
+    subtask: &SubtaskConfig,
+    objects: &mut [ComparedObject],
+) -> Result<(), Failure> {
+    let mut connection = None;
+    // CREATE TRIGGER would lock a real table.
+    for object in objects.iter_mut().filter(|object| object.key.kind != ObjectKind::Trigger) {
+        let Need::Occupied(write) = &object.need else { continue };
+        let conn = match &mut connection {
+            Some(conn) => conn,
+            None => connection.insert(connect_target(subtask).await?),
+        };
+        let probing = async {
+            // The statement queues the object's other users while it waits for its lock.
+            conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
+            let rejection = Rejection::of(write.wanted.create(conn).await)?;
+            if rejection.is_none() {
+                // The user has just dropped the object, and only the task's writer may create the copy.
+                drop_object(conn, &object.key).await?;
+            }
+            Ok(rejection.filter(|error| error.concerns_definition() && !ALREADY_EXISTS.contains(&error.code)))
+        };
+        if let rejection @ Some(_) = TARGET_TIMEOUT.query(TARGET_ERROR, probing).await? {
+            object.need =
+                Need::Substitute(Record { target_hash: String::new(), rejection, ..write.record.clone() });
+        }
+    }
+    Ok(())
+}
+
+pub fn substituted(key: &ObjectKey) -> Problem {
+    let message =
+        format!("{key} cannot be copied, and the target has a substitute that the task has not created");
+    Problem::warning(OBJECTS, message, "Check that it does the same as the source's.").into_consequence()
+}
