@@ -1,6 +1,6 @@
 #!/bin/sh
 # Unpacks Debian's Kea and HAProxy, with the libraries that this machine lacks, into a directory. Installing the
-# packages would enable a DHCP server. Roundcube and ZoneMinder provide only SQL scripts, and need no libraries.
+# packages would enable a DHCP server. The other applications provide only SQL scripts, and need no libraries.
 set -eu
 
 root=${1:?usage: unpack.sh DIRECTORY}
@@ -8,12 +8,14 @@ mkdir -p "$root"
 cd "$root"
 exec 9>lock
 flock 9
-[ ! -e complete ] || [ ! -d usr/share/zoneminder ] || exit 0
+[ ! -e complete ] || [ ! -d usr/share/tt-rss ] || exit 0
 rm -f complete
 
 set -- kea-dhcp4-server kea-common kea-admin haproxy
 plan=$(apt-get --simulate install --no-install-recommends "$@")
-echo "$plan" | awk '/^Inst/ { print $2 }' | xargs apt-get download -qq "$@" roundcube-core zoneminder
+echo "$plan" | awk '/^Inst/ { print $2 }' | xargs apt-get download -qq "$@" roundcube-core zoneminder \
+    bacula-director-mysql cacti ejabberd gammu-smsd icingadb icingaweb2-module-director mediawiki request-tracker5 \
+    tt-rss zabbix-server-mysql
 for package in ./*.deb; do
     dpkg --extract "$package" .
     rm "$package"

@@ -1,0 +1,120 @@
+//! Moves the schemas of ten applications there and back as a new user would: with vendor defaults, accounts without
+//! privileges, and only the printed scripts. Each test prints its row of the table in docs/reference/benchmarks.md.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use anyhow::{Result, ensure};
+use dm_tests::{Database, Pair, WriteId, Writer, Writers, pairs};
+use mysql_async::{Conn, Opts, prelude::Queryable};
+
+use super::{filler::fill_empty_tables, packages::Packages};
+use crate::migrate::user::{User, run_in_client, value};
+
+const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
+
+/// Changes a row of one table after another, and records each transaction. It tries the other server after any error.
+struct Application {
+    servers: [Opts; 2],
+    session: Option<Conn>,
+    /// A table with a text column that no index has.
+    columns: Arc<Vec<(String, String)>>,
+}
+
+impl Application {
+    async fn transact(&mut self, WriteId { writer, serial }: WriteId) -> mysql_async::Result<()> {
+        let mut conn = match self.session.take() {
+            Some(conn) => conn,
+            None => Conn::new(self.servers[0].clone()).await?,
+        };
+        let (table, column) = &self.columns[(serial * writer) as usize % self.columns.len()];
+        let record = format!("INSERT INTO acknowledged (writer, serial) VALUES ({writer}, {serial})");
+        let read = format!("SELECT `{column}` FROM `{table}` LIMIT 1");
+        let update = format!("UPDATE `{table}` SET `{column}` = '{serial}' LIMIT 1");
+        // The rollback leaves the new side's counter behind.
+        for sql in ["USE app", "BEGIN", &record, "ROLLBACK", "BEGIN", &read, &update, &record, "COMMIT"] {
+            conn.query_drop(sql).await?;
+        }
+        self.session = Some(conn);
+        Ok(())
+    }
+}
+
+impl Writer for Application {
+    async fn write(&mut self, id: WriteId) -> Result<bool> {
+        Ok(self.transact(id).await.inspect_err(|_| self.servers.reverse()).is_ok())
+    }
+}
+
+async fn install(server: &Database, file: &str) -> Result<()> {
+    let path = Packages::unpack().await?.root.join("usr/share").join(file);
+    let script = tokio::process::Command::new("zcat").arg("--force").arg(path).output().await?;
+    ensure!(script.status.success(), "{script:?}");
+    server
+        .run(&["CREATE DATABASE app", "CREATE USER app IDENTIFIED BY 'app'", "GRANT ALL ON app.* TO app"])
+        .await?;
+    // The applications' installers relax the mode too, for their zero dates.
+    run_in_client(server, &["--init-command=SET sql_mode = ''", "app"], &script.stdout).await?;
+    fill_empty_tables(server, "app", &[]).await?;
+    server.run(&["CREATE TABLE app.acknowledged (id SERIAL, writer INT, serial INT)"]).await
+}
+
+async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> Result<()> {
+    let mut user = User::with_vendor_defaults([source, target]).await?;
+    for server in [&user.source, &user.target] {
+        server.run(&["DROP DATABASE IF EXISTS shop", "DROP USER owner"]).await?;
+    }
+    install(&user.source, file).await?;
+    let columns = "SELECT TABLE_NAME, MAX(COLUMN_NAME) FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'app' \
+        AND COLUMN_KEY = '' AND DATA_TYPE REGEXP 'var|text|blob' AND CHARACTER_MAXIMUM_LENGTH > 8 GROUP BY 1";
+    let columns = Arc::new(user.source.conn().await?.query(columns).await?);
+    let servers = [&user.source, &user.target].map(|server| server.opts_for("app", "app"));
+    let application =
+        || Application { servers: servers.clone(), session: None, columns: Arc::clone(&columns) };
+    let mut writers = Writers::start(Duration::from_millis(50), [application(), application()]);
+
+    let (mut run, refusals) = user.follow_scripts("app", &FLAGS, 3).await?;
+    run.wait_for(&["all equal", "has switched", "Way back"]).await?;
+    let switched = run.output()?;
+    writers.wait_for_write(writers.count() + 50).await?;
+    let back =
+        user.beside(&run, "cutover app --back --yes --output table")?.expect(0, &["switched back"]).await?;
+    writers.wait_for_write(writers.count() + 50).await?;
+    let acknowledged = writers.stop().await?;
+    let finish = user.beside(&run, "cutover app --finish --output table")?.expect(0, &["REVOKE"]).await?;
+    run.expect(0, &["is finished"]).await?;
+
+    user.assert_equal(&["app"]).await?;
+    let stored: Vec<(u64, u64)> =
+        user.source.conn().await?.query("SELECT writer, serial FROM app.acknowledged").await?;
+    let stored = BTreeSet::from_iter(stored);
+    ensure!(acknowledged.iter().all(|id| stored.contains(&(id.writer, id.serial))), "a write is lost");
+    let tables: u32 =
+        value(&user.source, "SELECT COUNT(*) - 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'")
+            .await?;
+    let refused = Vec::from_iter(refusals.iter().map(|output| output.lines().count().to_string())).join(", ");
+    let [switched, back, finish] = [switched, back, finish].map(|output| output.lines().count());
+    println!("| {name} | {source} to {target} | {tables} | {refused} | {switched} | {back} | {finish} |");
+    Ok(())
+}
+
+macro_rules! applications {
+    ($($name:ident: $pair:ident, $file:literal;)*) => {$(
+        #[tokio::test(flavor = "multi_thread")]
+        async fn $name() -> Result<()> {
+            Box::pin(move_there_and_back(stringify!($name), pairs::$pair, $file)).await
+        }
+    )*};
+}
+
+applications! {
+    bacula: MYSQL_57_TO_80, "dbconfig-common/data/bacula-director-mysql/install/mysql";
+    cacti: MARIADB_TO_80, "cacti/conf_templates/cacti.sql";
+    ejabberd: MYSQL_80_TO_MARIADB, "ejabberd/sql/mysql.sql";
+    gammu: MYSQL_57_TO_84, "doc/gammu-smsd/examples/mysql-legacy.sql";
+    icinga_db: MARIADB_TO_80, "icingadb/schema/mysql/schema.sql";
+    icinga_director: MYSQL_57_TO_80, "icingaweb2/modules/director/schema/mysql.sql";
+    mediawiki: MARIADB_TO_MARIADB, "mediawiki/maintenance/tables-generated.sql";
+    request_tracker: MYSQL_57_TO_84, "request-tracker5/etc/schema.mysql";
+    tiny_tiny_rss: MARIADB_TO_MARIADB, "tt-rss/schema/ttrss_schema_mysql.sql";
+    zabbix: MYSQL_80_TO_84, "zabbix-server-mysql/schema.sql.gz";
+}
