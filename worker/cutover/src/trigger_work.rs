@@ -32,10 +32,10 @@ const MAX_BUSY_TABLES: usize = 8;
 const WRITTEN_WITHIN_SECONDS: u32 = 60;
 /// Limits what the written tables add to the pause.
 const MAX_WRITTEN_TABLES: usize = 16;
-/// For how long a server with NOWAIT is asked for the locks of busy tables.
+/// A server with NOWAIT is asked for the locks of busy tables for this long.
 const RETRY_TIME: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// From further away, an interruption would come too late to justify a request for each statement.
+/// With a longer round trip, KILL QUERY would come too late to justify a request for each statement.
 const MAX_ROUND_TRIP_TO_INTERRUPT: Duration = Duration::from_millis(20);
 
 /// What a statement does if a transaction uses its table.

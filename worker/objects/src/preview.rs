@@ -1,4 +1,4 @@
-//! What the pre-check needs to know about objects before the copy.
+//! Lists the selected objects for the pre-check, before their tables exist on the target.
 
 use dm_proto::{
     config::{ObjectGroup, SourceConfig, SubtaskConfig},

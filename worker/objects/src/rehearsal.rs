@@ -24,7 +24,7 @@ const SCRATCH_PREFIX: &str = "raft_dm_trial_";
 /// Tables of two databases can have the same name, which only their scratch copies cannot tell apart.
 const AMBIGUOUS_NAME: [u16; 2] = [1052, 1066];
 
-/// What the target has made of one definition.
+/// The result of trying one definition on the target.
 pub enum Outcome {
     Accepted,
     Rejected(Rejection),
