@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::{
     forward::MAX_MESSAGE_BYTES,
+    owner::{Owner, wait_for_owner},
     source_results::{source_failure, source_result},
     tables,
 };
@@ -92,16 +93,12 @@ pub(super) async fn call_worker(
             .with_workaround("Check the task and source names with `dmctl query-status`.");
         return Err(source_failure(error.to_string(), source, ""));
     };
-    let binding = ctx.binding(source);
-    let owner = binding
-        .as_ref()
-        .and_then(|b| ctx.owner(b))
-        .and_then(|observation| Some((observation.channel?, observation.sent_revision)));
-    let (Some(binding), Some((channel, sent))) = (binding, owner) else {
+    let Some(Owner { binding, channel, sent_revision, .. }) = wait_for_owner(ctx, source).await else {
         return Err(source_failure(format!("source {source} relevant worker-client not found"), source, ""));
     };
     // Use the revision of the last assignment. A higher one would make the worker reject the session's pings.
-    let request = DefinitionRequest { authority: Some(ctx.leader.authority(sent)), task_revision, ..request };
+    let request =
+        DefinitionRequest { authority: Some(ctx.leader.authority(sent_revision)), task_revision, ..request };
     let mut client = WorkerSessionClient::new(channel)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -20,7 +20,7 @@ pub async fn handle(
     request: InspectSourceRequest,
 ) -> Result<InspectSourceResponse, HandlerError> {
     let source = match request.file.as_str() {
-        "" => SourceAccess::stored(&ctx, &request.source)?,
+        "" => SourceAccess::stored(&ctx, &request.source).await?,
         file => SourceAccess::from_file(&ctx, file).await?,
     };
     let check = CheckRequest {

@@ -31,6 +31,7 @@ mod operate_source;
 mod operate_task;
 mod operator_statements;
 mod overview;
+mod owner;
 mod query_status;
 mod quorum_loss;
 mod register;

@@ -15,6 +15,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::info;
 
+use super::owner::{Owner, wait_for_owner};
 use super::source_results::{source_failure, source_result, source_success, worker_errors};
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
@@ -220,17 +221,12 @@ async fn purge_source(
     request: &PurgeWorkerRelayRequest,
     source: &str,
 ) -> CommonWorkerResponse {
-    let binding = ctx.binding(source);
-    let owner = binding
-        .as_ref()
-        .and_then(|b| ctx.owner(b))
-        .and_then(|observation| Some((observation.channel?, observation.sent_revision)));
-    let (Some(binding), Some((channel, sent))) = (binding, owner) else {
+    let Some(Owner { binding, channel, sent_revision, .. }) = wait_for_owner(ctx, source).await else {
         return source_failure(format!("source {source} relevant worker-client not found"), source, "");
     };
     let (worker, file) = (&binding.worker, &request.filename);
     let order = PurgeRelayOrder {
-        authority: Some(ctx.leader.authority(sent)),
+        authority: Some(ctx.leader.authority(sent_revision)),
         source_id: source.to_owned(),
         file: file.clone(),
         folder: request.sub_dir.clone(),

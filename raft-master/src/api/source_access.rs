@@ -4,7 +4,7 @@ use dm_proto::{
     error::{Code, Error},
 };
 
-use super::sources::find_worker_for_check;
+use super::{owner::wait_for_owner, sources::find_worker_for_check};
 use crate::{
     context::LeaderContext,
     handler_error::{HandlerError, RETRY_WHEN_WORKER_ONLINE},
@@ -22,15 +22,14 @@ pub struct SourceAccess {
 
 impl SourceAccess {
     /// Returns a stored source with the worker that it is bound to.
-    pub fn stored(ctx: &LeaderContext, id: &str) -> Result<Self, Error> {
+    pub async fn stored(ctx: &LeaderContext, id: &str) -> Result<Self, Error> {
         let config = stored_file(ctx, id)?.ok_or_else(|| {
             Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
         })?;
-        let binding =
-            ctx.binding(id).filter(|binding| ctx.owner(binding).is_some_and(|o| o.channel.is_some()));
+        let owner = wait_for_owner(ctx, id).await;
         let no_worker =
             || Code::SourcesUnbound.error(format!("cannot query source {id}: the source has no worker"));
-        Ok(Self { id: id.to_owned(), config, worker: binding.ok_or_else(no_worker)?.worker })
+        Ok(Self { id: id.to_owned(), config, worker: owner.ok_or_else(no_worker)?.binding.worker })
     }
 
     /// Returns the source of a submitted file, with its current worker or else any worker.

@@ -71,7 +71,7 @@ pub async fn fetch_tables(
     task: String,
     source: &str,
 ) -> Result<(String, TablesResponse), Error> {
-    let source = SourceAccess::stored(ctx, source)?;
+    let source = SourceAccess::stored(ctx, source).await?;
     let listed = list_on_worker(ctx, &source, task).await?;
     Ok((source.worker, listed))
 }

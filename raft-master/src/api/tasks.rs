@@ -7,12 +7,12 @@ use dm_proto::{
     worker::{CheckItem, CheckRequest, Stage},
 };
 use dm_state::Binding;
-use futures::future::try_join_all;
-use tokio::time::Instant;
+use futures::future::{join_all, try_join_all};
 
 use super::{
     check::{self, CheckNotRun},
     loop_candidates::loop_candidates,
+    owner::wait_for_owner,
     shard_check::{check_counters, check_shards},
     shared_rules,
     source_access::SourceAccess,
@@ -106,27 +106,20 @@ pub async fn wait_for_owners(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,
 ) -> Result<Vec<(String, Binding)>, HandlerError> {
-    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
-    let mut changes = ctx.leader.workers.changes();
-    loop {
-        changes.mark_unchanged();
-        let mut owners = Vec::new();
-        let mut unbound = Vec::new();
-        for id in sources {
-            let ready = ctx.binding(id).filter(|b| ctx.owner(b).is_some_and(|o| o.channel.is_some()));
-            match ready {
-                Some(binding) => owners.push((id.clone(), binding)),
-                None => unbound.push(id.clone()),
-            }
-        }
-        if unbound.is_empty() {
-            return Ok(owners);
-        }
-        if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
-            let message = format!("sources [{}] have not bound", unbound.join(" "));
-            return Err(Error::new(Code::SourcesUnbound, message).into());
+    let found = join_all(sources.iter().map(|id| wait_for_owner(ctx, id))).await;
+    let mut owners = Vec::new();
+    let mut unbound = Vec::new();
+    for (id, owner) in sources.iter().zip(found) {
+        match owner {
+            Some(owner) => owners.push((id.clone(), owner.binding)),
+            None => unbound.push(id.as_str()),
         }
     }
+    if !unbound.is_empty() {
+        let message = format!("sources [{}] have not bound", unbound.join(" "));
+        return Err(Error::new(Code::SourcesUnbound, message).into());
+    }
+    Ok(owners)
 }
 
 /// Runs the pre-check of the task file `task` concurrently on the worker of each source in `owners`, and

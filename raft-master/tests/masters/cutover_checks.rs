@@ -155,3 +155,25 @@ async fn the_checklist_needs_an_operator_and_every_change_an_admin() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cleanup_waits_for_a_restarting_worker() {
+    let cluster = Cluster::start(1).await;
+    let mut worker = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    cluster
+        .run_cutover(request_with(Start, |options| options.reverse = false), CutoverStage::CutoverSwitched)
+        .await;
+    worker.kill();
+    cluster.wait_stage("w1", "offline").await;
+    let response = cluster.operate_cutover(request(CheckFinish)).await;
+    assert!(response.msg.contains("no worker is connected"), "{response:?}");
+
+    let worker = FakeWorker::start("w1", Some(worker.address.clone()), 102);
+    let cleanup = vec![CutoverCheck::passed(dm_proto::cutover::CLEANUP_CHECK, "revoke")];
+    worker.with(|script| script.cutover.checks.clone_from(&cleanup));
+    // The request arrives before the two commits that register the worker and bind the source.
+    let (response, _) =
+        tokio::join!(cluster.operate_cutover(request(CheckFinish)), worker.register(&cluster));
+    assert_eq!(response.checks, cleanup, "{response:?}");
+}

@@ -15,6 +15,7 @@ use crate::{
     api::{
         check::{wait_for_check, worker_client},
         forward::MAX_MESSAGE_BYTES,
+        owner::wait_for_owner,
         source_access::SourceAccess,
     },
     context::LeaderContext,
@@ -150,8 +151,8 @@ pub async fn request_check(
     let mut request =
         ctx.state(|state| CutoverAssignment::new(state, proposed)).to_message(&ctx.node.settings.vault)?;
     select(&mut request);
-    let binding = ctx.binding(proposed.coordinating_source()).filter(|binding| ctx.owner(binding).is_some());
-    send_check(ctx, &binding.map(|binding| binding.worker).unwrap_or_default(), request).await
+    let owner = wait_for_owner(ctx, proposed.coordinating_source()).await;
+    send_check(ctx, &owner.map(|owner| owner.binding.worker).unwrap_or_default(), request).await
 }
 
 async fn send_check(

@@ -9,8 +9,11 @@ use tokio::time::timeout;
 
 use super::merge::MergedTables;
 use crate::{
-    api::check::worker_client, context::LeaderContext, diff_status::reported_progress,
-    handler_error::RETRY_WHEN_WORKER_ONLINE, status::ObservedSource,
+    api::{check::worker_client, owner::wait_for_owner},
+    context::LeaderContext,
+    diff_status::reported_progress,
+    handler_error::RETRY_WHEN_WORKER_ONLINE,
+    status::ObservedSource,
 };
 
 /// Limits the responses that are in memory at once for a task with many sources.
@@ -75,7 +78,7 @@ pub async fn fetch_details(
             .with_cause(cause)
             .with_workaround(RETRY_WHEN_WORKER_ONLINE)
     };
-    let channel = ctx.binding(source).and_then(|binding| ctx.owner(&binding)?.channel);
+    let channel = wait_for_owner(ctx, source).await.map(|owner| owner.channel);
     let mut client = worker_client(channel.ok_or_else(|| request_error("no worker is connected"))?);
     let rpc_timeout = ctx.node.settings.timing.rpc_timeout;
     let response = match timeout(rpc_timeout, client.diff_details(request.clone())).await {
