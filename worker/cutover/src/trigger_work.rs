@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// With a longer round trip, KILL QUERY would come too late to justify a request for each statement.
 const MAX_ROUND_TRIP_TO_INTERRUPT: Duration = Duration::from_millis(20);
 
-/// What a statement does if a transaction uses its table.
+/// The behaviour of a statement whose table is in use by a transaction.
 #[derive(Clone, Copy, PartialEq)]
 enum Waiting {
     /// It fails at once.

@@ -1,4 +1,4 @@
-//! What a cutover needs to know and do about objects.
+//! The checks and operations on objects that a cutover needs.
 use std::collections::BTreeSet;
 
 use dm_proto::config::{ObjectGroup, SourceConfig, SubtaskConfig};

@@ -1,4 +1,4 @@
-//! What a user does after `migrate` has exited: the commands that it has printed, and another run with a new address.
+//! Tests the commands that `migrate` prints before it exits, and another run with a new address.
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{DatabaseOptions, Server, wait_until};
