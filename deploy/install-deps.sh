@@ -13,7 +13,7 @@ for_demo='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:g
 for_tests='mydumper:mydumper openssl:openssl ps:procps chromium:chromium chromedriver:chromium-driver
 certutil:libnss3-tools tmux:tmux jq:jq xz:xz-utils faketime:faketime mkfs.ext4:e2fsprogs ip:iproute2 strace:strace curl:curl'
 for_lints='cc:gcc flock:util-linux shellcheck:shellcheck npx:npm'
-for_full='pt-online-schema-change:percona-toolkit debootstrap:debootstrap'
+for_full='pt-online-schema-change:percona-toolkit mariadb-backup:mariadb-backup debootstrap:debootstrap'
 for_extended='buildah:buildah systemd-nspawn:systemd-container socat:socat iptables:iptables readelf:binutils
 prometheus:prometheus conntrack:conntrack'
 case ${1:-} in

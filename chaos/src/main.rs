@@ -194,6 +194,12 @@ enum Command {
     BenchSync(bench::sync::Options),
     /// Measures catch-up speed on the workloads of typical applications, compared with a native replica with 4 threads.
     BenchWorkloads(bench::applications::Options),
+    /// Measures catch-up speed while each page read takes 2 ms, compared with a native replica with 16 threads.
+    BenchCold(bench::large::cold::Options),
+    /// Measures how many writers `dmctl migrate` keeps busy, if each connection has a fixed speed.
+    BenchThreads(bench::large::threads::Options),
+    /// Measures each phase of a migration of 20 GiB, with buffer pools of 1 GiB, writes and a killed worker.
+    BenchMigration(bench::large::migration::Options),
     /// Completion and manual pages.
     #[command(flatten)]
     Manual(dm_process::Manual),
@@ -293,6 +299,11 @@ async fn main() -> ExitCode {
         Command::BenchUpdates { target } => bench::updates::run(target).await.map(|()| true),
         Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchWorkloads(options) => bench::applications::run(&options).await.map(|()| true),
+        Command::BenchCold(options) => Box::pin(bench::large::cold::run(&options)).await.map(|()| true),
+        Command::BenchThreads(options) => Box::pin(bench::large::threads::run(&options)).await.map(|()| true),
+        Command::BenchMigration(options) => {
+            Box::pin(bench::large::migration::run(&options)).await.map(|()| true)
+        }
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),
     };
     match done {

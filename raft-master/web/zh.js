@@ -25,6 +25,7 @@ export const zh = {
   "Task {task} on source {source} is paused": "任务 {task} 在数据源 {source} 上已暂停",
   "Task {task} on source {source} is more than a minute behind": "任务 {task} 在数据源 {source} 上的延迟超过一分钟",
   "Task {task} on source {source}: rows differ between source and target": "任务 {task}（数据源 {source}）：上下游数据不一致",
+  "Task {task} on source {source} makes no progress": "任务 {task}（数据源 {source}）没有进展",
   "Task {task} on source {source}: a check found a risk to the data": "任务 {task}（数据源 {source}）：检查发现数据风险",
   "Task {task} on source {source}: row changes matched no row on the target":
     "任务 {task}（数据源 {source}）：部分变更在下游找不到对应的行",

@@ -48,6 +48,10 @@ struct Faults {
     base_latency: Option<Duration>,
     /// The links to the server and to the client, if bandwidth is limited. They remain when the proxy heals.
     links: Option<Arc<[LimitedLink; 2]>>,
+    /// The rate of each new connection in each direction, in Mbit/s. It remains when the proxy heals.
+    connection_speed: Option<u32>,
+    /// The bytes that were forwarded to the server and to the client.
+    forwarded: Arc<[AtomicU64; 2]>,
     /// New connections are reset too.
     refuse: bool,
     /// The number of resets so far. Incrementing it resets all existing connections.
@@ -181,6 +185,17 @@ impl Proxy {
         self.faults.send_modify(|f| f.links = Some(Arc::new([link(), link()])));
     }
 
+    /// Gives each new connection a fixed speed, which imitates a server with a core for every connection. The total rate
+    /// divided by this speed is then the mean number of busy connections.
+    pub fn limit_each_connection(&self, mbit_per_second: u32) {
+        self.faults.send_modify(|f| f.connection_speed = Some(mbit_per_second));
+    }
+
+    /// Returns the bytes that were forwarded to the server, and to the clients.
+    pub fn forwarded_bytes(&self) -> [u64; 2] {
+        self.faults.borrow().forwarded.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
+    }
+
     /// Returns the number of sequential round trips so far, across all connections.
     ///
     /// A request is numbered one higher than the last response that any client had received when the request
@@ -197,6 +212,8 @@ impl Proxy {
                 cuts: f.cuts,
                 base_latency: f.base_latency,
                 links: f.links.take(),
+                connection_speed: f.connection_speed,
+                forwarded: Arc::clone(&f.forwarded),
                 ..Faults::default()
             }
         });
@@ -233,22 +250,10 @@ async fn serve(
         let (server_read, server_write) = server.split();
         let on_request = || number.store(round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         let on_response = || _ = round_trips.fetch_max(number.load(Ordering::Relaxed), Ordering::Relaxed);
-        let up = pump(
-            client_read,
-            server_write,
-            faults.clone(),
-            |f| f.hold_to_server,
-            |[up, _]| up,
-            (on_request, || ()),
-        );
-        let down = pump(
-            server_read,
-            client_write,
-            faults.clone(),
-            |f| f.hold_to_client,
-            |[_, down]| down,
-            (|| (), on_response),
-        );
+        let up =
+            pump(client_read, server_write, faults.clone(), |f| f.hold_to_server, 0, (on_request, || ()));
+        let down =
+            pump(server_read, client_write, faults.clone(), |f| f.hold_to_client, 1, (|| (), on_response));
         tokio::select! {
             changed = faults.wait_for(|f| f.cuts > initial_cuts) => changed.is_ok(),
             // An error in one direction aborts the other. A graceful close leaves the other direction open.
@@ -273,11 +278,16 @@ async fn pump(
     mut to: WriteHalf<'_>,
     faults: watch::Receiver<Faults>,
     held: fn(&Faults) -> bool,
-    link: fn(&[LimitedLink; 2]) -> &LimitedLink,
+    direction: usize,
     (on_read, on_write): (impl Fn(), impl Fn()),
 ) -> Result<()> {
     let (queue, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(64);
     let mut read_faults = faults.clone();
+    let forwarded = Arc::clone(&faults.borrow().forwarded);
+    let own_link = faults
+        .borrow()
+        .connection_speed
+        .map(|mbit_per_second| LimitedLink { mbit_per_second, busy_until: Mutex::new(Instant::now()) });
     let reader = async move {
         // The buffer and the queue act as the TCP window, which is larger on a high-latency link.
         let far = read_faults.borrow().base_latency.is_some();
@@ -288,7 +298,8 @@ async fn pump(
             read_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             let n = from.read(&mut buffer).await?;
             let Faults { delay, base_latency, .. } = *read_faults.borrow();
-            let turn = read_faults.borrow().links.as_deref().map(|links| link(links).reserve(n));
+            let turn = read_faults.borrow().links.as_deref().map(|links| links[direction].reserve(n));
+            let turn = turn.max(own_link.as_ref().map(|link| link.reserve(n)));
             let at = turn.unwrap_or_else(Instant::now) + delay + base_latency.unwrap_or_default();
             if n == 0 {
                 return Ok(());
@@ -311,6 +322,7 @@ async fn pump(
             write_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             on_write();
             to.write_all(&bytes).await?;
+            forwarded[direction].fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
         write_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
         to.shutdown().await?;

@@ -10,6 +10,7 @@ pub mod elections;
 pub mod failover;
 pub mod goals;
 mod lag;
+pub mod large;
 pub mod load;
 mod replica;
 pub mod scale;

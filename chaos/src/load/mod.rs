@@ -100,6 +100,9 @@ async fn load_once(
     let mut task = TaskFile::new(&name, SOURCE, target, &[&name, &shared]);
     shared_tables::add_filter(&mut task, &shared);
     task.instance.push("loader-thread: 4".to_owned());
+    if seed.is_multiple_of(2) {
+        task.instance.push("mydumper-thread: 8".to_owned());
+    }
     if options.auto_repair {
         task.extra.push("diff: {auto-repair: true}".to_owned());
     }
@@ -115,7 +118,11 @@ async fn load_once(
     });
     let faults = async {
         let _stop = stop.drop_guard_ref();
-        within(LOAD_TIMEOUT, "the load", inject_faults(cluster, source, &name, seed, counts)).await
+        within(LOAD_TIMEOUT, "the load", inject_faults(cluster, source, &name, seed, counts)).await?;
+        // During a reload, the stream defers the changes of these tables.
+        let tables = format!("{name}.tree,{name}.keyless");
+        cluster.dmctl(&["reload", &name, "--tables", &tables, "--yes"]).await?.success()?;
+        within(LOAD_TIMEOUT, "the reload", inject_faults(cluster, source, &name, !seed, counts)).await
     };
     let (statements, ()) = tokio::try_join!(try_join_all(clients), faults)?;
     counts.statements += statements.iter().sum::<u64>();

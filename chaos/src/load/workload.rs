@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 /// Keys are drawn from this many values, so that changes hit copied rows, uncopied rows and bounds alike.
 const KEYS: u32 = 40;
 /// Duplicate keys, missing parents, lock conflicts and tables that another statement has just changed.
-const EXPECTED_ERRORS: [u16; 12] = [1060, 1062, 1091, 1146, 1205, 1213, 1412, 1451, 1452, 1613, 1614, 1761];
+const EXPECTED_ERRORS: [u16; 13] =
+    [1060, 1061, 1062, 1091, 1146, 1205, 1213, 1412, 1451, 1452, 1613, 1614, 1761];
 
 /// Each table with its columns, and the expression that turns the number `#` into its key `k`.
 const TABLES: [(&str, &str, &str); 12] = [
@@ -40,13 +41,15 @@ const TABLES: [(&str, &str, &str); 12] = [
     ("legacy", "k INT PRIMARY KEY, v INT UNIQUE) ENGINE=MyISAM", "#"),
 ];
 
-const DDL: [&str; 12] = [
+const DDL: [&str; 14] = [
     "ALTER TABLE plain ADD note INT DEFAULT 7 FIRST",
     "ALTER TABLE plain DROP note",
     "ALTER TABLE child ADD note INT DEFAULT 7",
     "ALTER TABLE keyless ADD note INT DEFAULT 7",
     "RENAME TABLE plain TO swapped, twin TO plain, swapped TO twin",
     "TRUNCATE cache",
+    "CREATE INDEX extra ON parent (v)",
+    "DROP INDEX extra ON parent",
     "ALTER TABLE rekeyed DROP PRIMARY KEY, CHANGE k v INT NOT NULL, CHANGE v k INT NOT NULL, ADD PRIMARY KEY (k)",
     "ALTER TABLE rekeyed DROP PRIMARY KEY, CHANGE k v BIGINT NOT NULL, CHANGE v k BIGINT NOT NULL, ADD PRIMARY KEY (k)",
     "ALTER TABLE pairs MODIFY k VARCHAR(40)",

@@ -2,7 +2,10 @@
 
 use super::cutover::{CutoverArgs, StopWritesMethod, parse_timeout};
 use clap::Args;
-use dm_proto::{config::Secret, cutover::Risk};
+use dm_proto::{
+    config::{Secret, parse_duration},
+    cutover::Risk,
+};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,6 +66,8 @@ pub struct MigrateArgs {
     #[command(flatten)]
     pub selection: SelectionArgs,
     #[command(flatten)]
+    pub large: LargeDatabaseArgs,
+    #[command(flatten)]
     pub limits: LoadLimitArgs,
     #[command(flatten)]
     pub switch: SwitchArgs,
@@ -89,6 +94,27 @@ pub struct SelectionArgs {
     /// Give the views and stored programs of one definer another on the target, as in `root@localhost=admin@%`; can be repeated
     #[arg(long, value_name = "OLD=NEW", value_parser = parse_definer)]
     pub definer: Vec<(String, String)>,
+}
+
+/// The flags of `migrate` that save time.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Large databases")]
+pub struct LargeDatabaseArgs {
+    /// Connections that read and write, from 1 to 64. Default: from 4 up to 16, while the throughput grows.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub threads: Option<u32>,
+    /// Skip the copy, because the target was restored from a backup of this binlog position
+    #[arg(long, value_name = "FILE:OFFSET", value_parser = parse_position, group = "backup", conflicts_with = "copy_only")]
+    pub from_position: Option<(String, u32)>,
+    /// Skip the copy, because the target was restored from a backup with this GTID set
+    #[arg(long, value_name = "GTIDS", value_parser = parse_gtids, group = "backup", conflicts_with = "copy_only")]
+    pub from_gtid: Option<String>,
+    /// Let the task repair or rebuild a restored table that differs, as it does with the tables that it has copied
+    #[arg(long, requires = "backup", conflicts_with = "no_auto_repair")]
+    pub auto_repair: bool,
+    /// Accept or continue an earlier verification that began at most this long ago, such as `12h`
+    #[arg(long, value_name = "DURATION", value_parser = parse_age, conflicts_with = "copy_only")]
+    pub max_verification_age: Option<Duration>,
 }
 
 /// The flags of `migrate` that throttle the copy and the verification.
@@ -178,4 +204,28 @@ fn parse_definer(text: &str) -> Result<(String, String), &'static str> {
 /// Accepts any text, because clap would quote a rejected URL with its password.
 fn parse_secret(text: &str) -> Result<Secret, Infallible> {
     Ok(Secret::new(text))
+}
+
+/// Also accepts the tab or the space with which backup tools separate the two values.
+fn parse_position(text: &str) -> Result<(String, u32), &'static str> {
+    let words = Vec::from_iter(text.split([':', ' ', '\t', '\r', '\n']).filter(|word| !word.is_empty()));
+    match words.as_slice() {
+        [file, offset] => offset
+            .parse()
+            .ok()
+            .filter(|offset| *offset >= 4)
+            .map(|offset| (file.trim_start_matches("./").to_owned(), offset)),
+        _ => None,
+    }
+    .ok_or("expected a file and an offset, such as binlog.000042:1234")
+}
+
+/// An empty set usually comes from an unset shell variable, and would replay the entire binlog.
+fn parse_gtids(text: &str) -> Result<String, &'static str> {
+    let gtids = String::from_iter(text.replace("\\n", "").split_whitespace());
+    if gtids.is_empty() { Err("expected the GTID set of the backup") } else { Ok(gtids) }
+}
+
+fn parse_age(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).ok_or("expected a duration, such as 12h")
 }

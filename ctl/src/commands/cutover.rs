@@ -15,7 +15,9 @@ use crate::terminal::{Line, Progress, Screen, Tone};
 use crate::view::cutover as view;
 use dm_proto::cutover::CLEANUP_CHECK;
 use dm_proto::error::{Code, Error};
-use dm_proto::pb::{Cutover, CutoverCheck, CutoverOptions, CutoverStage, OperateCutoverResponse};
+use dm_proto::pb::{
+    Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, OperateCutoverResponse,
+};
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
@@ -205,6 +207,13 @@ impl CutoverCommand<'_> {
         )) {
             let advice = "Send the output to a terminal or a writable file.".to_owned();
             return rejected("the SQL that reopens the old side cannot be printed", advice);
+        }
+        // The last line before the question says how old the evidence is.
+        let is_verified = |check: &&CutoverCheck| {
+            check.name == "diff" && check.state() == CutoverCheckState::CutoverCheckPassed
+        };
+        if let Some(check) = plan.checks.iter().find(is_verified).filter(|_| !confirmed) {
+            self.printer.print_block(&[Line::plain(format!("Verification: {}.", check.message))]);
         }
         if confirmed {
             return Ok(());

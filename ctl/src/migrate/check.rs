@@ -81,6 +81,10 @@ impl Migration {
             .map(names)
             .map(|(source, target)| json!({"source": source, "target": target}));
         self.record("tables", tables.collect());
+        if let Some(estimate) = response.lines.iter().find(|line| line.name == "estimate") {
+            self.console.entry(Tone::Strong, "Estimate", &estimate.message);
+            self.record("estimate", json!(estimate.message));
+        }
     }
 }
 
@@ -156,9 +160,13 @@ fn adapt_line(plan: &Plan, mut line: CheckLine, is_new: bool) -> CheckLine {
         "target_rows" if is_new && !plan.args.overwrite && line.code == 0 => (
             true,
             "Check the target URL, and empty these tables. Or add --overwrite, which replaces their rows that have the \
-             key of a source row.",
+             key of a source row. For a restored backup, add --from-position or --from-gtid.",
         ),
 
+        "meta_position" if is_new && plan.backup_position().is_some() => (
+            false,
+            "Check the backup's position. If the source has purged that binlog, raise its retention and restore a newer backup.",
+        ),
         "rules" if is_table_rule => (
             is_new,
             "Correct the name in --tables or --exclude. Stored programs belong in --exclude-objects.",

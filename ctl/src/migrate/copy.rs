@@ -4,7 +4,10 @@ use super::migration::Migration;
 use crate::diff::percent_read;
 use crate::failure::Failure;
 use crate::terminal::{Tone, format_count, format_duration};
-use dm_proto::pb::{LoadStatus, QueryStatusListRequest, SubtaskState, SyncStatus, sub_task_status};
+use dm_proto::{
+    error::Code,
+    pb::{LoadStatus, QueryStatusListRequest, SubtaskState, SyncStatus, sub_task_status},
+};
 use std::time::Instant;
 
 impl Migration {
@@ -12,13 +15,16 @@ impl Migration {
     pub async fn wait_for_copy(&mut self) -> Result<(), Failure> {
         let (started, mut was_loading) = (Instant::now(), false);
         loop {
-            let subtask = self.next_status().await?.subtask;
+            let status = self.next_status().await?;
+            let subtask = &status.subtask;
             match (subtask.state(), &subtask.load) {
                 (SubtaskState::Replicating | SubtaskState::Done | SubtaskState::Switched, _) => break,
                 (SubtaskState::Loading, Some(load)) if !load.tables.is_empty() => {
                     was_loading = true;
                     let (percent, text) = describe_load(load);
-                    self.console.update(Some(percent), &text);
+                    let stall =
+                        status.findings.iter().find(|finding| finding.code == Code::NoProgress.number());
+                    self.console.update(Some(percent), stall.map_or(&text, |finding| &finding.cause));
                 }
                 (state, _) => self.console.update(None, state.label()),
             }

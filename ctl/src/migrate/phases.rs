@@ -90,7 +90,15 @@ impl Migration {
     }
 
     async fn copy_and_verify(&mut self) -> Result<(), Failure> {
-        self.phase("Copying", Self::wait_for_copy).await?;
+        if self.plan.backup_position().is_some() {
+            self.console.entry(
+                Tone::Good,
+                "Adopted",
+                "the restored tables. If rows differ or collide, check the backup's position first.",
+            );
+        } else {
+            self.phase("Copying", Self::wait_for_copy).await?;
+        }
         if !self.plan.args.copy_only {
             let position = self.phase("Following", Self::catch_up).await?;
             self.console.entry(Tone::Good, "Caught up", &format!("with the binlog at {position}"));

@@ -17,6 +17,7 @@ use dm_proto::pb::{CutoverOptions, ServerFacts};
 use serde_json::{Map, Value, json};
 
 const MAX_NAME_CHARS: usize = 24;
+const MAX_DIFF_CONNECTIONS: u32 = 32;
 const SYSTEM_DATABASES: [&str; 5] = ["mysql", "sys", "information_schema", "performance_schema", "dm_meta"];
 
 /// A migration as the user has requested it.
@@ -158,6 +159,20 @@ impl Plan {
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
         }
+        if let Some(start) = self.backup_position() {
+            file["task-mode"] = json!("incremental");
+            file["mysql-instances"][0]["meta"] = start;
+            // After a wrong position, healing would copy the terabytes that the backup was meant to save.
+            file["diff"]["auto-repair"] = json!(self.args.large.auto_repair);
+        }
+        if let Some(threads) = self.args.large.threads {
+            file["mysql-instances"][0]["mydumper-config-name"] = json!(MIGRATE_BLOCK);
+            file["mysql-instances"][0]["syncer-config-name"] = json!(MIGRATE_BLOCK);
+            file["mydumpers"] = json!({MIGRATE_BLOCK: {"threads": threads}});
+            file["syncers"] = json!({MIGRATE_BLOCK: {"worker-count": threads}});
+            file["loaders"][MIGRATE_BLOCK]["pool-size"] = json!(threads);
+            file["diff"]["connections"] = json!(threads.min(MAX_DIFF_CONNECTIONS));
+        }
         if !self.excluded_objects.is_empty() {
             file["exclude-objects"] = json!(self.excluded_objects);
         }
@@ -173,6 +188,16 @@ impl Plan {
             file["ignore-checking-items"] = json!(self.args.ignore_checks);
         }
         file
+    }
+
+    /// Returns the `meta` block for a target that was restored from a backup.
+    pub fn backup_position(&self) -> Option<Value> {
+        match (&self.args.large.from_position, &self.args.large.from_gtid) {
+            (Some((file, offset)), _) => {
+                Some(json!({"binlog-name": file, "binlog-pos": offset, "restored": true}))
+            }
+            (None, gtids) => Some(json!({"binlog-gtid": gtids.as_ref()?, "restored": true})),
+        }
     }
 
     fn routes(&self) -> Map<String, Value> {

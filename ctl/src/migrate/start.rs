@@ -15,10 +15,11 @@ use dm_proto::pb::{
 use serde_json::Value;
 
 /// The settings that cannot change without a new copy, as JSON pointers with their descriptions.
-const FIXED_SETTINGS: [(&str, &str); 4] = [
+const FIXED_SETTINGS: [(&str, &str); 5] = [
     ("/mysql-instances/0/source-id", "another source"),
     ("/mysql-instances/1", "several sources"),
     ("/routes", "other database names"),
+    ("/mysql-instances/0/meta", "another setting of --from-position or --from-gtid"),
     ("/task-mode", "another setting of --copy-only"),
 ];
 const CONNECTION_KEYS: [&str; 5] = ["host", "port", "user", "password", "security"];
@@ -45,7 +46,12 @@ impl Migration {
             }
             None => format!("run `dmctl stop-task {}`", self.plan.task),
         };
-        format!("To start over, empty the target tables, {remove} and add --overwrite.")
+        let reset = if self.plan.backup_position().is_some() {
+            "restore the backup again"
+        } else {
+            "empty the target tables"
+        };
+        format!("To start over, {reset}, {remove} and add --overwrite.")
     }
 
     /// Creates the source and starts the task. The task resumes if the target has its checkpoint.
@@ -88,7 +94,13 @@ impl Migration {
         paths.extend(limits.map(|key| vec!["loaders", MIGRATE_BLOCK, key]));
         paths.extend(wanted.get("ignore-checking-items").map(|_| vec!["ignore-checking-items"]));
         paths.extend(wanted.get("definers").map(|_| vec!["definers"]));
-        paths.extend(self.plan.args.no_auto_repair.then(|| vec!["diff", "auto-repair"]));
+        let args = &self.plan.args;
+        paths.extend((args.no_auto_repair || args.large.auto_repair).then(|| vec!["diff", "auto-repair"]));
+        if args.large.threads.is_some() {
+            let blocks = ["mydumper", "mydumper-config-name", "syncer", "syncer-config-name"];
+            paths.extend(blocks.map(|key| vec!["mysql-instances", "0", key]));
+            paths.extend([vec!["mydumpers"], vec!["syncers"], vec!["diff", "connections"]]);
+        }
         copy_settings(stored, &wanted, &paths)
     }
 
@@ -155,7 +167,9 @@ impl Migration {
 /// Returns `file` with the values that `wanted` has at `paths`.
 fn copy_settings(file: &str, wanted: &Value, paths: &[Vec<&str>]) -> Result<String, Failure> {
     let change = |path: &Vec<&str>| {
-        let value = path.iter().try_fold(wanted, |value, key| value.get(key));
+        let value = path
+            .iter()
+            .try_fold(wanted, |value, key| value.get(key).or_else(|| value.get(key.parse::<usize>().ok()?)));
         (path.iter().map(ToString::to_string).collect(), value.map(Value::to_string))
     };
     Ok(with_tls_files(&with_values(file, paths.iter().map(change))?)?)

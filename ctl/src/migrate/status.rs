@@ -24,7 +24,7 @@ pub struct TaskStatus {
     pub subtask: SubtaskView,
     pub findings: Vec<Finding>,
     pub cutover: Cutover,
-    now_ms: u64,
+    pub now_ms: u64,
 }
 
 impl TaskStatus {

@@ -1,11 +1,17 @@
 //! Compares every row and object.
 
+use std::time::Duration;
+
 use super::migration::Migration;
-use crate::diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, waiting_reason};
 use crate::failure::Failure;
 use crate::terminal::{Tone, pluralise};
 use crate::view::render_diff;
+use crate::{
+    diff::{DiffClient, DiffRate, DiffReport, DiffScope, format_report, waiting_reason},
+    terminal::format_duration,
+};
 use dm_proto::pb::{DiffMode, DiffObject, DiffObjectState, DiffProgress, DiffStage};
+use serde_json::json;
 
 /// The objects that differ with the user's consent.
 #[derive(Default)]
@@ -54,19 +60,7 @@ impl Migration {
     pub async fn verify(&mut self) -> Result<DiffReport, Failure> {
         let scope = DiffScope { task: self.plan.task.clone(), ..Default::default() };
         let mut client = DiffClient::new(&self.context);
-        // A task has one diff at a time, so a repair or a diff of selected tables has to end first.
-        let running = client.fetch(&scope, false).await?;
-        let is_complete = running.selected_tables.is_empty() && running.mode() == DiffMode::DiffCompare;
-        if running.stage() == DiffStage::DiffRunning && !is_complete {
-            self.wait_for_diff(running.id).await?;
-        }
-        let mut started = client.start(&scope, DiffMode::DiffCompare).await?;
-        // An exit code or a switch must not rest on rows that an interrupted run has compared days ago.
-        if started.attached && self.plan.ends_by_itself() {
-            client.stop(&scope).await?;
-            started = client.start(&scope, DiffMode::DiffCompare).await?;
-        }
-        let id = started.id;
+        let (id, age) = self.start_diff(&mut client, &scope).await?;
         self.wait_for_diff(id).await?;
         let mut report = client.wait(&scope, id).await?;
         self.record_output("diff", &format_report(&report, report.error().is_none(), "")?)?;
@@ -80,6 +74,11 @@ impl Migration {
                 text += &format!(", and {}", pluralise(objects as usize, "other object"));
             }
             self.console.entry(Tone::Good, "Verified", &format!("{text}: all equal"));
+            if let Some(age) = age {
+                self.record("verificationAgeSeconds", json!(age.as_secs()));
+                let age = format_duration(age.as_secs());
+                self.console.detail(&format!("The results are from an earlier run, and were {age} old."));
+            }
         } else {
             self.console.print_rendered(&format!("\n{}\n", render_diff(&report, "", &self.console.screen())));
             // A repair creates no table, and the checkpoint outlasts a DROP DATABASE on the target.
@@ -88,6 +87,56 @@ impl Migration {
             }
         }
         Ok(report)
+    }
+
+    /// Returns the ID of the diff to wait for, and its age if `--max-verification-age` has accepted an earlier diff.
+    async fn start_diff(
+        &mut self,
+        client: &mut DiffClient,
+        scope: &DiffScope,
+    ) -> Result<(u64, Option<Duration>), Failure> {
+        let last = client.fetch(scope, false).await?;
+        let is_complete = last.selected_tables.is_empty() && last.mode() == DiffMode::DiffCompare;
+        let max_age = self.plan.args.large.max_verification_age;
+        if let Some(max_age) = max_age
+            && is_complete
+            && last.id > 0
+        {
+            let status = self.next_status().await?;
+            let age = Duration::from_millis(status.now_ms.saturating_sub(last.started_at_ms));
+            let is_usable = match last.stage() {
+                // A restarted worker reports even a finished diff as running, until it has read the results.
+                DiffStage::DiffRunning | DiffStage::DiffFinished if age <= max_age => {
+                    self.wait_for_diff(last.id).await?;
+                    self.is_still_equal(client.wait(scope, last.id).await?).await?
+                }
+                _ => false,
+            };
+            if is_usable {
+                return Ok((last.id, Some(age)));
+            }
+        }
+        // A task has one diff at a time, so a repair or a diff of selected tables has to end first.
+        if last.stage() == DiffStage::DiffRunning && !is_complete {
+            self.wait_for_diff(last.id).await?;
+        }
+        let mut started = client.start(scope, DiffMode::DiffCompare).await?;
+        // An exit code or a switch must not rest on rows that an interrupted run has compared days ago.
+        if started.attached && (self.plan.ends_by_itself() || max_age.is_some()) {
+            client.stop(scope).await?;
+            started = client.start(scope, DiffMode::DiffCompare).await?;
+        }
+        Ok((started.id, None))
+    }
+
+    /// Returns whether a diff has found no difference, and no table was created or put at risk since.
+    async fn is_still_equal(&mut self, mut report: DiffReport) -> Result<bool, Failure> {
+        for source in &mut report.response.sources {
+            Omissions::default().accept(source, self.plan.tolerates_objects());
+        }
+        let tables = self.next_status().await?.subtask.verification;
+        Ok(report.exit_code() == 0
+            && tables.is_some_and(|tables| tables.never_verified + tables.outdated + tables.different == 0))
     }
 
     /// Returns a remedy for each kind of difference in `report`. A repair changes neither definitions nor objects.

@@ -608,6 +608,9 @@ codes! {
     HealingFailed 51161 "sync-unit" Downstream High NeedsPerson,
         "A table still differs from its source after the task has tried twice to heal it.",
         "Run `dmctl diff` to see the differences. After `resume-task`, replication continues, but the task is not `synced` until a diff finds the table's rows equal.";
+    NoProgress 51162 "dm-worker" Internal Medium NeedsPerson,
+        "A running task has made no progress for 30 s, or keeps copying a table again.",
+        "The task continues by itself when the cause ends. Keep the source's binlog until then.";
     HistoryLost 51170 "dm-master" Internal High NeedsPerson,
         "The masters lack a change that a worker has seen, because a master's disk was restored from an earlier copy. Running tasks continue, but the cluster accepts no changes.",
         "If a master still has the lost changes, stop all masters and run `dm-master recover` on its data directory. To continue without those changes, run `dmctl cluster accept-history`.";

@@ -2,7 +2,7 @@
 //! them.
 use dm_proto::{
     FindingKind,
-    error::{Error, shell_word},
+    error::{Code, Error, shell_word},
     error_text::strip_locations,
     pb::{Finding, LockView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView},
     worker::SubtaskReport,
@@ -79,7 +79,11 @@ pub fn subtask_findings(view: &SubtaskView, report: Option<&SubtaskReport>) -> V
         ));
     }
     for risk in report.iter().flat_map(|report| &report.findings) {
-        let summary = format!("{subject}: a check found a risk to the data");
+        let summary = if risk.code == Code::NoProgress.number() {
+            format!("{subject} makes no progress")
+        } else {
+            format!("{subject}: a check found a risk to the data")
+        };
         found.push(with_error(
             finding(Severity::Warning, FindingKind::TaskFinding, summary),
             risk.clone().into(),

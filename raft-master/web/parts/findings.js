@@ -19,6 +19,8 @@ import {
 import { confirmAction, performAction } from "./dialog.js";
 import { confirmOverwrite, confirmReplace, confirmSkip } from "./failed_transaction.js";
 
+const NO_PROGRESS = 51162;
+
 const MAX_FINDINGS = 20;
 /** The errors for tables that differ or that need a diff. */
 const DIFF_CODES = [51112, 51113];
@@ -42,7 +44,10 @@ const SUMMARIES = {
   "source-unhealthy": (f) => t("Source {source} cannot be queried", f),
   "rows-differ": (f) => t("Task {task} on source {source}: rows differ between source and target", f),
   "rows-missed": (f) => t("Task {task} on source {source}: row changes matched no row on the target", f),
-  "task-finding": (f) => t("Task {task} on source {source}: a check found a risk to the data", f),
+  "task-finding": (f) =>
+    f.code === NO_PROGRESS
+      ? t("Task {task} on source {source} makes no progress", f)
+      : t("Task {task} on source {source}: a check found a risk to the data", f),
   "validation-error": (f) => t("Validation of task {task} on source {source} is stalled", f),
   "no-worker": (f) => t("Source {source} has no worker", f),
   "relay-error": (f) => t("The relay log of source {source} is not being written", f),

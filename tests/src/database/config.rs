@@ -51,6 +51,8 @@ pub struct DatabaseOptions {
     pub server_id: Option<u32>,
     /// The server's certificate. If it is set, all TCP connections must use TLS.
     pub certificate: Option<Certificate>,
+    /// See [`Self::with_slow_disk`].
+    pub slow_disk: bool,
     /// Additional lines for the `[mysqld]` section of `my.cnf`. They come last, so they override the other
     /// settings.
     pub extra: Vec<String>,
@@ -64,6 +66,7 @@ impl Default for DatabaseOptions {
             flush: Flush::Relaxed,
             server_id: None,
             certificate: None,
+            slow_disk: false,
             extra: Vec::new(),
         }
     }

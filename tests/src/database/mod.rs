@@ -7,6 +7,7 @@ mod datadir;
 mod installation;
 mod replication;
 mod server;
+mod slow_disk;
 mod template;
 
 use std::path::{Path, PathBuf};
@@ -270,7 +271,10 @@ impl Database {
     /// Writes `my.cnf`, starts the process and waits until root can connect.
     async fn launch(&mut self) -> Result<()> {
         config::write(self.server, &self.options, self.server_id, self.port, self.scratch.path())?;
-        let program = template::server_program(self.server, self.scratch.path())?;
+        let mut program = template::server_program(self.server, self.scratch.path())?;
+        if self.options.slow_disk {
+            program = slow_disk::preload(program, self.scratch.path())?;
+        }
         let mut process = program.output_to(self.scratch.path().join("output.log")).start()?;
         let deadline = Instant::now() + START_TIMEOUT;
         loop {

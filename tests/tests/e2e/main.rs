@@ -21,6 +21,7 @@ mod idle_connections;
 mod input_limits;
 mod install;
 mod join_token;
+mod large_databases;
 mod library;
 mod load_statements;
 mod master_latency;

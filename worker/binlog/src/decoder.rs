@@ -33,7 +33,7 @@ const DUMMY_TABLE_ID: u64 = 0xFF_FFFF;
 ///
 /// It holds the checksum algorithm of the last format description and the table maps of the statement.
 /// A new connection needs a new decoder.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Decoder {
     flavor: Flavor,
     /// `None` before the first format description.

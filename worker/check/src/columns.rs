@@ -118,6 +118,8 @@ async fn compare_tables(
             keyless_on_target.push(to.to_string());
         }
         match existing {
+            // The binlog has the DDL that the source has run since the backup.
+            Some(_) if subtask.is_restored => {}
             Some(other) => {
                 let other = other.renamed(to.clone());
                 errors.extend(incompatible_columns(&model, &other).iter().map(ToString::to_string));

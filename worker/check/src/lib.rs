@@ -12,6 +12,7 @@ mod connections;
 mod definitions;
 pub mod doctor;
 mod dump_lock;
+mod estimate;
 mod expressions;
 mod hazards;
 mod ignored;
@@ -240,6 +241,13 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             .await
             {
                 items.warn_about(long_snapshots::ITEM, &failure);
+            }
+            if subtask.is_from_migrate
+                && let Err(failure) =
+                    Box::pin(estimate::estimate_migration(&subtask, &source_info, &mut conn, &cache, items))
+                        .await
+            {
+                items.pass_with_message(estimate::ITEM, format!("none: {}", failure.error.message));
             }
             let subtasks = (&subtask, others.as_deref().unwrap_or_default());
             Box::pin(definitions::report_shard_definitions(

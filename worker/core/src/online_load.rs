@@ -57,6 +57,9 @@ pub trait LoadStream: Send {
 
     /// Returns the table definitions at the stream's position.
     fn tables(&mut self) -> &mut TableRegistry;
+
+    /// Submits the row events that the load has [deferred](OnlineLoad::defers).
+    async fn apply_deferred(&mut self) -> Result<(), LoadHalt>;
 }
 
 /// A load, as the binlog stream consults it.
@@ -66,7 +69,19 @@ pub trait OnlineLoad: Sync {
     async fn run(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt>;
 
     /// Returns whether a transaction must wait, because it may change rows that are being copied.
-    fn blocks(&self, transaction: &Transaction) -> Result<bool, Failure>;
+    async fn blocks(&self, transaction: &Transaction, tables: &mut TableRegistry) -> Result<bool, Failure>;
+
+    /// Returns whether the stream must keep a row event of this table for [`LoadStream::apply_deferred`].
+    fn defers(&self, table: &TableMap) -> bool;
+
+    /// Returns whether [`Self::filter_rows`] needs the source for some table, so that events should be announced.
+    fn compares_keys_on_source(&self) -> bool;
+
+    /// Announces a row event that will be filtered soon. Returns false if the load has enough of them.
+    fn announce_rows(&self, rows: &RowsEvent<'_>) -> bool;
+
+    /// Compares the keys of all announced events at once. Returns whether that has needed the source.
+    async fn compare_announced_keys(&self) -> Result<bool, Failure>;
 
     /// Announces the transaction whose events follow.
     fn begin_transaction(&self, transaction: &Transaction);

@@ -1,8 +1,9 @@
 //! The state that all tables and chunks of a running diff share.
-use std::sync::Arc;
+use std::{convert::Infallible, sync::Arc};
 
 use dm_proto::worker::DesiredDiff;
 use dm_target::DiffWriter;
+use dm_worker_core::scan::{ReaderCount, TRIAL_TIME};
 use dm_worker_db::failure::Failure;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
@@ -37,7 +38,10 @@ pub struct DiffContext {
 
 impl DiffContext {
     pub fn new(desired: DesiredDiff, servers: Servers, progress: Progress, writer: DiffWriter) -> Self {
-        let settings = &servers.context.subtask.diff;
+        let subtask = &servers.context.subtask;
+        let settings = &subtask.diff;
+        let max_readers = if subtask.adapts_readers { subtask.max_readers() } else { settings.connections };
+        *servers.throttle.readers.lock() = ReaderCount::new(settings.connections, max_readers);
         Self {
             pairs: PairHistory::new(&servers),
             writer: Mutex::new(writer),
@@ -65,7 +69,26 @@ impl DiffContext {
 
     /// Returns the number of connections that may read rows on each server.
     pub fn connections(&self) -> usize {
-        self.servers.context.subtask.diff.connections as usize
+        self.servers.throttle.readers.lock().get()
+    }
+
+    /// Adds and removes the permits of `readers`, according to the throughput.
+    pub async fn adapt_connections(&self) -> Result<Infallible, Failure> {
+        let Servers { context, throttle, .. } = &self.servers;
+        loop {
+            let before = self.connections();
+            let earlier_bytes = throttle.counted_bytes();
+            tokio::time::sleep(TRIAL_TIME).await;
+            let bytes = throttle.counted_bytes() - earlier_bytes;
+            if bytes == 0 {
+                continue;
+            }
+            throttle.adapt_readers(bytes as f64, &[&context.source.from, &context.subtask.target]).await;
+            self.readers.add_permits(self.connections().saturating_sub(before));
+            for _ in self.connections()..before {
+                acquire(&self.readers).await?.forget();
+            }
+        }
     }
 }
 

@@ -96,6 +96,7 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
         let _finished = finished.clone().drop_guard();
         tokio::select! {
             compared = Box::pin(compare_tables(diff, groups)) => compared,
+            Err(failure) = Box::pin(diff.adapt_connections()) => Err(failure),
             failure = Box::pin(diff.servers.throttle.pause_while_overloaded(|reason| {
                 context.status.diff.update(|summary| summary.waiting = reason.to_owned());
             })) => Err(failure),

@@ -24,6 +24,7 @@ use crate::{
     deferred_indexes::IndexBuilder,
     duplicates::{keeps_target_rows, report_keeping_tables},
     ledger::{Ledger, table::TableState},
+    stall::StallWatch,
 };
 
 pub struct Load<'a> {
@@ -31,7 +32,8 @@ pub struct Load<'a> {
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
     pub ledger: &'a Ledger<'a>,
-    pub throttle: Throttle,
+    pub throttle: &'a Throttle,
+    pub stall: StallWatch,
     pub indexes: IndexBuilder<'a>,
     pub comparer: KeyComparer,
     /// Whether loaded rows may replace target rows that have the same key. The operator has either configured this,
@@ -50,6 +52,7 @@ impl<'a> Load<'a> {
     pub fn new(
         ledger: &'a Ledger<'a>,
         rules: &'a Rules,
+        throttle: &'a Throttle,
         resume: &ResumeState,
         added: Option<BaseStream>,
     ) -> Self {
@@ -60,9 +63,17 @@ impl<'a> Load<'a> {
             attachment,
             rules,
             ledger,
-            throttle: Throttle::new(context).blocked_until_probed(),
-            indexes: IndexBuilder { context, attachment, rules, ledger, turn: tokio::sync::Mutex::default() },
-            comparer: KeyComparer(SharedConnection::new(context.source.from.clone())),
+            throttle,
+            stall: StallWatch::default(),
+            indexes: IndexBuilder {
+                context,
+                attachment,
+                rules,
+                ledger,
+                throttle,
+                running: watch::Sender::default(),
+            },
+            comparer: KeyComparer::new(SharedConnection::new(context.source.from.clone())),
             replaces: replace_configured || (resume.meta_was_removed && !keeps_target_rows(context)),
             added,
             max_packet: resume.max_allowed_packet,
@@ -81,13 +92,14 @@ impl<'a> Load<'a> {
             ledger,
             comparer: &self.comparer,
             max_packet,
-            throttle: &self.throttle,
+            throttle: self.throttle,
             rules,
             is_resumed,
             lock,
             ending,
             created_tables,
             overdraft: AtomicU64::new(0),
+            is_provisional: false,
         }
     }
 

@@ -1,22 +1,25 @@
 //! Defers the secondary indexes of new tables until their rows are loaded. A sorted index build costs the
 //! target less than row-by-row maintenance, and far less if the table is larger than its memory.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use dm_binlog::RowsEvent;
 use dm_proto::error::Scope;
 use dm_schema::{Dialect, Key, TableName};
-use dm_target::{Attachment, DdlClass, DdlStep, DdlTracking};
+use dm_target::{Attachment, DdlTracking, Feature, MAX_INDEX_BUILDS, TargetError};
 use dm_worker_core::{
     checkpoint::stored::StoredTable,
-    context::SubtaskContext,
+    context::{IndexMethod, SubtaskContext},
     rules::Rules,
-    scan::parse_definition,
+    scan::{Throttle, parse_definition},
     tables::{names::table_number, target_definitions::Alteration},
-    target_server::TargetCatalog,
+    target_server::{OnlineLog, TargetCatalog},
     translation::{self, rename_definition},
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::failure::{Failure, RetryPolicy};
+use futures::future::try_join_all;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{
     errors::{ddl_error, target_error},
@@ -31,10 +34,12 @@ use crate::{
 
 /// For a smaller table, the `ALTER TABLE` costs more than it saves.
 const MIN_ROWS_TO_DEFER: u64 = 2000;
-/// Tables whose rows are committed share one DDL record and its round trips, up to this many rows. Beyond
+/// Tables whose rows are committed share one connection and its round trips, up to this many rows. Beyond
 /// that, the index build takes longer than the round trips.
 const MAX_BATCH_ROWS: u64 = 500_000;
 const MAX_BATCH_TABLES: usize = 20;
+/// MySQL 8 sorts each index with four threads.
+const READERS_PER_BUILD: usize = 4;
 
 /// Marks in the manifest the tables whose secondary indexes are deferred. Such a table is not small, is
 /// created by the load, has no other writer, and is not part of any foreign key.
@@ -76,17 +81,32 @@ pub struct IndexBuilder<'a> {
     pub attachment: &'a Attachment,
     pub rules: &'a Rules,
     pub ledger: &'a Ledger<'a>,
-    /// Held during a build, so that no table is renamed or built twice meanwhile.
-    pub turn: tokio::sync::Mutex<()>,
+    pub throttle: &'a Throttle,
+    /// The source tables whose indexes are being built. None of them may be renamed or built twice meanwhile.
+    pub running: watch::Sender<BTreeMap<TableName, RunningBuild>>,
+}
+
+pub struct RunningBuild {
+    /// Identifies the build's connection.
+    slot: usize,
+    target: TableName,
+    /// It is `None` until the statement is about to be sent.
+    log: Option<OnlineLog>,
 }
 
 impl IndexBuilder<'_> {
     /// Adds the indexes of each table as soon as it is complete. After `stop` is cancelled, returns once no complete table
     /// lacks indexes.
     pub async fn run(&self, stop: &CancellationToken) -> Result<(), Failure> {
+        let builders = (0..max_builds(self.context.subtask.max_readers() as usize))
+            .map(|_| Box::pin(self.run_builder(stop)));
+        try_join_all(builders).await.map(drop)
+    }
+
+    async fn run_builder(&self, stop: &CancellationToken) -> Result<(), Failure> {
         loop {
             let is_last = stop.is_cancelled();
-            self.build(|table| table.ranges.is_complete()).await?;
+            while self.build_batch(|table| table.ranges.is_complete()).await? {}
             if is_last {
                 return Ok(());
             }
@@ -94,25 +114,85 @@ impl IndexBuilder<'_> {
         }
     }
 
-    /// Adds the missing indexes of the tables that are `selected`.
+    /// Adds the missing indexes of the tables that are `selected`, or waits for their running builds.
     pub async fn build(&self, selected: impl Fn(&TableState) -> bool) -> Result<(), Failure> {
-        let dialect = translation::binlog_dialect(self.context);
-        while !self.next_batch(&selected).is_empty() {
-            let _turn = self.turn.lock().await;
-            let tables = self.next_batch(&selected);
-            let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
-            self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
-            let mut alteration = self.begin_alteration(&tables).await?;
-            self.add_indexes(&tables, &dialect, &mut alteration).await?;
-            alteration.finish(self.context).await?;
-            let mut state = self.ledger.lock();
-            for entry in tables {
-                let table = state.table_mut(&entry.source())?;
-                table.lacks_indexes = false;
-                self.ledger.progress.mark_indexes_built(table.progress_index);
+        let mut running = self.running.subscribe();
+        while self.ledger.lock().tables.values().any(|table| table.lacks_indexes && selected(table)) {
+            if !self.build_batch(&selected).await? {
+                // The timeouts of the running statements limit this wait.
+                running.changed().await.map_err(|e| Failure::internal(e.to_string()))?;
             }
         }
         Ok(())
+    }
+
+    /// Waits for the build of a source table, unless the build can log the event's rows.
+    pub async fn admit_rows(&self, table: &TableName, rows: &RowsEvent<'_>) -> Result<(), Failure> {
+        let mut fits = true;
+        self.running.send_if_modified(|running| {
+            fits =
+                running.get_mut(table).and_then(|build| build.log.as_mut()).is_none_or(|log| log.admit(rows));
+            false
+        });
+        if fits {
+            return Ok(());
+        }
+        let cause = format!(
+            "the target is building the indexes of {table}, and cannot log more changes of that table \
+             (innodb_online_alter_log_max_size)"
+        );
+        info!(cause, "replication is waiting for an index build");
+        let _wait = self.context.status.stall.begin_stream_wait(cause);
+        let mut running = self.running.subscribe();
+        let ended = async { running.wait_for(|running| !running.contains_key(table)).await.is_ok() };
+        match self.context.drain.run_until_cancelled(ended).await {
+            Some(_) => Ok(()),
+            None => Err(Failure::internal("the load has stopped during an index build")
+                .retry_policy(RetryPolicy::Retry)),
+        }
+    }
+
+    /// Builds the indexes of some `selected` tables. Returns false if no table or no connection is available.
+    async fn build_batch(&self, selected: impl Fn(&TableState) -> bool) -> Result<bool, Failure> {
+        let tables = self.next_batch(selected);
+        let Some(slot) = self.free_slot().filter(|_| !tables.is_empty()) else { return Ok(false) };
+        self.change_running(|running| {
+            running.extend(
+                tables
+                    .iter()
+                    .map(|entry| (entry.source(), RunningBuild { slot, target: entry.target(), log: None })),
+            )
+        });
+        let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
+        self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
+        let mut alteration = self.begin_alteration(&tables).await?;
+        while !Box::pin(self.add_indexes(slot, &tables, &mut alteration)).await? {}
+        alteration.finish(self.context).await?;
+        for entry in tables {
+            let mut state = self.ledger.lock();
+            let table = state.table_mut(&entry.source())?;
+            table.lacks_indexes = false;
+            self.ledger.progress.mark_indexes_built(table.progress_index);
+        }
+        self.change_running(|running| running.retain(|_, build| build.slot != slot));
+        // Another builder may have found no free slot.
+        self.ledger.table_completed.notify_one();
+        Ok(true)
+    }
+
+    fn free_slot(&self) -> Option<usize> {
+        let slots = if self.context.profile.ddl == DdlTracking::Jobs {
+            1
+        } else {
+            max_builds(self.throttle.readers.lock().get())
+        };
+        (0..slots).find(|slot| self.running.borrow().values().all(|build| build.slot != *slot))
+    }
+
+    fn change_running(&self, change: impl FnOnce(&mut BTreeMap<TableName, RunningBuild>)) {
+        self.running.send_modify(change);
+        let names = Vec::from_iter(self.running.borrow().values().map(|build| build.target.to_string()));
+        self.ledger.progress.set_indexing_tables((!names.is_empty()).then(|| names.join(", ")));
     }
 
     /// Marks the changes that others have made to the tables since the load created them.
@@ -129,7 +209,7 @@ impl IndexBuilder<'_> {
         Box::pin(Alteration::begin(self.context, &tracked)).await
     }
 
-    /// Returns `selected` tables of one database that lack indexes, as many as one DDL record should have.
+    /// Returns `selected` tables of one database that lack indexes, as many as one request should have.
     fn next_batch(&self, selected: impl Fn(&TableState) -> bool) -> Vec<ManifestTable> {
         // A TiDB DDL job can be found again only if its statement has its own record.
         let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
@@ -141,6 +221,7 @@ impl IndexBuilder<'_> {
             .tables
             .values()
             .filter(|table| table.lacks_indexes && selected(table))
+            .filter(|table| !self.running.borrow().contains_key(&table.entry.source()))
             .take(max_tables)
         {
             rows += table.ranges.rows;
@@ -155,12 +236,15 @@ impl IndexBuilder<'_> {
     }
 
     /// Adds the missing deferred indexes of `tables`, which share a database, with one `ALTER TABLE` per table.
+    /// Returns false if the call must be repeated with another method.
     async fn add_indexes(
         &self,
+        slot: usize,
         tables: &[ManifestTable],
-        dialect: &Dialect,
         alteration: &mut Alteration,
-    ) -> Result<(), Failure> {
+    ) -> Result<bool, Failure> {
+        let dialect = &translation::binlog_dialect(self.context);
+        let hints = &self.context.retry_hints;
         let mut definitions = TargetCatalog::new(self.context);
         let targets: Vec<TableName> = tables.iter().map(|entry| entry.target()).collect();
         definitions.prefetch_definitions(targets.iter().collect()).await?;
@@ -172,34 +256,54 @@ impl IndexBuilder<'_> {
             if changes.is_empty() {
                 continue;
             }
-            if self.context.retry_hints.builds_indexes_by_table_copy() {
+            if hints.index_method(target) == IndexMethod::TableCopy {
                 changes.push("ALGORITHM=COPY".to_owned());
             }
             info!(table = %target, changes = %changes.join(", "), "adding the deferred secondary indexes");
-            names.push(target.to_string());
+            names.push(target);
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
         statements.iter().for_each(|sql| alteration.add_statement(sql));
-        let Some((first, more)) = statements.split_first() else { return Ok(()) };
-        self.ledger.progress.set_indexing_tables(Some(names.join(", ")));
-        let step = DdlStep {
-            txn: None,
-            ordinal: 0,
-            last: true,
-            sql: first.clone().into_bytes(),
-            // After a crash, the load checks again which indexes are missing.
-            class: DdlClass::Neither,
-            objects: Vec::new(),
-            session: definition_session(&targets[0]),
-            concurrent: true,
-        };
-        self.attachment.execute_load_ddl(step, more).await.map_err(|e| {
-            let name = names.get(self.attachment.rejected_statement()).unwrap_or(&names[0]);
-            let message = format!("cannot add the secondary indexes of table {name} on the target");
-            ddl_error(self.context, &e, message).scope(Scope::Downstream)
-        })?;
-        self.ledger.progress.set_indexing_tables(None);
-        Ok(())
+        let Some((first, more)) = statements.split_first() else { return Ok(true) };
+        let log = OnlineLog::read(self.context).await?;
+        self.change_running(|running| {
+            for build in running.values_mut().filter(|build| build.slot == slot) {
+                let is_online = hints.index_method(&build.target) == IndexMethod::Online;
+                build.log = Some(if is_online { log } else { OnlineLog::default() });
+            }
+        });
+        // The changes that were submitted until now are not counted, so they must precede the statement.
+        let numbers = Vec::from_iter(targets.iter().map(table_number));
+        self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
+        match self.attachment.build_indexes(slot, definition_session(&targets[0]), first, more).await {
+            Ok(()) => Ok(true),
+            Err(failed) => self
+                .switch_method(names.get(failed.statement).unwrap_or(&names[0]), &failed.error)
+                .map(|()| false),
+        }
+    }
+
+    /// Selects another method for a table whose build has failed. Fails if there is none, or if it needs a new attempt.
+    fn switch_method(&self, table: &TableName, error: &TargetError) -> Result<(), Failure> {
+        let message = format!("cannot add the secondary indexes of table {table} on the target");
+        let failure = ddl_error(self.context, error, message).scope(Scope::Downstream);
+        let hints = &self.context.retry_hints;
+        // A lock or a KILL says nothing about the method, whereas the target's `tmpdir` may be too small for sorting.
+        let may_copy = error.is_ddl_error()
+            && !error.is_interruption()
+            && !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
+        if error.is_online_log_overflow() && hints.switch_index_method(table, IndexMethod::WithoutWrites) {
+            warn!(%failure, "retrying the index build without concurrent writes");
+        } else if may_copy && hints.switch_index_method(table, IndexMethod::TableCopy) {
+            warn!(%failure, "the target could not build the secondary indexes in place; retrying with ALGORITHM=COPY");
+        } else {
+            return Err(failure);
+        }
+        if self.attachment.failure().is_none() {
+            Ok(())
+        } else {
+            Err(failure.retry_policy(RetryPolicy::Retry))
+        }
     }
 }
 
@@ -220,4 +324,8 @@ fn missing_index_clauses(
     };
     let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
     Ok(create.lines().filter(is_missing).map(add).collect())
+}
+
+fn max_builds(readers: usize) -> usize {
+    (readers / READERS_PER_BUILD).clamp(1, MAX_INDEX_BUILDS)
 }

@@ -21,6 +21,8 @@ mod prepare;
 mod reload;
 mod restore;
 mod rounds;
+mod split;
+mod stall;
 mod start_location;
 mod switches;
 mod target_queries;
@@ -28,13 +30,13 @@ mod window;
 
 use std::{convert::Infallible, time::Duration};
 
-use dm_target::{Attachment, Feature, ResumeState, TargetError};
+use dm_target::{Attachment, ResumeState, TargetError};
 use dm_worker_core::{
     checkpoint::rule_history::BaseStream,
     context::SubtaskContext,
     online_load::StreamRunner,
     rules::{Rules, stored::parse_rules_text},
-    scan::{Progress, apply_rate_limit},
+    scan::{Progress, Throttle, apply_rate_limit},
     unit::{Unit, UnitEnd},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
@@ -57,8 +59,8 @@ use self::{
     start_location::report_start_location,
 };
 pub use self::{
-    dump::dump, history::read_target_history, prepare::has_unfinished_load, reload::Reload,
-    start_location::report_finished_load,
+    dump::dump, history::read_target_history, ledger::compact_finished_load, prepare::has_unfinished_load,
+    reload::Reload, start_location::report_finished_load,
 };
 
 /// The pure parts of the rounds, which the simulation drives.
@@ -99,7 +101,8 @@ impl Unit for LoadUnit {
         let rules = Rules::for_attempt(context)?;
         let progress = Progress::new();
         let ledger = Ledger::new(context, &attachment, &progress);
-        let load = Load::new(&ledger, &rules, &resume, self.added);
+        let throttle = Throttle::new(context).blocked_until_probed();
+        let load = Load::new(&ledger, &rules, &throttle, &resume, self.added);
         let end = tokio::select! {
             biased;
             end = load.run(&mut resume, self.run_stream) => end,
@@ -166,7 +169,7 @@ impl Load<'_> {
                 context,
                 attachment,
                 progress: ledger.progress,
-                throttle: &self.throttle,
+                throttle: self.throttle,
                 rules: &rules,
                 replaces,
             };
@@ -209,23 +212,9 @@ impl Load<'_> {
         Ok(None)
     }
 
-    /// Makes a failure retryable if the next attempt can use another method, and records that method.
-    ///
-    /// - A rejected index build is retried with `ALGORITHM=COPY`, because the target's `tmpdir` may be too
-    ///   small for sorting.
-    /// - `LOAD DATA` that caused warnings is retried with `INSERT`, whose error names the row instead of only
-    ///   counting warnings.
+    /// Retries `LOAD DATA` that has caused warnings with `INSERT`, whose error names the row instead of only counting
+    /// warnings.
     fn retry_with_fallback(&self, failure: Failure) -> Failure {
-        let rejected = self.attachment.failure().is_some_and(|error| error.is_ddl_error());
-        let can_copy = !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
-        if rejected
-            && can_copy
-            && self.ledger.progress.is_building_indexes()
-            && self.context.retry_hints.switch_indexes_to_table_copy()
-        {
-            warn!(%failure, "the target could not build the secondary indexes in place; retrying with ALGORITHM=COPY");
-            return failure.retry_policy(RetryPolicy::Retry);
-        }
         let warned = matches!(self.attachment.failure(), Some(TargetError::Warned { .. }));
         if !warned || !self.context.retry_hints.switch_load_to_inserts() {
             return failure;
@@ -245,8 +234,16 @@ impl Load<'_> {
 
     /// Updates the subtask's status with the current progress and remaining time.
     fn publish_progress(&self) {
-        let report = self.ledger.progress.report(self.attachment.stats().loaded_rows);
+        let committed = self.attachment.stats().loaded_rows;
         let (limit, pause) = self.throttle.limit_and_delay();
-        self.context.status.set_load(apply_rate_limit(report, &limit, pause));
+        let mut report = apply_rate_limit(self.ledger.progress.report(committed), &limit, pause);
+        let stall = self.stall.check(&self.ledger.lock(), committed, &report.throttled, !pause.is_zero());
+        if stall.is_some() {
+            report.rows_per_second = 0.0;
+            report.eta_seconds = 0;
+            report.tables.iter_mut().for_each(|table| table.eta_seconds = 0);
+        }
+        self.context.status.stall.set_load_stall(stall);
+        self.context.status.set_load(report);
     }
 }

@@ -164,7 +164,7 @@ async fn copy_tables(
     let ddl = async {
         create_tables(context, attachment, &plan, rules, |count| _ = created_sender.send_replace(count))
             .await?;
-        // Indexes wait until all tables exist: an index may take hours, and there is only one DDL connection.
+        // Indexes wait until all tables exist, because both steps use the same extra connections.
         load.indexes.run(&copied).await
     };
     tokio::try_join!(Box::pin(copy), Box::pin(ddl))?;
@@ -255,6 +255,7 @@ async fn finish(load: &Load<'_>) -> Result<(), Failure> {
         manifest.record_copy_end(SnapshotPoint::new(context, &end_of_binlog(context).await?));
         report_start_location(context, &manifest);
     }
+    load.ledger.compact().await?;
     load.complete_target().await?;
     let start = first_checkpoint(context, attachment, &manifest).await?;
     attachment.finish_load(start).await.map_err(|e| target_error(context, &e))?;

@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 use dm_proto::{config::OnDuplicate, error::Code};
 use dm_schema::{ExtractedColumn, TableModel, TableName, WriteError};
 use dm_table_state::{Consent, Permit, TableFacts, action::Replace};
-use dm_target::{ChunkState, LoadChunk};
+use dm_target::LoadChunk;
 use dm_worker_core::{
     rules::Rules,
     scan::{
@@ -16,7 +16,6 @@ use dm_worker_db::{
     catalog::TableSize,
     failure::{Failure, TableDefect},
 };
-use futures::future::try_join_all;
 use mysql_async::Conn;
 use parking_lot::Mutex;
 
@@ -31,8 +30,6 @@ use crate::{
 
 /// Up to this many open tables do not slow down a connection.
 const SHARE_ALL_TABLES_LIMIT: usize = 100;
-/// A table with this many unfinished chunks has enough for another round.
-const CHUNKS_PER_ROUND: usize = 256;
 const TINY_TABLE_ROWS: u64 = 100;
 /// The maximum number of tiny tables that one request writes.
 pub const GROUP_TABLES: usize = 25;
@@ -70,7 +67,7 @@ impl LoadPlan {
     ///
     /// Any other table stays with the connection that opened it, because for each statement the server
     /// searches all tables that the connection holds.
-    async fn share_tables(
+    pub async fn share_tables(
         &mut self,
         snapshot: &mut Snapshot,
         is_shared: impl Fn(&LoadTable) -> bool,
@@ -82,31 +79,6 @@ impl LoadPlan {
             }
         }
         snapshot.lock_definitions(&shared).await
-    }
-
-    /// Concurrently splits the uncopied end of each large table into chunks until the `deadline`, and stores them.
-    pub async fn split_tables(
-        &mut self,
-        snapshot: &mut Snapshot,
-        ledger: &Ledger<'_>,
-        deadline: Option<tokio::time::Instant>,
-    ) -> Result<(), Failure> {
-        let queue = Mutex::new(TableQueue::new(&self.tables));
-        let splits = Mutex::new(Vec::new());
-        let splitting = snapshot.conns.iter_mut().enumerate().map(async |(reader, conn)| {
-            loop {
-                let next = queue.lock().pop(reader);
-                let Some(index) = next else { return Ok::<_, Failure>(()) };
-                self.tables[index].split(conn, ledger, deadline, &splits).await?;
-            }
-        });
-        let scanned = try_join_all(splitting).await;
-        // The ledger already has the new chunks, so they are stored even if the snapshot is lost.
-        ledger.store_splits(splits.into_inner()).await?;
-        scanned?;
-        self.assign_chunks(ledger)?;
-        // The statistics may have underestimated a table.
-        self.share_tables(snapshot, |table| table.chunks.len() > 1).await
     }
 
     /// Gives each table its unfinished chunks, and the way in which its rows are written.
@@ -219,6 +191,10 @@ pub struct LoadTable {
     pub order: Option<SplitKey>,
     /// Whether the table is copied completely even if its round should end.
     pub must_finish: bool,
+    /// Whether the last chunk may be much larger than the others.
+    pub has_unsplit_rest: bool,
+    /// Whether the last chunk is the empty range above the highest key, which is copied first.
+    pub closes_end: bool,
     pub progress_index: usize,
 }
 
@@ -243,6 +219,8 @@ impl LoadTable {
             is_shared: false,
             order: None,
             must_finish: false,
+            has_unsplit_rest: false,
+            closes_end: false,
             progress_index: 0,
         }
     }
@@ -315,51 +293,6 @@ impl LoadTable {
     pub fn has_long_rows(&self) -> bool {
         // The statistics of a small table count its empty pages, too.
         self.row_bytes >= LONG_ROW_BYTES && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
-    }
-
-    /// Splits the table's last chunk, and adds the changed records to `splits`. With a `deadline`, it provides only the
-    /// chunks for one round.
-    async fn split(
-        &self,
-        conn: &mut Conn,
-        ledger: &Ledger<'_>,
-        deadline: Option<tokio::time::Instant>,
-        splits: &Mutex<Vec<Vec<ChunkState>>>,
-    ) -> Result<(), Failure> {
-        let chunk_rows = ChunkPlan::rows_per_chunk(self.row_bytes);
-        let mut is_complete = self.is_small;
-        while !is_complete {
-            let ranges = ledger.lock().table_mut(&self.source)?.ranges.clone();
-            let tail = ranges
-                .chunks
-                .last()
-                .filter(|chunk| chunk.upper.is_none())
-                .and_then(|chunk| ranges.key_range(chunk));
-            let Some(tail) = tail.filter(|_| deadline.is_none() || ranges.chunks.len() < CHUNKS_PER_ROUND)
-            else {
-                break;
-            };
-            let rows = self
-                .rows_estimate
-                .saturating_sub(ranges.rows + (ranges.chunks.len() as u64 - 1) * chunk_rows);
-            let plan = ChunkPlan::split(
-                conn,
-                ledger.context.identity.flavor,
-                &self.source.quoted(),
-                tail,
-                rows,
-                chunk_rows,
-                deadline,
-            )
-            .await?;
-            if plan.bounds.is_empty() {
-                break;
-            }
-            is_complete = plan.is_complete;
-            let records = ledger.lock().table_mut(&self.source)?.ranges.split_tail(&self.source, plan.bounds);
-            splits.lock().push(records);
-        }
-        Ok(())
     }
 
     /// Returns the chunk records to store on the target.

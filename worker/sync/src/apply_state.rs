@@ -9,7 +9,9 @@ use dm_target::DdlStep;
 use dm_worker_core::{
     checkpoint::stored::PendingDdl,
     context::SubtaskContext,
+    status::StreamWait,
     tables::{registry::TableRegistry, schema_tracker::SchemaTracker, target_definitions::Alteration},
+    target_server::OnlineLog,
     verification::{self, PendingEvents, TableEvent},
 };
 use dm_worker_db::failure::Failure;
@@ -35,6 +37,8 @@ pub struct ApplyState<'a> {
     alteration: Alteration,
     /// A load writes without regard to the stream, so the stream cannot promise a pause during it.
     pub is_loading: bool,
+    /// The changes that the tables of the concurrent DDL statement may still receive.
+    pub online_log: OnlineLog,
 }
 
 impl<'a> ApplyState<'a> {
@@ -55,6 +59,7 @@ impl<'a> ApplyState<'a> {
             table_events: None,
             alteration: Alteration::default(),
             is_loading: false,
+            online_log: OnlineLog::default(),
         }
     }
 
@@ -92,7 +97,12 @@ impl<'a> ApplyState<'a> {
     /// Submits the open batch and waits until the target has applied every batch.
     pub async fn drain(&mut self) -> Result<(), Failure> {
         self.batcher.flush().await?;
+        let _wait = self.has_concurrent_ddl().then(|| self.begin_ddl_wait());
         self.target.drain().await
+    }
+
+    fn begin_ddl_wait(&self) -> StreamWait<'a> {
+        self.target.begin_ddl_wait(&self.context.status.sync.progress().blocking_ddl)
     }
 
     /// Submits the open batch and waits until the target has applied every change to one table.
@@ -111,6 +121,7 @@ impl<'a> ApplyState<'a> {
     pub async fn wait_for_concurrent_ddl(&mut self) -> Result<(), Failure> {
         if self.has_concurrent_ddl() {
             self.batcher.flush().await?;
+            let _wait = self.begin_ddl_wait();
             self.target.wait_for_ddl().await?;
             self.poll_concurrent_ddl().await?;
         }

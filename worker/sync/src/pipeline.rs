@@ -10,6 +10,7 @@
 //! | `OperatorExecutor` | transactions for which a binlog operator is set |
 mod dispatch;
 mod heartbeats;
+mod key_look_ahead;
 mod load_stream;
 mod mariadb_gtids;
 
@@ -99,6 +100,8 @@ pub struct Pipeline<'a> {
     blocked: Option<Box<(Transaction, (u64, u64))>>,
     /// Whether the current binlog file belongs to the attempt's server. A relay log may begin with another server's.
     reads_own_file: bool,
+    /// Whether the load has needed the source for the keys of the last transaction.
+    should_look_ahead: bool,
 }
 
 impl<'a> Pipeline<'a> {
@@ -152,6 +155,7 @@ impl<'a> Pipeline<'a> {
             last_event: LastEvent::default(),
             blocked: None,
             reads_own_file: false,
+            should_look_ahead: false,
         })
     }
 
@@ -237,6 +241,12 @@ impl<'a> Pipeline<'a> {
             tokio::task::consume_budget().await;
             if until.is_some_and(|until| self.has_reached(until)) {
                 return self.state.flush().await;
+            }
+            if std::mem::take(&mut self.should_look_ahead)
+                && let Some(load) = self.rows.load
+            {
+                key_look_ahead::announce_queued_rows(load, self.decoder.clone(), reader);
+                load.compare_announced_keys().await?;
             }
             let event = match reader.try_next() {
                 Some(event) => event,
@@ -377,11 +387,13 @@ impl<'a> Pipeline<'a> {
     /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
     /// of its last event.
     async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
-        if let Some(load) = self.rows.load
-            && load.blocks(&transaction)?
-        {
-            self.blocked = Some(Box::new((transaction, end)));
-            return Ok(());
+        if let Some(load) = self.rows.load {
+            if self.rows.deferred.is_full() || load.blocks(&transaction, self.state.tables_mut()).await? {
+                self.blocked = Some(Box::new((transaction, end)));
+                return Ok(());
+            }
+            self.should_look_ahead = load.compares_keys_on_source()
+                && key_look_ahead::compare_own_keys(load, &transaction).await?;
         }
         self.context.status.sync.begin_transaction(transaction.timestamp);
         self.hold.wait_before(&transaction, &mut self.state, &self.prepared_xa).await?;

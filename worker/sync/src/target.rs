@@ -4,7 +4,10 @@ use dm_target::{
     Attachment, Batch, CheckpointUpdate, ConcurrentDdl, DdlStep, ExecutedSet, RoundTripTime, TargetError,
     TxnId,
 };
-use dm_worker_core::{context::SubtaskContext, target_server::errors::target_failure};
+use dm_worker_core::{
+    context::SubtaskContext, status::StreamWait, target_server::errors::target_failure,
+    transaction::text::abbreviate_sql,
+};
 use dm_worker_db::failure::Failure;
 
 /// This attempt's connections to the target.
@@ -64,6 +67,19 @@ impl<'a> SyncTarget<'a> {
         self.attachment.tokens_in_flight(tokens)
     }
 
+    /// Returns whether a batch with this many row changes should have queries for the read-ahead.
+    pub fn wants_reads(&self, rows: u64) -> bool {
+        self.attachment.wants_reads(rows)
+    }
+
+    /// Reports that no table is replicated until the target has executed `sql`.
+    pub fn begin_ddl_wait(&self, sql: &str) -> StreamWait<'a> {
+        self.context
+            .status
+            .stall
+            .begin_stream_wait(format!("the target is executing {}", abbreviate_sql(sql)))
+    }
+
     /// Waits until a lane has nothing to do.
     pub async fn wait_for_idle_lane(&self) {
         self.attachment.wait_for_idle_lane().await;
@@ -92,6 +108,7 @@ impl<'a> SyncTarget<'a> {
 
     /// Executes a DDL step that blocks the rows of all tables, and waits for it.
     pub async fn execute_ddl(&self, step: DdlStep) -> Result<(), Failure> {
+        let _wait = self.begin_ddl_wait(&String::from_utf8_lossy(&step.sql));
         self.attachment.execute_ddl(step).await.map_err(|e| self.convert_error(&e))
     }
 

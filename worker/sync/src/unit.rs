@@ -150,6 +150,11 @@ pub fn run_stream<'a>(
                 if attachment.failure().is_some_and(|error| error.is_ddl_error() && error.is_transient()) {
                     context.retry_hints.record_rejected_ddl(context.epoch);
                 }
+                if attachment.failure().is_some_and(|error| error.is_online_log_overflow())
+                    && context.retry_hints.stop_writes_during_ddl()
+                {
+                    return Err(failure.retry_policy(RetryPolicy::Retry));
+                }
                 if attachment.failure().is_some_and(|error| error.may_be_too_large())
                     && context.retry_hints.shrink_batches()
                 {

@@ -131,6 +131,10 @@ pub struct Batch {
     pub chunk: Option<ChunkMark>,
     /// Replaces the chunk's stored bounds, in the same transaction as the rows.
     pub remaining_bounds: Option<Vec<u8>>,
+    /// Keeps the records of the batch's chunks unfinished, until the caller replaces them.
+    pub is_provisional: bool,
+    /// Queries that make the target read the pages which the statements need, in the same order. They may never run.
+    pub reads: Vec<Vec<u8>>,
     /// The chunks from [`Batch::append_chunk`], each with the index of its first statement.
     pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
@@ -338,6 +342,7 @@ impl Batch {
             + self.fallback.as_ref().map_or(0, |fallback| fallback.weight())
             + (self.tokens.len() + self.tables.len()) * 16
             + self.origins.len()
+            + self.reads.iter().map(Vec::len).sum::<usize>()
             + self.txns.len() * 64
             + 256
     }

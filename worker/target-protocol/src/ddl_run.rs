@@ -5,6 +5,7 @@ use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    DdlClass,
     attachment::ddl_pool::PooledDdl,
     ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep},
     ddl_jobs::session_moved_error,
@@ -285,6 +286,9 @@ impl Shared {
         let results_per_statement = 1 + usize::from(guarded);
         let started = tokio::time::Instant::now();
         let (mut executed, mut warned_of) = (0, None);
+        // TRUNCATE has to wait for as long as the load builds an index of its table.
+        let is_index_build = record.txn.is_none() && record.class == DdlClass::Neither;
+        let waits_for_index = || !is_index_build && self.state().index_builds > 0;
         loop {
             let remaining = &sql[starts.get(executed).copied().unwrap_or(0)..];
             let results = link.send_request(remaining, &Bytes::new(), self.spec.limits.ddl).await;
@@ -299,7 +303,7 @@ impl Shared {
                 Err(error)
                     if error.is_conflict()
                         && record.jobs.is_none()
-                        && started.elapsed() < self.spec.limits.retry =>
+                        && (started.elapsed() < self.spec.limits.retry || waits_for_index()) =>
                 {
                     self.state().stats.retries += 1;
                     if warned_of.replace(executed) != Some(executed) {
@@ -313,7 +317,9 @@ impl Shared {
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
                 Err(error) => {
-                    if let (TargetError::Sql { .. }, true) = (&error, *self.ddl_open.borrow()) {
+                    if let (TargetError::Sql { .. }, true) =
+                        (&error, !is_index_build && *self.ddl_open.borrow())
+                    {
                         self.state().rejected_transactions = record.txn.iter().cloned().collect();
                     }
                     return Err(RequestError { statement: executed, error });

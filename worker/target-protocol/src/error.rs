@@ -28,6 +28,8 @@ pub enum ConnectionRole {
     OwnerCheck,
     /// Detects the server's features.
     Probe,
+    /// A connection that reads pages before a lane needs them.
+    ReadAhead,
 }
 
 impl fmt::Display for ConnectionRole {
@@ -41,6 +43,7 @@ impl fmt::Display for ConnectionRole {
             Self::Kill => "kill",
             Self::OwnerCheck => "owner check",
             Self::Probe => "probe",
+            Self::ReadAhead => "read-ahead",
         })
     }
 }
@@ -111,6 +114,7 @@ impl fmt::Display for ErrorContext {
                 | ConnectionRole::FenceTest
                 | ConnectionRole::OwnerCheck,
             ) => "cannot access the task's checkpoint tables on the target",
+            (_, ConnectionRole::ReadAhead) => "cannot read rows ahead on the target",
         })
     }
 }
@@ -400,6 +404,17 @@ impl TargetError {
     /// Returns whether the server rejected a statement on the DDL connection.
     pub fn is_ddl_error(&self) -> bool {
         matches!(self, Self::Sql { context, .. } if context.connection == ConnectionRole::Ddl)
+    }
+
+    /// Returns whether concurrent writes have exceeded `innodb_online_alter_log_max_size` during an index build.
+    pub fn is_online_log_overflow(&self) -> bool {
+        matches!(self, Self::Sql { code: 1799, .. })
+    }
+
+    /// Returns whether another session or a shutdown has ended the statement.
+    pub fn is_interruption(&self) -> bool {
+        matches!(self, Self::Sql { code, message, .. }
+            if matches!(classify_server_error(*code, message), ServerErrorClass::Conflict | ServerErrorClass::OutcomeUnknown))
     }
 
     /// Returns whether the server executed nothing because of a temporary condition: a lock conflict, or

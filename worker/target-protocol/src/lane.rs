@@ -239,6 +239,7 @@ impl Lane {
         missed: u64,
         warnings: u64,
     ) -> Result<(), TargetError> {
+        shared.read_ahead.remove_batch(work.number);
         let mut state = shared.state();
         let transactions = state.tracker.ack(work.number)?;
         let held = (work.batch.tokens.as_slice(), work.batch.tables.as_slice());

@@ -42,6 +42,7 @@ mod overlap;
 mod owner;
 mod probe;
 mod profile;
+mod read_ahead;
 mod remove;
 mod request;
 mod results;
@@ -61,7 +62,7 @@ mod txn;
 
 pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
-pub use attachment::{Attachment, ddl_pool::DdlPool};
+pub use attachment::{Attachment, ddl_pool::DdlPool, index_build::IndexBuildError};
 pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark, time_zone_statement};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
@@ -77,7 +78,7 @@ pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
 pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
 pub use meta_table::MetaTable;
-pub use names::source_ddl_lock_name;
+pub use names::{MAX_INDEX_BUILDS, ddl_pool_lock_name, source_ddl_lock_name};
 pub use owner::OwnerSql;
 pub use probe::{probe, probe_rows};
 pub use profile::{DdlTracking, Feature, Guard, Profile};

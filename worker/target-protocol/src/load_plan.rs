@@ -34,7 +34,7 @@ impl Shared {
         let progress = format!(
             "`pieces` = `pieces` + 1, `row_count` = `row_count` + CASE `chunk`{rows} END, `state` = '{}' \
              WHERE `source_id` = {} AND `chunk` IN ({}) AND `pieces` = {} AND `state` <> 'done'",
-            if first.last { "done" } else { "loading" },
+            if first.last && !batch.is_provisional { "done" } else { "loading" },
             literal::text_literal(&self.spec.source_id),
             ids.join(", "),
             first.batch_index,
@@ -76,36 +76,47 @@ impl Shared {
         control: &mut ControlLane,
         chunks: &[ChunkState],
         removed: &[Range<u64>],
-        manifest: Option<&[u8]>,
+        manifest: &[u8],
     ) -> Result<(), TargetError> {
-        let source = literal::text_literal(&self.spec.source_id);
-        let load = &self.names.load;
         self.state().control_done.is_loading = true;
         hold(Failpoint::BeforePlan);
-        let inserts = self.insert_chunks(chunks);
-        let Some(manifest) = manifest else {
-            self.send_control_request(control, &[], |request| {
-                inserts.iter().for_each(|sql| request.record(sql))
-            })
-            .await?;
-            hold(Failpoint::AfterSplit);
-            return Ok(());
-        };
-        for sql in inserts {
+        for sql in self.insert_chunks(chunks) {
             self.send_control_request(control, &[], |request| request.record(&sql)).await?;
         }
         hold(Failpoint::HalfPlan);
         self.send_control_request(control, &[], |request| {
-            for Range { start, end } in removed {
-                let ids = format!("`chunk` >= {start} AND `chunk` < {end}");
-                let sql = format!("DELETE FROM {load} WHERE `source_id` = {source} AND {ids}");
-                request.record(sql.as_bytes());
-            }
+            self.delete_chunks(request, removed);
             request.record(&self.insert_manifest(manifest));
         })
         .await?;
         hold(Failpoint::AfterPlan);
         Ok(())
+    }
+
+    /// Implements [`crate::Attachment::replace_chunks`].
+    pub(crate) async fn replace_chunks(
+        &self,
+        control: &mut ControlLane,
+        removed: &[Range<u64>],
+        chunks: &[ChunkState],
+    ) -> Result<(), TargetError> {
+        hold(Failpoint::BeforePlan);
+        self.send_control_request(control, &[], |request| {
+            self.delete_chunks(request, removed);
+            self.insert_chunks(chunks).iter().for_each(|sql| request.record(sql));
+        })
+        .await?;
+        hold(Failpoint::AfterSplit);
+        Ok(())
+    }
+
+    fn delete_chunks(&self, request: &mut Request, removed: &[Range<u64>]) {
+        let source = literal::text_literal(&self.spec.source_id);
+        for Range { start, end } in removed {
+            let ids = format!("`chunk` >= {start} AND `chunk` < {end}");
+            let sql = format!("DELETE FROM {} WHERE `source_id` = {source} AND {ids}", self.names.load);
+            request.record(sql.as_bytes());
+        }
     }
 
     /// Returns the statement that stores the manifest of an unfinished load.

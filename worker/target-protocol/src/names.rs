@@ -70,11 +70,18 @@ pub(crate) fn ddl_lock_name(spec: &TargetSpec) -> String {
     source_ddl_lock_name(&spec.meta_schema, &spec.task, &spec.source_id)
 }
 
-/// Returns the names of the user locks of a [`crate::DdlPool`], one per connection. They are the same for all
-/// attempts. Workers of other versions check only the names that they know.
-pub(crate) fn ddl_pool_lock_names(spec: &TargetSpec) -> [String; 3] {
-    ["pool 1", "pool 2", "pool 3"]
-        .map(|key| hashed_lock_name([&spec.meta_schema, &spec.task, &spec.source_id, key]))
+/// The number of extra connections that can execute DDL.
+pub const MAX_INDEX_BUILDS: usize = 16;
+
+/// Returns the names of the user locks of those connections. They are the same for all attempts. Workers of other
+/// versions check only the names that they know.
+pub(crate) fn ddl_pool_lock_names(spec: &TargetSpec) -> [String; MAX_INDEX_BUILDS] {
+    std::array::from_fn(|slot| ddl_pool_lock_name(&spec.meta_schema, &spec.task, &spec.source_id, slot))
+}
+
+/// Returns the name of the user lock that one extra DDL connection holds.
+pub fn ddl_pool_lock_name(meta_schema: &str, task: &str, source_id: &str, slot: usize) -> String {
+    hashed_lock_name([meta_schema, task, source_id, &format!("pool {}", slot + 1)])
 }
 
 /// Returns the name of the user lock that the DDL connection of a task's source holds.

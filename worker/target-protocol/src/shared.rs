@@ -19,6 +19,7 @@ use crate::{
     link::{Link, StatementResult},
     meta_rows,
     names::MetaNames,
+    read_ahead::ReadQueue,
     request::Request,
     resume::TargetStats,
     round_trip::RoundTripTime,
@@ -80,6 +81,8 @@ pub(crate) struct State {
     pub(crate) rejected_transactions: Vec<TxnId>,
     /// The index of the rejected statement in a multi-statement DDL.
     pub(crate) rejected_statement: usize,
+    /// The number of index builds that were sent on their own connections, and have had no response.
+    pub(crate) index_builds: usize,
     /// The load has finished, and this attachment's lane rows are deleted.
     pub(crate) load_finished: bool,
     pub(crate) in_flight: u64,
@@ -122,6 +125,7 @@ pub(crate) struct Shared {
     pub(crate) queue_bytes: usize,
     pub(crate) round_trip_time: RoundTripTime,
     pub(crate) throughput: Throughput,
+    pub(crate) read_ahead: ReadQueue,
     pub(crate) last_lock_timeout: watch::Sender<Option<Instant>>,
     /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
@@ -155,6 +159,7 @@ impl Shared {
             queue_bytes,
             round_trip_time,
             throughput: Throughput::default(),
+            read_ahead: ReadQueue::default(),
             last_lock_timeout: watch::Sender::new(None),
             names,
             attempt,
@@ -222,6 +227,12 @@ impl Shared {
         }
     }
 
+    /// Returns whether a statement of this attachment may hold a lock for hours.
+    fn runs_long_ddl(&self) -> bool {
+        let is_open = *self.ddl_open.borrow();
+        is_open || self.state().index_builds > 0
+    }
+
     pub(crate) fn set_in_flight(&self, state: &mut State, count: u64) {
         state.in_flight = count;
         self.in_flight.send_replace(count);
@@ -265,12 +276,12 @@ impl Shared {
                     if e.error.is_conflict()
                         // A trigger or view on the target may use the table of a concurrent DDL, so retry
                         // until that DDL ends.
-                        && (started.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
+                        && (started.elapsed() < self.spec.limits.retry || self.runs_long_ddl()) =>
                 {
                     self.record_conflict(&e.error);
                     tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
                     // Brief deadlocks are normal, and the status already shows the task's own DDL.
-                    if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !*self.ddl_open.borrow() {
+                    if !warned && started.elapsed() >= LOCK_WARNING_DELAY && !self.runs_long_ddl() {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
                         warned = true;
                     }

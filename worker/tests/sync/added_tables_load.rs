@@ -2,6 +2,7 @@
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
+use mysql_async::prelude::Queryable;
 
 use crate::{
     added_tables::{
@@ -121,6 +122,9 @@ async fn a_load_abandoned_while_adding_indexes_does_not_stop_the_stream() -> Res
     let leader = fixture.leader(3).await?;
     leader.assign(fixture.bound_sources(3, MetaStage::MetaCreated)).await?;
     fixture.wait_until_held("after_intent").await?;
+    // Only a build that gets no connection of its own leaves an intent.
+    let mut holder = fixture.target.conn().await?;
+    holder.exec_drop("DO GET_LOCK(?, 0)", (dm_target::ddl_pool_lock_name("dm_meta", "t1", "s1", 0),)).await?;
     // The intents that create the tables come before the intent that adds the index.
     let index_intents = "SELECT 1 FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
     while query_rows(&fixture.target, index_intents).await?.is_empty() {
@@ -129,6 +133,7 @@ async fn a_load_abandoned_while_adding_indexes_does_not_stop_the_stream() -> Res
         fixture.wait_until_held("after_intent").await?;
     }
     fixture.kill_at("after_intent").await?;
+    holder.disconnect().await?;
     select_databases(&mut fixture, "shop", "");
     fixture.source.run(&["INSERT INTO shop.t VALUES (7)"]).await?;
     let _leader = fixture.start_sync(4, 4, MetaStage::MetaCreated).await?;

@@ -29,6 +29,10 @@ enum Safeguard {
     ConvertKeyMoves,
     ParentsFirst,
     BlockStream,
+    CopyOpenEnd,
+    ApplyDeferred,
+    CompleteAfterDeferred,
+    WaitForCascade,
 }
 
 /// The value of each key, in both tables. A child row cascades from the parent row whose key is its value modulo `KEYS`.
@@ -66,6 +70,10 @@ fn cascades(event: Event) -> bool {
 
 fn bound(key: u64) -> KeyBound {
     KeyBound(vec![key.to_string()])
+}
+
+fn number(bound: Option<&KeyBound>) -> Option<u64> {
+    bound.map(|bound| bound.0[0].parse().unwrap())
 }
 
 fn name(table: usize) -> TableName {
@@ -179,6 +187,7 @@ impl World<'_> {
             method: ReadMethod::Ranges,
             bytes: 0,
             is_urgent: false,
+            restarts: 0,
         };
         let incomplete: Vec<Candidate> =
             (0..2).filter(|table| !self.ranges[*table].is_complete()).map(candidate).collect();
@@ -190,6 +199,61 @@ impl World<'_> {
         ready.get(self.random.random_range(0..ready.len().max(1)))?.tables[0].source.table.parse().ok()
     }
 
+    /// Splits off the range above the highest visible key, and continues from the compacted records.
+    fn split_and_store(&mut self, table: usize) -> Option<()> {
+        let copies_open_end = self.has(Safeguard::CopyOpenEnd);
+        let ranges = &mut self.ranges[table];
+        let lower =
+            ranges.chunks.last().filter(|last| last.upper.is_none()).map(|last| number(last.lower.as_ref()));
+        let highest = self.states[self.visible][table].keys().last().copied();
+        if ranges.is_started && lower.is_some_and(|lower| lower < highest) {
+            ranges.split_tail(Vec::from_iter(highest.map(bound)));
+            // The window may have a row above the highest key.
+            if !copies_open_end {
+                ranges.chunks.pop();
+            }
+        }
+        let records = ranges.compact(&name(table), 0);
+        let stored = Ranges::from_records(0, &records)?;
+        assert_eq!(
+            (&stored.chunks, stored.rows, stored.is_started),
+            (&ranges.chunks, ranges.rows, ranges.is_started)
+        );
+        assert!(
+            Ranges::from_records(0, &records[..records.len() - 1]).is_none(),
+            "a lost record is not noticed"
+        );
+        *ranges = stored;
+        Some(())
+    }
+
+    /// Reloads the child from one snapshot, while the stream defers its changes. Returns whether the copy is complete.
+    async fn reload_child(&mut self) -> Option<bool> {
+        self.target[CHILD].clear();
+        self.ranges[CHILD] = Ranges::new(0);
+        self.stream(self.binlog.len()).await?;
+        let mut deferred = Vec::new();
+        for row in self.states[self.position][CHILD].clone() {
+            self.pass_time();
+            while let Some(&event) = self.binlog.get(self.position)
+                && !(cascades(event) && self.has(Safeguard::WaitForCascade))
+            {
+                deferred.extend(matches!(event, Event::Row { table: CHILD, .. }).then_some(event));
+                self.stream(self.position + 1).await?;
+            }
+            apply(&mut self.target, Event::Row { table: CHILD, before: None, after: Some(row) }, false)?;
+        }
+        self.ranges[CHILD] = Ranges::default();
+        // A crash loses the buffer, and the stream does not return to its changes.
+        if self.random.random_ratio(1, 3) {
+            return Some(!self.has(Safeguard::CompleteAfterDeferred));
+        }
+        if self.has(Safeguard::ApplyDeferred) {
+            deferred.into_iter().try_for_each(|event| apply(&mut self.target, event, false))?;
+        }
+        Some(true)
+    }
+
     async fn run_round(&mut self, table: usize) -> Option<()> {
         self.holds_metadata_locks = false;
         self.pass_time();
@@ -197,6 +261,7 @@ impl World<'_> {
         while self.visible < self.position && self.has(Safeguard::WaitUntilVisible) {
             self.pass_time();
         }
+        self.split_and_store(table)?;
         // Each chunk has a reader with its own snapshot.
         let chunks = self.ranges[table].chunks.clone();
         let snapshots: Vec<usize> = chunks
@@ -225,10 +290,9 @@ impl World<'_> {
         let uppers: Vec<KeyBound> = chunks.iter().filter_map(|chunk| chunk.upper.clone()).collect();
         let windows = window.divide(self.comparer, self.key, &uppers).await.unwrap();
         for ((chunk, snapshot), window) in chunks.iter().zip(snapshots).zip(windows) {
-            let number =
-                |bound: &Option<KeyBound>| bound.as_ref().map(|bound| bound.0[0].parse::<u64>().unwrap());
             let is_in_chunk = |key: u64| {
-                number(&chunk.lower) < Some(key) && number(&chunk.upper).is_none_or(|upper| key <= upper)
+                number(chunk.lower.as_ref()) < Some(key)
+                    && number(chunk.upper.as_ref()).is_none_or(|upper| key <= upper)
             };
             let shift = alters(&self.binlog[snapshot..]);
             let rows = self.states[snapshot][table]
@@ -272,11 +336,17 @@ impl World<'_> {
         Some(())
     }
 
-    /// Loads both tables. Returns `None` if the target rejects a write, or ends up different.
+    /// Loads both tables, and reloads one. Returns `None` if the target rejects a write, or ends up different.
     async fn load(&mut self) -> Option<()> {
         while let Some(table) = self.choose_table() {
             self.run_round(table).await?;
         }
+        self.check_equal().await?;
+        while !self.reload_child().await? {}
+        self.check_equal().await
+    }
+
+    async fn check_equal(&mut self) -> Option<()> {
         self.stream(self.binlog.len()).await?;
         (self.target == self.states[self.binlog.len()]).then_some(())
     }
@@ -287,13 +357,13 @@ async fn first_violation(disabled: Option<Safeguard>) -> Option<u64> {
     // Integer keys are compared without the source.
     let source =
         SourceConfig::parse("{source-id: s, from: {host: source.invalid, port: 1, user: u}}").unwrap();
-    let comparer = &KeyComparer(SharedConnection::new(source.from));
+    let comparer = &KeyComparer::new(SharedConnection::new(source.from));
     let key =
         &SplitKey::choose(&parse_definition("CREATE TABLE t (k INT PRIMARY KEY)", &name(PARENT)).unwrap())
             .unwrap();
     let rows: BTreeMap<u64, u64> = (0..KEYS).step_by(2).map(|key| (key, key)).collect();
     let mut ranges = Ranges::new(0);
-    ranges.split_tail(&name(PARENT), vec![bound(4), bound(9)]);
+    ranges.split_tail(vec![bound(4), bound(9)]);
     for seed in 0..SEEDS {
         let mut world = World {
             random: StdRng::seed_from_u64(seed),
@@ -336,6 +406,10 @@ async fn each_safeguard_is_necessary() {
         ConvertKeyMoves,
         ParentsFirst,
         BlockStream,
+        CopyOpenEnd,
+        ApplyDeferred,
+        CompleteAfterDeferred,
+        WaitForCascade,
     ] {
         assert!(first_violation(Some(safeguard)).await.is_some(), "no load fails without {safeguard:?}");
     }

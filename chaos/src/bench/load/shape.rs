@@ -19,7 +19,7 @@ pub enum Shape {
     ManyTables,
     /// Four tables of 30,000 rows of 5 KB.
     LargeRows,
-    /// One table of 80,000 rows with 5 KB of text and a small JSON document.
+    /// One table of 120,000 rows with 5 KB of MEDIUMTEXT and a small JSON document.
     Documents,
     /// One table of 500,000 rows whose primary key is a random UUID.
     UuidKeys,
@@ -49,7 +49,7 @@ const WIDE: TableTemplate = (
 const LARGE: TableTemplate =
     ("id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL", "i, REPEAT(SHA2(i, 256), 78)");
 const DOCUMENTS: TableTemplate = (
-    "id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL, meta JSON",
+    "id INT NOT NULL PRIMARY KEY, body MEDIUMTEXT NOT NULL, meta JSON",
     "i, REPEAT(SHA2(i, 256), 78), JSON_OBJECT('author', i % 1000, 'tags', JSON_ARRAY('a', 'b'), 'score', SQRT(i))",
 );
 const UUID_KEYED: TableTemplate = (
@@ -112,7 +112,7 @@ impl Shape {
             Self::OneTable => (1, 1_500_000, NARROW),
             Self::ManyTables => (1500, 2, NARROW),
             Self::LargeRows => (4, 30_000, LARGE),
-            Self::Documents => (1, 80_000, DOCUMENTS),
+            Self::Documents => (1, 120_000, DOCUMENTS),
             Self::UuidKeys => (1, 500_000, UUID_KEYED),
             Self::FiveKeys => (1, 750_000, KEYED),
             Self::ManySources => (10, 10_000, NARROW),

@@ -32,7 +32,7 @@ mysql-instances:
     syncer-config-name: "follows"
     validator-config-name: "compares"
   - source-id: "0002"
-    meta: { binlog-gtid: "0-1-3" }
+    meta: { binlog-gtid: "0-1-3", restored: false }
     black-white-list: "schemas"
     mydumper: { threads: 8, chunk-filesize: "32", statement-size: 500000 }
     mydumper-thread: 3

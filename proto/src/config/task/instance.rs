@@ -184,6 +184,9 @@ pub(super) fn resolve_instance(
     let is_from_migrate = [&instance.block_allow_list, &instance.loader_config_name]
         .iter()
         .all(|name| name.as_deref() == Some(super::MIGRATE_BLOCK));
+    let may_adapt_readers = is_from_migrate && instance.mydumper_config_name.is_none();
+    let is_restored =
+        !common.mode.loads() && instance.meta.as_ref().is_some_and(|meta| meta.restored == Some(true));
     let block_allow = match non_empty(instance.block_allow_list).or(non_empty(instance.black_white_list)) {
         Some(name) => {
             let list = sections.lists.get(&name, &source)?;
@@ -233,6 +236,9 @@ pub(super) fn resolve_instance(
         );
         return Err(Code::ForeignKeyChecksConflict.error(message));
     }
+    let mydumper = mydumper.validate(instance.mydumper_thread.unwrap_or(0), warnings)?;
+    // A stored file has its defaults filled in, so only another value shows that the user has chosen one.
+    let adapts_readers = may_adapt_readers && [mydumper.threads, common.diff.connections] == [4; 2];
     Ok(SubtaskConfig {
         task: common.name.clone(),
         task_mode: common.mode,
@@ -249,7 +255,7 @@ pub(super) fn resolve_instance(
         expressions,
         ignore_checks: common.ignore_checks.clone(),
         start: start_position(instance.meta, common, &source, warnings)?,
-        mydumper: mydumper.validate(instance.mydumper_thread.unwrap_or(0), warnings)?,
+        mydumper,
         loader: loader.validate(
             instance.loader_thread.unwrap_or(0),
             common.mode == TaskMode::Dump || common.mode.reads_files(),
@@ -262,6 +268,8 @@ pub(super) fn resolve_instance(
         definers: common.definers.clone(),
         exclude_objects: common.exclude_objects.clone(),
         is_from_migrate,
+        adapts_readers,
+        is_restored,
         source_id: source,
     })
 }

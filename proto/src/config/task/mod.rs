@@ -90,12 +90,23 @@ pub struct SubtaskConfig {
     pub exclude_objects: Vec<String>,
     /// `dmctl migrate` has generated the task, so advice names its flags instead of keys.
     pub is_from_migrate: bool,
+    /// The load and the diff add readers while that makes them faster. Only `dmctl migrate` without `--threads` does so.
+    pub adapts_readers: bool,
+    /// The target's tables were restored from a backup of the position `start`.
+    pub is_restored: bool,
 }
 
 /// The name of the blocks that `dmctl migrate` generates in `block-allow-list` and in `loaders`.
 pub const MIGRATE_BLOCK: &str = "migrate";
 
+const MAX_ADAPTED_READERS: u32 = 16;
+
 impl SubtaskConfig {
+    /// Returns the highest number of connections that may read rows for the load.
+    pub fn max_readers(&self) -> u32 {
+        if self.adapts_readers { MAX_ADAPTED_READERS } else { self.mydumper.threads }
+    }
+
     /// Adds `case-sensitive` and the filters of the source file. The source's filters follow the task's, and
     /// are omitted if a task filter has the same patterns.
     pub fn with_source(mut self, source: &SourceConfig) -> Self {

@@ -169,4 +169,7 @@ pub(super) struct MetaYaml {
     /// GTID set that is already applied on the target. Used if the source has `enable-gtid`, or if
     /// `binlog-name` is not set.
     pub binlog_gtid: Option<String>,
+    /// The target was restored from a backup of this position. Its tables then supply the first definitions, and a
+    /// cutover needs a diff of each. Default: `false`.
+    pub restored: Option<bool>,
 }

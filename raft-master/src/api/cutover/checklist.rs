@@ -26,6 +26,7 @@ use crate::{
 
 /// How long the checklist waits for subtasks that are starting, as they are after an undo or a switch.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
+const COMPARE: &str = "Compare the rows with `dmctl diff`.";
 
 /// A subtask of the running direction.
 struct CheckedSubtask {
@@ -71,7 +72,7 @@ pub async fn check_replication(
     let subtasks = wait_for_subtasks(ctx, proposed).await;
     let mut task = file_lines(ctx, proposed)?;
     let mut errors: Vec<_> = subtasks.iter().flat_map(error_lines).collect();
-    let mut diff = Vec::new();
+    let mut diff = if options.back { Vec::new() } else { restored_lines(ctx, proposed, &subtasks)? };
     ctx.state(|state| {
         task.extend(subtasks.iter().flat_map(|subtask| task_lines(state, subtask)));
         task.extend(shard_lock_line(state, &proposed.status.task).filter(|_| !options.back));
@@ -242,8 +243,28 @@ fn error_lines(subtask: &CheckedSubtask) -> impl Iterator<Item = CutoverCheck> {
     })
 }
 
+/// Blocks the switch to a restored target until a diff has compared it. Nothing else reveals a wrong start position.
+fn restored_lines(
+    ctx: &LeaderContext,
+    proposed: &Cutover,
+    subtasks: &[CheckedSubtask],
+) -> Result<Vec<CutoverCheck>, Error> {
+    let mut lines = Vec::new();
+    for subtask in subtasks {
+        let SubtaskView { source, verification, .. } = &subtask.view;
+        if verification.as_ref().is_none_or(|tables| tables.never_verified + tables.outdated > 0)
+            && let Some(file) = proposed.task_configs.get(source)
+            && TaskConfig::parse(&ctx.open_config(file)?)?
+                .subtask(source)
+                .is_some_and(|config| config.is_restored)
+        {
+            lines.push(subtask.blocker("diff", "has restored tables that no diff has verified", COMPARE));
+        }
+    }
+    Ok(lines)
+}
+
 fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<CutoverCheck> {
-    const COMPARE: &str = "Compare the rows with `dmctl diff`.";
     let mut lines = Vec::new();
     // The leader records the end of a diff slightly after the workers have reported it.
     let has_ended = subtask.view.diff.as_ref().is_some_and(|diff| diff.stage() != DiffStage::DiffRunning);

@@ -25,11 +25,14 @@ use crate::{
 
 /// The share of the coordinator's assignment that a cutover may take. An assignment that is too large is not sent.
 const MAX_ASSIGNED_BYTES: usize = MAX_MESSAGE_BYTES / 4;
-/// The cluster version from which every master can read `exclude-objects`.
+/// The cluster version from which every master can read `exclude-objects` and `restored`.
 const EXCLUDED_OBJECTS_SINCE: u64 = 13;
 
-/// Fails if the task uses `objects`, and a master or an online worker could not read its file.
+/// Fails if the task uses `objects` or `restored`, and a master or an online worker could not read its file.
 pub fn check_objects_supported(ctx: &LeaderContext, config: &TaskConfig) -> Result<(), Error> {
+    if config.subtasks.iter().any(|subtask| subtask.is_restored) {
+        ctx.require_cluster_version(EXCLUDED_OBJECTS_SINCE)?;
+    }
     if config.subtasks.iter().all(|subtask| subtask.objects.is_empty()) {
         return Ok(());
     }

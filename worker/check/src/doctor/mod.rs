@@ -1,7 +1,7 @@
 //! The database checks of `dmctl doctor`, which find risks to running tasks. All checks are read-only.
 mod findings;
 mod hazards;
-mod retention;
+pub(crate) mod retention;
 mod runner;
 mod server;
 mod source;

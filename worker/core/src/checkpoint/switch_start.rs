@@ -1,20 +1,26 @@
-//! Where a subtask starts after a switch, and with which table definitions.
+//! Where a subtask starts after a switch or a restore, and with which table definitions.
 //!
 //! The subtask may read its first rows after their table was altered again. Neither server has the definition of those
 //! rows then, so the switch stores the definitions on the side that it opens, in `<task>_start`.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_proto::{config::StartPosition, error::Code};
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_target::MetaTable;
 use dm_worker_db::{
+    catalog,
     connection::{BatchQuery as _, QueryTimeout},
     failure::Failure,
     source,
+    source::SourceCatalog,
 };
 
-use crate::{context::SubtaskContext, rules::Rules};
+use crate::{
+    context::SubtaskContext,
+    rules::Rules,
+    target_server::{self, TargetCatalog},
+};
 
 const TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 /// Keeps a statement below any usual `max_allowed_packet`, and below a group's transaction size limit.
@@ -67,10 +73,14 @@ impl StartDefinitions {
         ]
     }
 
-    /// Returns the definitions at the subtask's start. There are none unless a switch has started the subtask.
+    /// Returns the definitions at the subtask's start. They are known after a switch, and for a restored target.
     pub async fn read(context: &SubtaskContext) -> Result<Vec<(TableName, String)>, Failure> {
         if context.switch_position().is_none() {
-            return Ok(Vec::new());
+            return if context.subtask.is_restored {
+                restored_definitions(context).await
+            } else {
+                Ok(Vec::new())
+            };
         }
         let Self { table, source_id } =
             Self::new(&context.subtask.meta_schema, &context.task, &context.source_id);
@@ -107,4 +117,21 @@ pub fn start_on_current_server(
         position.server
     );
     Err(Failure::new(Code::SourceIdentityChanged, message))
+}
+
+/// Reads the definitions from a target that was restored from a backup. The source may have altered its tables since.
+async fn restored_definitions(context: &SubtaskContext) -> Result<Vec<(TableName, String)>, Failure> {
+    let rules = Rules::for_attempt(context)?;
+    let mut names = BTreeSet::from_iter(SourceCatalog::new(Arc::clone(&context.source)).list_tables().await?);
+    // The backup also has the tables that the source has since dropped or renamed.
+    let mut conn = target_server::connect(&context.subtask).await?;
+    let listing = catalog::list_table_sizes(&mut conn, catalog::Databases::All);
+    let restored = QueryTimeout::target(TIMEOUT.duration())
+        .query("cannot list the tables on the target", listing)
+        .await?;
+    let known = BTreeSet::from_iter(names.iter().map(TableName::folded));
+    names.extend(restored.into_iter().map(|table| table.name).filter(|name| !known.contains(&name.folded())));
+    let (sources, targets): (Vec<_>, Vec<_>) = rules.routed_tables(names.iter())?.into_iter().unzip();
+    let definitions = TargetCatalog::new(context).read_definitions(&targets).await?;
+    Ok(sources.into_iter().zip(definitions).filter_map(|(name, create)| Some((name, create?))).collect())
 }

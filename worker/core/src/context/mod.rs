@@ -21,6 +21,6 @@ pub use leader_contact::LEADER_SILENCE_TIMEOUT;
 pub(crate) use leader_contact::LeaderContact;
 pub use process::Process;
 pub use profile_cache::ProfileCache;
-pub use retry_hints::RetryHints;
+pub use retry_hints::{IndexMethod, RetryHints};
 pub use subtask::SubtaskContext;
 pub use target_spec::{foreign_key_checks, lane_count, target_address, target_spec};

@@ -1,5 +1,6 @@
 //! Hints from a failed attempt for the next attempts of its subtask.
 use std::{
+    collections::BTreeMap,
     sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     time::{Duration, Instant},
 };
@@ -22,6 +23,17 @@ struct UnclassifiedErrors {
     last_stop: Option<StopPoint>,
 }
 
+/// The ways to build the deferred indexes of a table, in the order in which they are tried.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IndexMethod {
+    #[default]
+    Online,
+    /// The stream waits at the table's first change.
+    WithoutWrites,
+    /// `ALGORITHM=COPY` needs no space in `tmpdir`, and blocks writes too.
+    TableCopy,
+}
+
 /// Adjustments for retries. The subtask's actor keeps them across attempts, and they are not reported.
 #[derive(Default)]
 pub struct RetryHints {
@@ -30,7 +42,9 @@ pub struct RetryHints {
     /// The epoch in which the target rejected a DDL statement without executing any of it, or 0.
     rejected_ddl_epoch: AtomicU64,
     load_with_statements: AtomicBool,
-    keys_by_copy: AtomicBool,
+    /// The target tables whose index build has failed, in lower case.
+    index_methods: Mutex<BTreeMap<TableName, IndexMethod>>,
+    online_ddl_overflowed: AtomicBool,
     /// The number of times that the batch size was reduced.
     smaller_batches: AtomicU32,
     /// The recent rebuilds that failed row changes have caused.
@@ -109,10 +123,24 @@ impl RetryHints {
         self.load_with_statements.load(Ordering::Acquire)
     }
 
-    /// Makes the load build secondary indexes by copying the table, after the target failed to sort them.
-    /// Returns false if it has already switched.
-    pub fn switch_indexes_to_table_copy(&self) -> bool {
-        !self.keys_by_copy.swap(true, Ordering::AcqRel)
+    /// Selects a later method for the deferred indexes of a target table. Returns false if it has been tried.
+    pub fn switch_index_method(&self, table: &TableName, method: IndexMethod) -> bool {
+        let mut methods = self.index_methods.lock();
+        let current = methods.entry(table.folded()).or_default();
+        std::mem::replace(current, method.max(*current)) < method
+    }
+
+    pub fn index_method(&self, table: &TableName) -> IndexMethod {
+        self.index_methods.lock().get(&table.folded()).copied().unwrap_or_default()
+    }
+
+    /// Makes rows wait for the replicated index builds of their tables. Returns false if they do so already.
+    pub fn stop_writes_during_ddl(&self) -> bool {
+        !self.online_ddl_overflowed.swap(true, Ordering::AcqRel)
+    }
+
+    pub fn allows_writes_during_ddl(&self) -> bool {
+        !self.online_ddl_overflowed.load(Ordering::Acquire)
     }
 
     pub fn record_rebuild(&self, table: &TableName) {
@@ -123,10 +151,6 @@ impl RetryHints {
         let mut rebuilds = self.rebuilds.lock();
         rebuilds.retain(|(_, at)| at.elapsed() < REBUILD_MEMORY);
         rebuilds.iter().filter(|(name, _)| name == table).count()
-    }
-
-    pub fn builds_indexes_by_table_copy(&self) -> bool {
-        self.keys_by_copy.load(Ordering::Acquire)
     }
 }
 

@@ -4,6 +4,7 @@ use std::{collections::HashMap, time::Instant};
 use dm_process::metrics::Metrics;
 use dm_proto::{
     UnitKind,
+    error::Code,
     worker::{Report, Stage, SubtaskReport},
 };
 use prometheus::{GaugeVec, Opts};
@@ -21,6 +22,7 @@ pub(super) struct ReportedMetrics {
     remaining: GaugeVec,
     shard_waits: GaugeVec,
     task_error: GaugeVec,
+    stalled: GaugeVec,
     relay_error: GaugeVec,
     trends: Trends,
 }
@@ -58,6 +60,11 @@ impl ReportedMetrics {
                  `Sync`",
                 &["task", "source_id", "worker", "unit", "code"],
             )?,
+            stalled: gauge(
+                "dm_worker_task_stalled",
+                "1 while a running task makes no progress, otherwise 0; `query-status` names the cause",
+                &["task", "source_id"],
+            )?,
             relay_error: gauge(
                 "dm_relay_error",
                 "1 while the relay log has an error, otherwise absent",
@@ -71,7 +78,14 @@ impl ReportedMetrics {
     pub(super) fn set(&mut self, report: &Report) {
         self.load.reset();
         self.diff.reset();
-        for family in [&self.lag, &self.remaining, &self.shard_waits, &self.task_error, &self.relay_error] {
+        for family in [
+            &self.lag,
+            &self.remaining,
+            &self.shard_waits,
+            &self.task_error,
+            &self.stalled,
+            &self.relay_error,
+        ] {
             family.reset();
         }
         let mut trends = std::mem::take(&mut self.trends);
@@ -95,6 +109,8 @@ impl ReportedMetrics {
                 .with_label_values(&[task, source, worker, unit, &error.code.to_string()])
                 .set(1.0);
         }
+        let is_stalled = subtask.findings.iter().any(|finding| finding.code == Code::NoProgress.number());
+        self.stalled.with_label_values(&[task, source]).set(u8::from(is_stalled).into());
         if let Some(load) = &subtask.load {
             let in_progress =
                 subtask.unit().is_some_and(UnitKind::copies_tables) && subtask.stage() != Stage::Finished;

@@ -21,6 +21,30 @@ const MAX_CHUNK_ROWS: u64 = 50_000;
 /// The bounds of one call are stored in one request.
 const MAX_BOUNDS: usize = 256;
 const MAX_BOUND_BYTES: usize = 64 << 10;
+/// The margin to [`MAX_BOUNDS`] is for statistics that underestimate a table.
+const CHUNKS_PER_SPLIT: u64 = 200;
+const USUAL_READERS: u64 = 4;
+/// A search that needs more steps for one bound is not converging.
+const MAX_BISECTIONS: usize = 200;
+
+/// The number of rows in the chunks of one table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ChunkSize {
+    pub rows: u64,
+    /// The size of a chunk whose bound has to be found by a scan.
+    pub scanned_rows: u64,
+}
+
+impl ChunkSize {
+    /// Chooses smaller chunks than usual for many `readers`, and larger ones if one split could not cover the
+    /// `remaining_rows`. Chunks grow by at most `max_growth`.
+    pub fn choose(remaining_rows: u64, row_bytes: u64, readers: usize, max_growth: u64) -> Self {
+        let usual = ChunkPlan::rows_per_chunk(row_bytes);
+        let smallest = (usual * USUAL_READERS / USUAL_READERS.max(readers as u64)).max(MIN_CHUNK_ROWS);
+        let rows = (remaining_rows / CHUNKS_PER_SPLIT).clamp(smallest, usual.saturating_mul(max_growth));
+        Self { rows, scanned_rows: rows.min(usual) }
+    }
+}
 
 /// The bounds at which a key range is split.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,41 +61,62 @@ impl ChunkPlan {
         (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_CHUNK_ROWS, MAX_CHUNK_ROWS)
     }
 
-    /// Splits the start of a range of about `estimated_rows` into chunks of about `chunk_rows`. Stops at the `deadline`.
+    /// Splits the start of a range of about `estimated_rows`. Stops at the `deadline`.
     ///
-    /// The bounds of a dense integer key are computed. Any other key is scanned in the snapshot, so that the
-    /// ranges follow the real distribution of its values.
+    /// The bounds of a dense integer key are computed. Those of enlarged chunks come from the optimizer's estimates,
+    /// because one connection cannot scan keys as fast as many copy rows. Any other key is scanned in the snapshot.
     pub async fn split(
         conn: &mut Conn,
         flavor: Flavor,
         quoted_table: &str,
         mut remaining: KeyRange,
         estimated_rows: u64,
-        chunk_rows: u64,
+        size: ChunkSize,
         deadline: Option<tokio::time::Instant>,
     ) -> Result<Self, Failure> {
         let mut keys = KeyReader { conn, modifiers: select_modifiers(flavor), quoted_table };
-        let dense_span = match estimated_rows > chunk_rows {
+        let dense_span = match estimated_rows > size.rows {
             true => keys.read_integer_span(&remaining).await?.filter(|span| is_dense(span, estimated_rows)),
             false => None,
         };
-        // A bound follows `chunk_rows` keys and belongs to their chunk, whether it is computed or read.
+        // A bound follows `size.rows` keys and belongs to their chunk, whether it is computed or read.
         let mut computed =
-            dense_span.map(|span| span.skip(chunk_rows as usize).step_by(chunk_rows as usize + 1));
+            dense_span.map(|span| span.skip(size.rows as usize).step_by(size.rows as usize + 1));
+        let mut candidates = Vec::new();
+        if computed.is_none() && size.rows > size.scanned_rows {
+            candidates.extend(keys.read_last_key(&remaining).await?);
+        }
+        // Without a deadline, no later call splits the rest.
+        let scans = if deadline.is_none() { size.rows.div_ceil(size.scanned_rows) } else { 1 };
         let mut plan = Self::default();
         let mut bytes = 0;
         while plan.bounds.len() < MAX_BOUNDS && bytes < MAX_BOUND_BYTES {
             let bound = match &mut computed {
                 Some(bounds) => bounds.next().map(|bound| KeyBound(vec![bound.to_string()])),
                 None if deadline.is_some_and(|deadline| tokio::time::Instant::now() >= deadline) => break,
-                None => keys.read_split_point(&remaining, chunk_rows).await?,
+                None => match keys.estimate_split_point(&remaining, size.rows, &mut candidates).await? {
+                    Some(bound) => Some(bound),
+                    None => keys.scan_split_point(&remaining, size.scanned_rows, scans).await?,
+                },
             };
-            let Some(bound) = bound else { return Ok(Self { is_complete: true, ..plan }) };
+            let Some(bound) = bound.filter(|bound| remaining.upper() != Some(bound)) else {
+                return Ok(Self { is_complete: true, ..plan });
+            };
             bytes += bound.0.iter().map(String::len).sum::<usize>();
             plan.bounds.push(bound.clone());
             remaining = remaining.split_at(bound).1;
         }
         Ok(plan)
+    }
+
+    /// Returns the highest key in a range, if the range has rows.
+    pub async fn last_key(
+        conn: &mut Conn,
+        flavor: Flavor,
+        quoted_table: &str,
+        range: &KeyRange,
+    ) -> Result<Option<KeyBound>, Failure> {
+        KeyReader { conn, modifiers: select_modifiers(flavor), quoted_table }.read_last_key(range).await
     }
 }
 
@@ -92,6 +137,79 @@ impl KeyReader<'_> {
     /// Returns the key of the row that follows the first `rows` rows of `range`, or `None` if there is no such row.
     async fn read_split_point(&mut self, range: &KeyRange, rows: u64) -> Result<Option<KeyBound>, Failure> {
         self.read_key(range.key(), range.split_point_sql(self.modifiers, self.quoted_table, rows)).await
+    }
+
+    /// Returns the key after several `scans` of `rows` rows each. A single scan of them all could time out.
+    async fn scan_split_point(
+        &mut self,
+        range: &KeyRange,
+        rows: u64,
+        scans: u64,
+    ) -> Result<Option<KeyBound>, Failure> {
+        let mut rest = range.clone();
+        for _ in 0..scans {
+            let Some(bound) = self.read_split_point(&rest, rows).await? else { return Ok(None) };
+            rest = rest.split_at(bound).1;
+        }
+        Ok(rest.lower().cloned())
+    }
+
+    /// Finds a key after about `rows` rows of `range` by bisection. `candidates` holds keys of the range in descending
+    /// order, and is emptied if the search fails. The source has returned every candidate for a range, so their order is
+    /// certain whatever the estimates are.
+    async fn estimate_split_point(
+        &mut self,
+        range: &KeyRange,
+        rows: u64,
+        candidates: &mut Vec<KeyBound>,
+    ) -> Result<Option<KeyBound>, Failure> {
+        // The bound is known to be in this part of the range.
+        let mut searched = range.clone();
+        for _ in 0..MAX_BISECTIONS {
+            let Some(last) = candidates.pop() else { break };
+            let Some(estimate) = self.estimate_rows(&range.clone().split_at(last.clone()).0).await? else {
+                break;
+            };
+            if estimate < rows && !candidates.is_empty() {
+                searched = searched.split_at(last).1;
+                continue;
+            }
+            // InnoDB doubles the estimate of a large range.
+            if estimate <= 3 * rows {
+                return Ok(Some(last));
+            }
+            let part = searched.clone().split_at(last.clone()).0;
+            let Some(middle) = self.read_middle_key(&part, &last).await? else { break };
+            candidates.extend([last, middle]);
+        }
+        candidates.clear();
+        Ok(None)
+    }
+
+    /// Returns a key of `range` below its `last` key, if a guess finds one.
+    async fn read_middle_key(
+        &mut self,
+        range: &KeyRange,
+        last: &KeyBound,
+    ) -> Result<Option<KeyBound>, Failure> {
+        let first = self.read_split_point(range, 0).await?;
+        let Some(guess) = first.and_then(|first| range.key().midpoint(&first, last)) else { return Ok(None) };
+        let sql = range.last_key_sql(self.modifiers, self.quoted_table, &[(&guess, "<="), (last, "<")]);
+        self.read_key(range.key(), sql).await
+    }
+
+    async fn read_last_key(&mut self, range: &KeyRange) -> Result<Option<KeyBound>, Failure> {
+        self.read_key(range.key(), range.last_key_sql(self.modifiers, self.quoted_table, &[])).await
+    }
+
+    async fn estimate_rows(&mut self, range: &KeyRange) -> Result<Option<u64>, Failure> {
+        let table = self.quoted_table;
+        // With FORCE INDEX, MySQL 8 skips the index dives and reports one row.
+        let hint = range.key().index_hint().replace("FORCE", "USE");
+        let sql = format!("EXPLAIN FORMAT=TRADITIONAL SELECT 1 FROM {table}{hint}{}", range.where_clause());
+        let message = format!("cannot estimate the rows of source table {table}");
+        let plan: Option<Row> = SCAN_TIMEOUT.query(&message, self.conn.query_first(sql)).await?;
+        Ok(plan.and_then(|plan| plan.get_opt("rows")?.ok()))
     }
 
     /// Returns the lowest and the highest key of `range`, if it has rows and its key is a unique integer.

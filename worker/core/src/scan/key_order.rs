@@ -1,11 +1,18 @@
 //! Places key values in the source's sort order. The source compares the strings whose order is not certain.
-use std::{cmp::Ordering, ops::Range};
+use std::{
+    cmp::Ordering,
+    collections::HashMap,
+    ops::Range,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use dm_schema::quote_identifier;
 use dm_worker_db::{
     connection::{BatchQuery, SharedConnection},
     failure::Failure,
 };
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     QUERY_TIMEOUT,
@@ -19,6 +26,9 @@ const ALPHABETICAL_COLLATIONS: [&str; 6] =
 const BINARY_COLLATIONS: [&str; 3] = ["bin", "0900_bin", "nopad_bin"];
 const ASCII_SUPERSETS: [&str; 5] = ["ascii", "latin1", "utf8", "utf8mb3", "utf8mb4"];
 const COMPARISONS_PER_QUERY: usize = 100;
+/// A request stays below any usual `max_allowed_packet`.
+const MAX_REQUEST_BYTES: usize = 512 << 10;
+const MAX_KNOWN_RESULTS: usize = 200_000;
 
 impl SplitKey {
     /// Compares two values of an ordered key. Returns `None` if only the source can compare them.
@@ -92,9 +102,23 @@ fn compare_numbers(a: &str, b: &str) -> Ordering {
 }
 
 /// Searches sorted key values, and connects to the source only if that is necessary.
-pub struct KeyComparer(pub SharedConnection);
+pub struct KeyComparer {
+    source: SharedConnection,
+    /// The source's results by the hash of their SQL. A caller can therefore compare many keys before it needs them.
+    known: Mutex<HashMap<u128, bool>>,
+    requests: AtomicU64,
+}
 
 impl KeyComparer {
+    pub fn new(source: SharedConnection) -> Self {
+        Self { source, known: Mutex::default(), requests: AtomicU64::new(0) }
+    }
+
+    /// Returns the number of round trips to the source so far.
+    pub fn requests(&self) -> u64 {
+        self.requests.load(Relaxed)
+    }
+
     /// Returns, for each of `values`, how many of the sorted `bounds` are lower than the value.
     pub async fn ranks(
         &self,
@@ -113,11 +137,16 @@ impl KeyComparer {
             for (value, range) in values.iter().zip(&mut searches) {
                 while range.start < range.end {
                     let bound = &bounds[middle(range)];
-                    let Some(order) = key.compare(value, bound) else {
-                        comparisons.push(format!("{} > {}", key.row_sql(value), key.row_sql(bound)));
+                    if let Some(order) = key.compare(value, bound) {
+                        narrow(range, order.is_gt());
+                        continue;
+                    }
+                    let comparison = format!("{} > {}", key.row_sql(value), key.row_sql(bound));
+                    let Some(&is_above) = self.known.lock().get(&xxh3_128(comparison.as_bytes())) else {
+                        comparisons.push(comparison);
                         break;
                     };
-                    narrow(range, order.is_gt());
+                    narrow(range, is_above);
                 }
             }
             if comparisons.is_empty() {
@@ -134,11 +163,27 @@ impl KeyComparer {
     async fn evaluate(&self, comparisons: &[String]) -> Result<Vec<bool>, Failure> {
         let message = "cannot compare key values on the source";
         let mut results = Vec::new();
-        for batch in comparisons.chunks(COMPARISONS_PER_QUERY) {
-            let sql = format!("SELECT CONCAT({}) AS results", batch.join(","));
-            let digits: Vec<String> = QUERY_TIMEOUT.query(message, self.0.clone().query_rows(sql)).await?;
-            results.extend(digits.concat().chars().map(|digit| digit == '1'));
+        let longest = comparisons.iter().map(String::len).max().unwrap_or(1);
+        for request in comparisons.chunks(MAX_REQUEST_BYTES.div_ceil(longest)) {
+            let queries = Vec::from_iter(
+                request
+                    .chunks(COMPARISONS_PER_QUERY)
+                    .map(|batch| format!("SELECT CONCAT({}) AS results", batch.join(","))),
+            );
+            self.requests.fetch_add(1, Relaxed);
+            let digits =
+                QUERY_TIMEOUT.query(message, self.source.clone().query_each::<String>(&queries)).await?;
+            results
+                .extend(digits.iter().flatten().flat_map(|digits| digits.chars()).map(|digit| digit == '1'));
         }
-        if results.len() == comparisons.len() { Ok(results) } else { Err(Failure::internal(message)) }
+        if results.len() != comparisons.len() {
+            return Err(Failure::internal(message));
+        }
+        let mut known = self.known.lock();
+        if known.len() + results.len() > MAX_KNOWN_RESULTS {
+            known.clear();
+        }
+        known.extend(comparisons.iter().map(|sql| xxh3_128(sql.as_bytes())).zip(results.iter().copied()));
+        Ok(results)
     }
 }

@@ -49,6 +49,27 @@ impl KeyRange {
         )
     }
 
+    /// Returns the query for the highest key of the range that is below all `limits`. Each has the operator `<` or `<=`.
+    pub(super) fn last_key_sql(
+        &self,
+        modifiers: &str,
+        quoted_table: &str,
+        limits: &[(&KeyBound, &str)],
+    ) -> String {
+        let mut clause = self.where_clause_without_nulls();
+        for (limit, operator) in limits {
+            clause += if clause.is_empty() { " WHERE " } else { " AND " };
+            clause += &self.key.comparison_sql(limit, "<", operator);
+        }
+        let order = Vec::from_iter(self.key.columns.iter().map(|column| format!("{} DESC", column.quoted)));
+        format!(
+            "SELECT {modifiers}{} FROM {quoted_table}{}{clause} ORDER BY {} LIMIT 1",
+            self.key.column_list(),
+            self.key.index_hint(),
+            order.join(",")
+        )
+    }
+
     /// Returns the queries for the lowest and the highest key of the range, or `None` unless the key is a single integer
     /// column whose values are unique. `MIN()` and `MAX()` would scan all of a descending index.
     pub fn integer_span_sql(&self, modifiers: &str, quoted_table: &str) -> Option<[String; 2]> {

@@ -6,10 +6,12 @@
 mod chunks;
 mod copy_order;
 mod definitions;
+mod key_midpoint;
 mod key_order;
 mod key_range;
 mod overload;
 mod progress;
+mod reader_count;
 mod row_reader;
 mod snapshot;
 mod throttle;
@@ -20,7 +22,7 @@ use dm_proto::error::Code;
 use dm_worker_db::connection::QueryTimeout;
 
 pub use self::{
-    chunks::{CHUNK_BYTES, ChunkPlan, MIN_CHUNK_ROWS},
+    chunks::{CHUNK_BYTES, ChunkPlan, ChunkSize, MIN_CHUNK_ROWS},
     copy_order::{SHORT_SNAPSHOT_BYTES, TableGraph, single_snapshot_reason},
     definitions::{
         CONCURRENT_DDL_WORKAROUND, DatabaseList, TableDefinition, list_tables, lock_and_probe_size,
@@ -29,6 +31,7 @@ pub use self::{
     key_order::KeyComparer,
     key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},
+    reader_count::{ReaderCount, TRIAL_TIME},
     row_reader::{RowQuery, RowReader, text_values},
     snapshot::{
         Snapshot,

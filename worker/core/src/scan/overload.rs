@@ -75,7 +75,7 @@ impl<'a> OverloadProbe<'a> {
         }
     }
 
-    pub async fn find_overload(&mut self) -> Result<Option<Overload>, Failure> {
+    pub async fn find_overload(&mut self, readers: u64) -> Result<Option<Overload>, Failure> {
         let subtask = &self.context.subtask;
         let limits = &subtask.loader;
         let history_sql = match self.context.identity.flavor {
@@ -93,9 +93,7 @@ impl<'a> OverloadProbe<'a> {
         if limits.max_source_threads_running > 0 {
             let running = self.read_counter("SHOW GLOBAL STATUS LIKE 'Threads_running'").await?;
             // The task's readers and this probe must not throttle the task.
-            if running.saturating_sub(u64::from(subtask.mydumper.threads) + 1)
-                > limits.max_source_threads_running
-            {
+            if running.saturating_sub(readers + 1) > limits.max_source_threads_running {
                 return Ok(Some(Overload::SourceThreads));
             }
         }

@@ -138,10 +138,6 @@ impl Progress {
         self.inner.lock().indexing_tables = table;
     }
 
-    pub fn is_building_indexes(&self) -> bool {
-        self.inner.lock().indexing_tables.is_some()
-    }
-
     /// Builds the progress report, given the total number of rows that this attempt has committed.
     pub fn report(&self, committed: u64) -> LoadProgress {
         let mut inner = self.inner.lock();

@@ -4,14 +4,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::worker::LoadLimit;
-use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_proto::{config::Endpoint, worker::LoadLimit};
+use dm_worker_db::{
+    connection::read_spare_connections,
+    failure::{Failure, RetryPolicy},
+};
+use futures::future::try_join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::{
-    SHORT_SNAPSHOT_BYTES,
+    QUERY_TIMEOUT, ReaderCount, SHORT_SNAPSHOT_BYTES,
     overload::{Overload, OverloadProbe},
 };
 use crate::context::SubtaskContext;
@@ -62,6 +66,9 @@ fn current_limit(context: &SubtaskContext) -> LoadLimit {
 pub struct Throttle {
     context: SubtaskContext,
     debt: Mutex<Debt>,
+    pub readers: Mutex<ReaderCount>,
+    /// All bytes that were counted so far.
+    bytes: AtomicU64,
     /// Whether the readers must wait because a server is above its limit.
     overloaded: watch::Sender<bool>,
     /// Whether the last probe of [`Self::pause_while_overloaded`] found the history list above its limit.
@@ -77,6 +84,11 @@ impl Throttle {
         Self {
             context: context.clone(),
             debt,
+            readers: Mutex::new(ReaderCount::new(
+                context.subtask.mydumper.threads,
+                context.subtask.max_readers(),
+            )),
+            bytes: AtomicU64::new(0),
             overloaded: watch::Sender::new(false),
             history_too_long: AtomicBool::new(false),
             reported: Mutex::default(),
@@ -127,6 +139,36 @@ impl Throttle {
         let mut debt = self.debt.lock();
         debt.rows += rows as f64;
         debt.bytes += bytes as f64;
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Takes back an estimate that was passed to [`Self::count`].
+    pub fn refund(&self, rows: u64, bytes: u64) {
+        let mut debt = self.debt.lock();
+        debt.rows -= rows as f64;
+        debt.bytes -= bytes as f64;
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+
+    pub fn counted_bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Adapts the number of readers to their `rate`. Each reader needs a connection to each of the `servers`.
+    pub async fn adapt_readers(&self, rate: f64, servers: &[&Endpoint]) {
+        let mut spare = 0;
+        if self.is_overloaded() {
+            self.readers.lock().undo_trial();
+            return;
+        }
+        if self.readers.lock().is_searching() {
+            let counting = try_join_all(servers.iter().map(|server| read_spare_connections(server)));
+            match QUERY_TIMEOUT.query("cannot count the free connections", counting).await {
+                Ok(counts) => spare = counts.into_iter().min().unwrap_or(0),
+                Err(failure) => info!(%failure, "adding no readers"),
+            }
+        }
+        self.readers.lock().record(rate, spare as usize);
     }
 
     /// Probes the servers, and blocks the readers while one is above its limit. Passes the reason for each wait to
@@ -134,7 +176,8 @@ impl Throttle {
     pub async fn pause_while_overloaded(&self, on_change: impl Fn(&str)) -> Failure {
         let mut probe = OverloadProbe::new(&self.context);
         loop {
-            let overload = match probe.find_overload().await {
+            let readers = self.readers.lock().get();
+            let overload = match probe.find_overload(readers as u64).await {
                 Ok(overload) => overload,
                 // The readers' own connections decide whether a server is still reachable.
                 Err(failure) if failure.retry_policy == RetryPolicy::Unreachable => {

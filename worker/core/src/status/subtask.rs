@@ -79,6 +79,7 @@ pub struct SubtaskStatus {
     pub diff: super::DiffStatus,
     pub target_activity: TargetActivity,
     pub guards: GuardState,
+    pub stall: super::StallStatus,
     catch_up: Mutex<CatchUp>,
     host_names: Mutex<Option<HostNames>>,
     pub verification: VerificationState,
@@ -97,6 +98,7 @@ impl SubtaskStatus {
             changes,
             sync: SyncStats::default(),
             guards: GuardState::default(),
+            stall: super::StallStatus::default(),
             catch_up: Mutex::default(),
             host_names: Mutex::default(),
             verification: VerificationState::default(),
@@ -392,6 +394,14 @@ impl SubtaskStatus {
             diff: self.diff.progress(),
         };
         s.add_shard_wait(&mut report);
+        // A lock on the target and a wait for other shards have their own reports.
+        if s.stage == Stage::Running
+            && s.lock_wait.is_none()
+            && s.shard_wait.is_none()
+            && let Some(stall) = self.stall.finding(s.unit.is_some_and(UnitKind::copies_tables))
+        {
+            report.findings.push(self.to_process_error(&stall));
+        }
         if let Some(sync) = &mut report.sync {
             let reason = self.unsynced_reasons_in(&s, None).into_iter().min();
             sync.reached_end = reason.is_none();

@@ -1,7 +1,10 @@
 //! Reads binlog events ahead of the consumer, into a queue that is bounded in bytes.
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use bytes::Bytes;
@@ -24,6 +27,8 @@ type QueuedEvent = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
 /// A background task that reads binlog events, and the queue that it fills.
 pub struct BinlogReader {
     queue: mpsc::Receiver<QueuedEvent>,
+    /// The events that [`Self::peek`] has moved out of the queue. They keep their share of the budget.
+    peeked: VecDeque<QueuedEvent>,
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
     relayed: Arc<AtomicBool>,
@@ -63,7 +68,7 @@ impl BinlogReader {
             }
             .in_current_span()
         });
-        Self { queue, stop, task: Some(task), relayed, started_from_relay }
+        Self { queue, peeked: VecDeque::new(), stop, task: Some(task), relayed, started_from_relay }
     }
 
     /// Returns whether events come from the relay log, which monitors the source by itself.
@@ -73,11 +78,24 @@ impl BinlogReader {
 
     /// Returns the next event if it is already queued.
     pub fn try_next(&mut self) -> Option<Result<Bytes, Failure>> {
-        self.queue.try_recv().ok().map(|(event, _)| event)
+        self.peeked.pop_front().or_else(|| self.queue.try_recv().ok()).map(|(event, _)| event)
+    }
+
+    /// Returns the events that are already queued, without consuming them.
+    pub fn peek(&mut self) -> impl Iterator<Item = &Bytes> {
+        while self.peeked.len() < MAX_QUEUED_EVENTS
+            && let Ok(event) = self.queue.try_recv()
+        {
+            self.peeked.push_back(event);
+        }
+        self.peeked.iter().map_while(|(event, _)| event.as_ref().ok())
     }
 
     /// Waits for the next event.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
+        if let Some((event, _)) = self.peeked.pop_front() {
+            return event;
+        }
         match self.queue.recv().await {
             Some((event, _)) => event,
             None => Err(Failure::internal("the binlog reader exited unexpectedly")),

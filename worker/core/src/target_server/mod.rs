@@ -1,10 +1,12 @@
 //! Reads definitions and settings from the target database. All writes go through `dm-target`.
 mod contents;
 pub mod errors;
+mod online_log;
 mod target_catalog;
 mod time_zone;
 
 pub use contents::DatabaseContents;
+pub use online_log::OnlineLog;
 pub use target_catalog::TargetCatalog;
 
 use dm_proto::{config::SubtaskConfig, error::Scope};

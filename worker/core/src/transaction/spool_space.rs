@@ -81,6 +81,11 @@ impl SpoolSpace {
         self.own.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Returns whether optional data must stop growing, so that large transactions keep half of the quota.
+    pub fn is_half_full(&self) -> bool {
+        self.total.load(Ordering::Relaxed) > self.limit / 2
+    }
+
     fn spool_full_error(&self, reason: &str) -> Failure {
         Failure::new(
             Code::SpoolFull,

@@ -17,7 +17,7 @@ pub use self::{
     batch::{BatchQuery, StatementRows, convert_rows},
     shared::SharedConnection,
     timeout::QueryTimeout,
-    usage::read_connection_usage,
+    usage::{read_connection_usage, read_spare_connections},
 };
 use crate::failure::Failure;
 

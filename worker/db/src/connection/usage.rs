@@ -1,5 +1,6 @@
 //! Counts a server's connections.
 use dm_dial::Query as _;
+use dm_proto::config::Endpoint;
 use mysql_async::Conn;
 
 /// Returns the server's connection limit and the number of connections in use.
@@ -12,6 +13,20 @@ pub async fn read_connection_usage(conn: &mut Conn) -> mysql_async::Result<(u64,
 /// Returns the connection limit for a value of `max_connections`. TiDB reports 0 for no limit.
 fn effective_limit(max_connections: Option<u64>) -> u64 {
     max_connections.filter(|max| *max > 0).unwrap_or(u64::MAX)
+}
+
+/// Returns how many optional connections a task may add: a quarter of those that the server and the account have free.
+pub async fn read_spare_connections(server: &Endpoint) -> mysql_async::Result<u64> {
+    let mut conn = super::open(server).await?;
+    let (limit, used) = read_connection_usage(&mut conn).await?;
+    let account_limit: Option<(String, i64)> =
+        conn.query_first("SHOW SESSION VARIABLES LIKE 'max_user_connections'").await?;
+    let sql =
+        "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE USER = SUBSTRING_INDEX(USER(), '@', 1)";
+    let account_used: Option<u64> = conn.query_first(sql).await?;
+    conn.disconnect().await?;
+    let account_limit = effective_limit(account_limit.map(|(_, limit)| limit.unsigned_abs()));
+    Ok(limit.saturating_sub(used).min(account_limit.saturating_sub(account_used.unwrap_or(0))) / 4)
 }
 
 #[cfg(test)]

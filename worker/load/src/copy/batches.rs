@@ -117,6 +117,11 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
+    /// Continues a chunk of which `batches` are already submitted.
+    pub fn continue_after(&mut self, batches: u32) {
+        self.batch_number = batches;
+    }
+
     /// Keeps the first batch at the base size, because the target is idle until that batch arrives.
     pub fn start_with_small_batch(&mut self) {
         self.small = true;

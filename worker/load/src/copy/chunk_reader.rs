@@ -30,11 +30,21 @@ impl TableCopy {
     }
 }
 
+/// The rows of a chunk that the rate limit has admitted.
+pub struct Page {
+    /// The ` WHERE ...` clause of the chunk's rest.
+    pub condition: String,
+    pub earlier_batches: u32,
+    pub rows: u64,
+}
+
 /// The inputs of the task that reads one chunk.
 pub struct ChunkReader {
     pub table: Arc<TableCopy>,
     /// The index into the table's chunks.
     pub chunk: usize,
+    /// Set if only the next rows of the chunk are read.
+    pub page: Option<Page>,
     pub flavor: Flavor,
     /// The target's `max_allowed_packet`.
     pub max_packet: usize,
@@ -58,18 +68,26 @@ impl ChunkReader {
             builder.start_with_small_batch();
         }
         builder.limit_batches(self.max_batch_bytes);
+        let mut query = format.query(self.flavor, table, &chunk.condition);
+        if let Some(page) = &self.page {
+            builder.continue_after(page.earlier_batches);
+            query.range = &page.condition;
+            query.limit = Some(page.rows);
+        }
         let mut last_row = None;
         let buffered = chunk.buffered.lock().take();
-        let is_complete = buffered.as_ref().is_none_or(|buffered| buffered.is_complete);
+        let mut is_complete = buffered.as_ref().is_none_or(|buffered| buffered.is_complete);
         match buffered {
             Some(buffered) => self.push_rows(&mut builder, buffered.rows, &mut last_row).await?,
             None => {
-                let mut reader = RowReader::start(&mut conn, format.query(self.flavor, table, chunk)).await?;
+                let mut reader = RowReader::start(&mut conn, query).await?;
                 // The SELECT blocks writes to a non-transactional table. Buffer its rows, so that the writers do not
                 // also wait for the target.
                 let mut rows = Vec::new();
                 let mut bytes = 0;
+                let mut count = 0;
                 while let Some(row) = reader.next_row().await? {
+                    count += 1;
                     bytes += if table.changes_during_read { row_bytes(&row) } else { MAX_BUFFERED_BYTES };
                     rows.push(row);
                     if bytes >= MAX_BUFFERED_BYTES {
@@ -78,6 +96,7 @@ impl ChunkReader {
                     }
                 }
                 self.push_rows(&mut builder, rows, &mut last_row).await?;
+                is_complete = self.page.as_ref().is_none_or(|page| count < page.rows);
             }
         }
         // Even a chunk without rows needs the batch that completes it.

@@ -3,6 +3,7 @@ mod batches;
 pub mod buffered_rows;
 mod chunk_queue;
 pub mod chunk_reader;
+pub mod pages;
 pub mod row_format;
 mod table_group;
 
@@ -29,7 +30,8 @@ use tracing::Instrument as _;
 use self::{
     batches::ChunkBatch,
     chunk_queue::{ChunkQueue, ReaderJob},
-    chunk_reader::{ChunkReader, TableCopy},
+    chunk_reader::{ChunkReader, Page, TableCopy},
+    pages::{PAGES_PER_SECOND, Reservation, admitted_rows},
     table_group::TableGroup,
 };
 use super::{
@@ -42,7 +44,7 @@ use crate::{
 };
 
 /// Each reader holds a batch, so more readers with chunk-sized batches would need too much memory.
-const MAX_READERS_OF_LARGE_BATCHES: u32 = 4;
+const MAX_READERS_OF_LARGE_BATCHES: usize = 4;
 /// In a table with fewer chunks, large batches would leave the target idle while the first are read.
 const MIN_CHUNKS_FOR_LARGE_BATCHES: usize = 8;
 
@@ -66,13 +68,15 @@ pub struct Copier<'a> {
     pub created_tables: watch::Receiver<usize>,
     /// The bytes that were read although the history list was too long, see [`Throttle::pause_in_snapshot`].
     pub overdraft: AtomicU64,
+    /// Whether the tables stay incomplete on the target, because the stream defers their changes.
+    pub is_provisional: bool,
 }
 
 impl Copier<'_> {
     /// Submits the plan's chunks to the target, and returns the connections whose results were read completely. The
     /// future may be dropped at any time, because every submitted batch is recorded in the ledger.
     pub async fn run(&self, conns: Vec<Conn>, plan: &Arc<LoadPlan>) -> Result<Vec<Conn>, Failure> {
-        let threads = conns.len().min(self.context.subtask.mydumper.threads as usize).max(1);
+        let threads = conns.len().min(self.throttle.readers.lock().get()).max(1);
         let turns = Semaphore::new(threads);
         let queue = Mutex::new(ChunkQueue::new(self.context, self.rules, plan, shared_tables(plan, threads)));
         let reading = async {
@@ -97,6 +101,7 @@ impl Copier<'_> {
         turns: &Semaphore,
     ) -> Result<Option<Conn>, Failure> {
         let mut current_table = None;
+        let mut has_unsplit_rest = false;
         let mut created = self.created_tables.clone();
         let (mut group, mut turn) = (TableGroup::default(), None);
         loop {
@@ -111,7 +116,13 @@ impl Copier<'_> {
                 self.submit_group(&mut group).await?;
             }
             let (table, chunk) = match job {
-                ReaderJob::Done => return Ok(Some(conn)),
+                ReaderJob::Done => {
+                    // One reader would copy the rest alone, whereas the next round splits it.
+                    if has_unsplit_rest {
+                        self.ending.cancel();
+                    }
+                    return Ok(Some(conn));
+                }
                 ReaderJob::WaitForTable => {
                     turn = None;
                     // The timeouts of the CREATE statements limit this wait.
@@ -134,7 +145,8 @@ impl Copier<'_> {
                 let LoadTable { source, definition, .. } = table.table();
                 definition.lock_and_verify(&mut conn, source).await?;
             }
-            let copying = self.copy_chunk(conn, &table, chunk, &mut group);
+            has_unsplit_rest |= table.table().has_unsplit_rest;
+            let copying = self.copy_in_pages(conn, &table, chunk, &mut group);
             conn = if table.table().order.is_none() || table.table().must_finish {
                 copying.await?
             } else if let Some(copied) = self.ending.run_until_cancelled(copying).await {
@@ -145,6 +157,41 @@ impl Copier<'_> {
         }
     }
 
+    /// Copies one chunk, with a query for each page if the rate is limited.
+    async fn copy_in_pages(
+        &self,
+        mut conn: Conn,
+        copy: &Arc<TableCopy>,
+        chunk: usize,
+        group: &mut TableGroup,
+    ) -> Result<Conn, Failure> {
+        let table = copy.table();
+        let can_be_interrupted = table.order.is_some()
+            && !table.must_finish
+            && !table.is_small
+            && table.chunks[chunk].buffered.lock().is_none();
+        if !can_be_interrupted || admitted_rows(self.throttle, table, PAGES_PER_SECOND).is_none() {
+            return self.copy_chunk(conn, copy, chunk, None, group).await;
+        }
+        while let Some((condition, earlier_batches)) = self.rest_of_chunk(table, chunk)? {
+            self.throttle.wait().await;
+            // The operator may have lifted the limit.
+            let rows = admitted_rows(self.throttle, table, PAGES_PER_SECOND);
+            let reservation = Reservation::new(self.throttle, table, rows.unwrap_or(0));
+            let page = Page { condition, earlier_batches, rows: rows.unwrap_or(u64::MAX) };
+            conn = self.copy_chunk(conn, copy, chunk, Some((page, reservation)), group).await?;
+        }
+        Ok(conn)
+    }
+
+    /// Returns the condition for the uncopied rows of a chunk and the number of its batches, unless it is finished.
+    fn rest_of_chunk(&self, table: &LoadTable, chunk: usize) -> Result<Option<(String, u32)>, Failure> {
+        let mut state = self.ledger.lock();
+        let ranges = &state.table_mut(&table.source)?.ranges;
+        let rest = ranges.chunks.iter().find(|rest| rest.id == table.chunks[chunk].id);
+        Ok(rest.and_then(|rest| Some((ranges.key_range(rest)?.where_clause(), rest.batches))))
+    }
+
     /// Reads one chunk and submits its batches, then returns the connection. The chunk of a locked table is
     /// completed only if the lock is still held. A tiny table joins `group` instead of being submitted.
     async fn copy_chunk(
@@ -152,14 +199,17 @@ impl Copier<'_> {
         conn: Conn,
         table: &Arc<TableCopy>,
         chunk: usize,
+        admitted: Option<(Page, Reservation<'_>)>,
         group: &mut TableGroup,
     ) -> Result<Conn, Failure> {
+        let (page, mut reservation) = admitted.unzip();
         let LoadTable { source, target, .. } = table.table();
         let origin = LoopGuard::new(self.context).check(source, target, &OriginMarker::default())?;
         let (batches, mut receiver) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
             chunk,
+            page,
             flavor: self.context.identity.flavor,
             max_packet: self.max_packet,
             max_batch_bytes: self.context.profile.max_batch_bytes(),
@@ -171,7 +221,8 @@ impl Copier<'_> {
         // Each reader runs in its own task, so that rows are formatted on several cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
         while let Some(read) = receiver.recv().await {
-            let (mut batch, copied) = self.admit_batch(table.table(), chunk, read).await?;
+            let (mut batch, copied) =
+                self.admit_batch(table.table(), chunk, read, reservation.take()).await?;
             let max_group_bytes = self.context.profile.max_batch_bytes().min(self.max_packet / 4);
             if table.table().is_tiny() && TableGroup::accepts(&batch, max_group_bytes) {
                 group.add(batch, origin);
@@ -199,20 +250,21 @@ impl Copier<'_> {
         let history = self.context.profile.writeset_history;
         history.is_some_and(|keys| ChunkPlan::rows_per_chunk(table.row_bytes) > keys)
             && table.chunks.len() >= MIN_CHUNKS_FOR_LARGE_BATCHES
-            && self.context.subtask.mydumper.threads <= MAX_READERS_OF_LARGE_BATCHES
+            && self.throttle.readers.lock().get() <= MAX_READERS_OF_LARGE_BATCHES
             && self.attachment.round_trip_time().size_factor() == 1
             && !self.throttle.is_limited()
             && (table.defers_indexes || table.model().keys.len() <= 1)
             && !self.is_resumed
     }
 
-    /// Waits until the throttle allows a batch. Then adds the window's rows in the batch's key range, and the bounds of
-    /// the range that remains.
+    /// Waits until the throttle allows a batch, unless it has a `reservation`. Then adds the window's rows in the
+    /// batch's key range, and the bounds of the range that remains.
     async fn admit_batch(
         &self,
         table: &LoadTable,
         chunk: usize,
         read: ChunkBatch,
+        reservation: Option<Reservation<'_>>,
     ) -> Result<(Batch, CopiedBatch), Failure> {
         let ChunkBatch { mut batch, rows, bytes, last_key } = read;
         let chunk = &table.chunks[chunk];
@@ -228,7 +280,9 @@ impl Copier<'_> {
                 self.throttle.wait_for_rate().await;
             }
         };
-        if table.order.is_some() && !table.must_finish {
+        if let Some(reservation) = reservation {
+            drop(reservation);
+        } else if table.order.is_some() && !table.must_finish {
             pause.await;
         } else if !self.throttle.pause_in_snapshot(pause, bytes, &self.overdraft).await {
             return Err(history_too_long_error());
@@ -242,7 +296,7 @@ impl Copier<'_> {
                 batch.append_rows(insert);
             }
         }
-        if last_key.is_some() {
+        if last_key.is_some() && !self.is_provisional {
             batch.remaining_bounds = Some(
                 self.ledger
                     .lock()
@@ -270,6 +324,7 @@ impl Copier<'_> {
             // A row may precede its parent in the same round, or the source may lack the parent.
             batch.suspend_foreign_key_checks();
         }
+        batch.is_provisional = self.is_provisional;
         self.attachment.submit(batch).await.map_err(|e| target_error(self.context, &e))?;
         for batch in copied {
             let table = batch.table.clone();

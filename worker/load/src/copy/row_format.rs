@@ -13,7 +13,7 @@ use dm_worker_db::failure::Failure;
 use mysql_async::Row;
 
 use super::batches::RowWriters;
-use crate::plan::{Chunk, LoadTable, table_write_error};
+use crate::plan::{LoadTable, table_write_error};
 
 pub struct RowFormat {
     pub writers: RowWriters,
@@ -77,15 +77,15 @@ impl RowFormat {
         })
     }
 
-    /// Returns the query for the rows of a chunk.
-    pub fn query<'a>(&'a self, flavor: Flavor, table: &'a LoadTable, chunk: &'a Chunk) -> RowQuery<'a> {
+    /// Returns the query for the rows that a ` WHERE ...` clause selects.
+    pub fn query<'a>(&'a self, flavor: Flavor, table: &'a LoadTable, range: &'a str) -> RowQuery<'a> {
         let writer = &self.writers.inserting;
         let keys: String = self.extra_key_columns.iter().map(|name| quote_identifier(name) + ",").collect();
         RowQuery {
             flavor,
             table: &table.source,
             select_list: format!("{keys}{}{}", writer.select_list(), writer.extra_select_items()),
-            range: &chunk.condition,
+            range,
             filters: &self.conditions,
             order: table.order.as_ref(),
             limit: None,

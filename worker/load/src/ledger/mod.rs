@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, ops::Range};
 
 use dm_schema::TableName;
 use dm_table_state::Permit;
-use dm_target::{Attachment, ChunkMark, ChunkState};
+use dm_target::{Attachment, ChunkMark, ChunkState, LoadState};
 use dm_worker_core::{
     context::SubtaskContext,
     scan::{KeyBound, Progress},
@@ -27,8 +27,10 @@ use crate::{
     manifest::{LoadManifest, ManifestTable},
 };
 
-/// Splits share a request up to this size of their bounds.
-const SPLIT_REQUEST_BYTES: usize = 64 << 10;
+/// The records of several tables share a request up to this size of their bounds.
+const RECORD_REQUEST_BYTES: usize = 64 << 10;
+/// Compacting fewer records of a table is not worth a request.
+const MAX_FINISHED_RECORDS: usize = 8;
 
 /// The tables of a load. Replication treats a table that is not listed as complete.
 #[derive(Default)]
@@ -38,6 +40,8 @@ pub struct LedgerState {
     pub tables: BTreeMap<TableName, TableState>,
     /// The number of batches that this attempt has submitted.
     pub batches: u64,
+    /// How often this attempt has discarded the copied rows of a table, and the last reason.
+    pub restarts: BTreeMap<TableName, (u32, String)>,
     /// The records that the next [`Ledger::store`] inserts and deletes.
     added: Vec<ChunkState>,
     removed: Vec<Range<u64>>,
@@ -170,6 +174,9 @@ impl<'a> Ledger<'a> {
                 return Err(shared_table_error(self.context, &entry, reason));
             }
             warn!(table = %name, reason, "copying a table again from scratch");
+            let mut state = self.lock();
+            let restarts = state.restarts.entry(name.clone()).or_default();
+            *restarts = (restarts.0 + 1, reason.to_owned());
             entry.must_empty = entry.may_empty;
             entry.has_stray_rows = !entry.may_empty;
         }
@@ -185,24 +192,43 @@ impl<'a> Ledger<'a> {
         };
         let manifest = manifest.encode(self.attachment.max_packet())?;
         self.attachment
-            .change_load(&added, &removed, Some(&manifest))
+            .change_load(&added, &removed, &manifest)
             .await
             .map_err(|e| target_error(self.context, &e))
     }
 
-    /// Stores the records of split chunks, in order. Each split is atomic, because a part of it would leave a gap.
-    pub async fn store_splits(&self, splits: Vec<Vec<ChunkState>>) -> Result<(), Failure> {
+    /// Replaces all chunk records of `tables`, which must have no batch in flight. Each table changes atomically.
+    pub async fn store_ranges(&self, tables: &[TableName]) -> Result<(), Failure> {
         let mut records = Vec::new();
-        let mut splits = splits.into_iter().peekable();
-        while let Some(split) = splits.next() {
-            records.extend(split);
+        let mut removed = Vec::new();
+        for name in tables {
+            {
+                let mut state = self.lock();
+                let table = state.table_mut(name)?;
+                records.extend(table.ranges.compact(name, table.entry.chunk_ids().start));
+                removed.push(table.entry.chunk_ids());
+            }
             let bytes: usize = records.iter().map(|record| record.chunk.bounds.len()).sum();
-            if bytes >= SPLIT_REQUEST_BYTES || splits.peek().is_none() {
-                let stored = self.attachment.change_load(&std::mem::take(&mut records), &[], None).await;
-                stored.map_err(|e| target_error(self.context, &e))?;
+            if bytes >= RECORD_REQUEST_BYTES || tables.last() == Some(name) {
+                self.attachment
+                    .replace_chunks(&removed, &records)
+                    .await
+                    .map_err(|e| target_error(self.context, &e))?;
+                records.clear();
+                removed.clear();
             }
         }
         Ok(())
+    }
+
+    /// Merges the records of finished chunks, because every takeover reads them. No batch may be in flight.
+    pub async fn compact(&self) -> Result<(), Failure> {
+        let is_due = |table: &&TableState| {
+            table.ranges.finished_records > MAX_FINISHED_RECORDS.max(table.ranges.chunks.len())
+        };
+        let tables =
+            Vec::from_iter(self.lock().tables.values().filter(is_due).map(|table| table.entry.source()));
+        self.store_ranges(&tables).await
     }
 
     /// Stores the pending changes, and truncates the tables that were reset. After a crash in between, the next attempt
@@ -257,4 +283,27 @@ impl<'a> Ledger<'a> {
 
 fn highest_copy_id(chunks: &[ChunkState]) -> u64 {
     chunks.last().map_or(0, |state| state.chunk.id >> u32::BITS)
+}
+
+/// Merges the records that an earlier release has left after its load. Only their sums of rows are still used.
+pub async fn compact_finished_load(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    load: &LoadState,
+) -> Result<(), Failure> {
+    let is_same_table = |a: &ChunkState, b: &ChunkState| {
+        (a.chunk.id >> u32::BITS, &a.chunk.schema, &a.chunk.table)
+            == (b.chunk.id >> u32::BITS, &b.chunk.schema, &b.chunk.table)
+    };
+    for records in load.chunks.chunk_by(is_same_table) {
+        if let [first, .., last] = records
+            && load.finished
+            && records.len() > MAX_FINISHED_RECORDS
+        {
+            let merged = ChunkState { rows: records.iter().map(|record| record.rows).sum(), ..first.clone() };
+            let ids = first.chunk.id..last.chunk.id + 1;
+            attachment.replace_chunks(&[ids], &[merged]).await.map_err(|e| target_error(context, &e))?;
+        }
+    }
+    Ok(())
 }

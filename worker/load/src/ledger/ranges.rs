@@ -56,6 +56,8 @@ pub struct Ranges {
     /// Whether any batch has been written.
     pub is_started: bool,
     pub rows: u64,
+    /// The number of stored records of finished chunks.
+    pub finished_records: usize,
 }
 
 /// The keys at which copied and uncopied ranges alternate.
@@ -94,6 +96,7 @@ impl Ranges {
             }
             ranges.is_started |= record.done || record.batches > 0;
             ranges.rows += record.rows;
+            ranges.finished_records += usize::from(record.done);
             if !record.done {
                 ranges.chunks.push(UncopiedChunk {
                     id,
@@ -139,16 +142,64 @@ impl Ranges {
         ))
     }
 
-    /// Splits the last chunk, which must have no upper bound. Returns the records that have changed.
-    pub fn split_tail(&mut self, table: &TableName, bounds: Vec<KeyBound>) -> Vec<ChunkState> {
-        let unchanged = self.chunks.len().saturating_sub(1);
+    /// Splits the last chunk at `bounds`, which must lie within it in ascending order.
+    pub fn split_tail(&mut self, bounds: Vec<KeyBound>) {
         for bound in bounds {
             let Some(tail) = self.chunks.last_mut() else { break };
-            tail.upper = Some(bound.clone());
-            let rest = UncopiedChunk { id: tail.id + 1, lower: Some(bound), ..UncopiedChunk::default() };
+            let upper = tail.upper.replace(bound.clone());
+            let rest =
+                UncopiedChunk { id: tail.id + 1, lower: Some(bound), upper, ..UncopiedChunk::default() };
             self.chunks.push(rest);
         }
-        self.chunks[unchanged..].iter().map(|chunk| self.record(table, chunk)).collect()
+    }
+
+    /// Returns whether rows above the highest key of an earlier round still have to be copied.
+    pub fn has_open_end(&self) -> bool {
+        self.is_started
+            && self.key.as_ref().is_some_and(|key| key.key.is_ordered)
+            && self.chunks.last().is_some_and(|chunk| chunk.upper.is_none())
+    }
+
+    /// Undoes the split of an open end that no round has copied, so that the last chunk is the unsplit rest again.
+    pub fn rejoin_open_end(&mut self) {
+        if self.has_open_end()
+            && let [.., rest, end] = self.chunks.as_mut_slice()
+            && end.batches == 0
+            && rest.upper == end.lower
+        {
+            rest.upper = None;
+            self.chunks.pop();
+        }
+    }
+
+    /// Returns the size of the bounds of the unfinished chunks.
+    pub fn stored_bytes(&self) -> usize {
+        self.chunks.iter().map(|chunk| self.encode(chunk.lower.clone(), chunk.upper.clone()).len()).sum()
+    }
+
+    /// Renumbers the chunks, and returns the records that replace all of the table's. One record stands for all finished
+    /// chunks. The IDs are consecutive and the last record has no upper bound, which is how every release detects a
+    /// missing record.
+    pub fn compact(&mut self, table: &TableName, first_id: u64) -> Vec<ChunkState> {
+        let ends_unfinished = self.chunks.last().is_some_and(|chunk| chunk.upper.is_none());
+        let has_finished = self.finished_records > 0 || !ends_unfinished;
+        self.finished_records = usize::from(has_finished);
+        for (id, chunk) in (first_id + u64::from(has_finished && ends_unfinished)..).zip(&mut self.chunks) {
+            chunk.id = id;
+        }
+        let mut records = Vec::from_iter(self.chunks.iter().map(|chunk| self.record(table, chunk)));
+        if has_finished {
+            let index = if ends_unfinished { 0 } else { records.len() };
+            let finished = UncopiedChunk {
+                id: first_id + index as u64,
+                // Without this bound, the loss of all later records would look like a complete table.
+                upper: ends_unfinished.then(|| KeyBound(Vec::new())),
+                rows: self.rows - self.chunks.iter().map(|chunk| chunk.rows).sum::<u64>(),
+                ..UncopiedChunk::default()
+            };
+            records.insert(index, ChunkState { done: true, ..self.record(table, &finished) });
+        }
+        records
     }
 
     /// Records a batch that ends with the key `last_key`, or that completes its chunk.
@@ -158,6 +209,7 @@ impl Ranges {
         let Ok(index) = self.chunks.binary_search_by_key(&mark.chunk, |chunk| chunk.id) else { return };
         if mark.last {
             self.chunks.remove(index);
+            self.finished_records += 1;
             return;
         }
         let chunk = &mut self.chunks[index];

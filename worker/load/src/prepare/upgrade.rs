@@ -102,7 +102,8 @@ fn with_progress(
     bounds: Vec<KeyBound>,
     progress: &[(bool, u64)],
 ) -> Vec<ChunkState> {
-    let mut records = ranges.split_tail(table, bounds);
+    ranges.split_tail(bounds);
+    let mut records = Vec::from_iter(ranges.chunks.iter().map(|chunk| ranges.record(table, chunk)));
     for (record, &(done, rows)) in records.iter_mut().zip(progress) {
         record.batches = 1;
         record.done = done;

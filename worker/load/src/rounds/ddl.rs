@@ -65,6 +65,10 @@ impl Rounds<'_> {
         definitions: &SchemaTracker,
     ) -> Result<(), Failure> {
         let Load { ledger, rules, .. } = *self.load;
+        let _wait = self.load.context.status.stall.begin_stream_wait(
+            "a DDL statement has to wait until the load has created its tables and their indexes".to_owned(),
+        );
+        self.announced.lock().clear();
         self.end_late_creation().await?;
         let keeps_indexes = |part: &&DdlStatement| {
             matches!(part.kind, DdlKind::TruncateTable | DdlKind::CreateDatabase | DdlKind::AlterDatabase)

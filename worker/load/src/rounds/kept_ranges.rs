@@ -74,15 +74,14 @@ impl Rounds<'_> {
     /// Stores the keys that [`Self::carry_ranges`] has derived. After a crash before that, the table is reset.
     pub(super) async fn adopt_next_keys(&self) -> Result<(), Failure> {
         let ledger = self.load.ledger;
-        let mut records = Vec::new();
+        let mut changed = Vec::new();
         for (name, table) in &mut ledger.lock().tables {
             if let Some(key) = table.next_key.take().filter(|key| table.ranges.key.as_ref() != Some(key)) {
                 table.ranges.key = Some(key);
-                records
-                    .push(table.ranges.chunks.iter().map(|chunk| table.ranges.record(name, chunk)).collect());
+                changed.push(name.clone());
             }
         }
-        ledger.store_splits(records).await
+        ledger.store_ranges(&changed).await
     }
 }
 

@@ -3,7 +3,10 @@
 //! `order` chooses the tables of a round, `open` opens their snapshots, and `round` copies them. Meanwhile,
 //! `row_filter` and `ddl` keep the stream within the copied ranges. `settle` resets the tables for which that is
 //! impossible. `late_creation` creates many tables during the first rounds, and `rebuild` replaces tables.
+//! `deferral` and `announced_keys` keep the stream from waiting.
+mod announced_keys;
 mod ddl;
+mod deferral;
 mod kept_ranges;
 pub mod late_creation;
 mod open;
@@ -22,7 +25,7 @@ use dm_target::TxnId;
 use dm_worker_core::{
     online_load::{EventRouting, LoadHalt, LoadStream, OnlineLoad, Until, WindowRow},
     scan::{connect_to_same_server, read_binlog_end},
-    tables::{schema_tracker::SchemaTracker, table::ReplicatedTable},
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker, table::ReplicatedTable},
     transaction::assembler::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
@@ -50,6 +53,7 @@ const CAUGHT_UP_TIME: Duration = Duration::from_secs(1);
 const MAX_CAUGHT_UP_TIME: Duration = Duration::from_secs(8);
 /// The longest pause before another attempt to open a round.
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
+const BEHIND: &str = "the replication of the copied rows has not caught up with the source";
 
 impl<'a> Rounds<'a> {
     pub fn new(load: &'a Load<'a>) -> Self {
@@ -58,6 +62,7 @@ impl<'a> Rounds<'a> {
             phase: Mutex::default(),
             order: Mutex::default(),
             exposed: Mutex::default(),
+            announced: Mutex::default(),
             last_late_change: Mutex::default(),
             uncreated: watch::Sender::new(late_creation::uncreated_tables(load)),
         }
@@ -70,6 +75,7 @@ impl<'a> Rounds<'a> {
         let mut setbacks = Setbacks::default();
         let is_complete = || ledger.lock().incomplete().next().is_none();
         self.wait_for_first_table().await?;
+        self.load.stall.set_obstacle(BEHIND);
         // Even complete tables of an earlier release are consistent only after their last snapshot.
         let mut position = self.catch_up(stream, &mut conn).await?;
         loop {
@@ -78,11 +84,7 @@ impl<'a> Rounds<'a> {
                 setbacks = Box::pin(self.run_round(stream, &mut conn, &position, setbacks)).await?;
                 self.settle(&stream.tables().tracker).await?;
             }
-            if context.retry_hints.builds_indexes_by_table_copy() {
-                // A table copy blocks writes, so the stream must not run meanwhile.
-                stream.commit().await?;
-                indexes.build(|table| table.ranges.is_complete()).await?;
-            }
+            ledger.compact().await?;
             if is_complete() {
                 let completing = async {
                     indexes.build(|table| table.ranges.is_complete()).await?;
@@ -98,7 +100,13 @@ impl<'a> Rounds<'a> {
                 throttle.wait().await;
                 self.wait_for_round_of_tables().await
             };
+            if !self.uncreated.borrow().is_empty() {
+                self.load.stall.clear_obstacle();
+            }
             self.follow_during(stream, pause).await?;
+            if setbacks.retry_delay().is_zero() {
+                self.load.stall.set_obstacle(BEHIND);
+            }
             position = self.catch_up(stream, &mut conn).await?;
         }
     }
@@ -117,6 +125,7 @@ impl<'a> Rounds<'a> {
             if started.elapsed() < limit {
                 return Ok(location.position);
             }
+            self.load.stall.set_obstacle(BEHIND);
             limit = MAX_CAUGHT_UP_TIME.min(limit + CAUGHT_UP_TIME);
             let text = format!("none, until replication has caught up from {}", location.position.text());
             self.load.ledger.progress.set_snapshot(text);
@@ -167,11 +176,9 @@ impl OnlineLoad for Rounds<'_> {
     async fn run(&self, stream: &mut dyn LoadStream) -> Result<(), LoadHalt> {
         self.recover(&stream.tables().tracker).await?;
         let background_ddl = async {
-            // An index may take hours, and there is only one DDL connection.
+            // Both steps use the same extra connections.
             Box::pin(self.create_remaining_tables()).await?;
-            if !self.load.context.retry_hints.builds_indexes_by_table_copy() {
-                self.load.indexes.run(&CancellationToken::new()).await?;
-            }
+            self.load.indexes.run(&CancellationToken::new()).await?;
             std::future::pending::<Result<Infallible, Failure>>().await
         };
         tokio::select! {
@@ -183,8 +190,25 @@ impl OnlineLoad for Rounds<'_> {
         self.finish(stream).await
     }
 
-    fn blocks(&self, transaction: &Transaction) -> Result<bool, Failure> {
-        self.changes_copied_tables(transaction)
+    async fn blocks(&self, transaction: &Transaction, tables: &mut TableRegistry) -> Result<bool, Failure> {
+        self.must_wait(transaction, tables).await
+    }
+
+    fn defers(&self, table: &TableMap) -> bool {
+        let Phase::Copying { tables, defers: true, .. } = &*self.phase.lock() else { return false };
+        tables.contains(&TableName::new(table.schema_lossy(), table.table_lossy()))
+    }
+
+    fn compares_keys_on_source(&self) -> bool {
+        !self.announced.lock().is_empty()
+    }
+
+    fn announce_rows(&self, rows: &RowsEvent<'_>) -> bool {
+        self.collect_keys(rows)
+    }
+
+    async fn compare_announced_keys(&self) -> Result<bool, Failure> {
+        self.compare_collected_keys().await
     }
 
     fn begin_transaction(&self, transaction: &Transaction) {

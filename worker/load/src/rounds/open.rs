@@ -28,6 +28,7 @@ use crate::{
     attempt::Load,
     copy::{
         buffered_rows::{BufferedRows, MAX_BUFFERED_BYTES},
+        pages::admitted_rows,
         row_format::RowFormat,
     },
     ledger::table::ReadMethod,
@@ -157,6 +158,13 @@ impl Rounds<'_> {
         plan.tables.retain(|table| !altered.contains(&table.source));
         self.adopt_definitions(&mut plan, registry)?;
         if kind == RoundKind::Buffered {
+            // The guard must not cancel this step, which writes to the target.
+            match plan.split_off_ends(&mut snapshot, ledger).await {
+                Err(_) if guard.is_revoked() && self.load.attachment.failure().is_none() => {
+                    return Ok(Opening::Disturbed);
+                }
+                split => split?,
+            }
             if guard.run(self.buffer_rows(&mut snapshot, &mut plan)).await?.is_none() {
                 return Ok(Opening::Disturbed);
             }
@@ -257,14 +265,15 @@ impl Rounds<'_> {
         let mut targets = TargetCatalog::new(context);
         let mut budget = MAX_BUFFERED_BYTES;
         for table in &mut plan.tables {
-            table.chunks.truncate(1);
+            let chunk = &table.chunks[if table.closes_end { table.chunks.len() - 1 } else { 0 }];
             let format = RowFormat::new(context, rules, table, false, &mut targets).await?;
-            let query = format.query(context.identity.flavor, table, &table.chunks[0]);
+            let query = format.query(context.identity.flavor, table, &chunk.condition);
             let conn = &mut snapshot.conns[table.reader.unwrap_or(0)];
-            let rows =
-                BufferedRows::read(conn, query, ChunkPlan::rows_per_chunk(table.row_bytes), &mut budget)
-                    .await?;
-            *table.chunks[0].buffered.lock() = Some(rows);
+            let chunk_rows = ChunkPlan::rows_per_chunk(table.row_bytes);
+            let limit =
+                admitted_rows(self.load.throttle, table, 1).map_or(chunk_rows, |rows| rows.min(chunk_rows));
+            let rows = BufferedRows::read(conn, query, limit, &mut budget).await?;
+            *chunk.buffered.lock() = Some(rows);
         }
         Ok(())
     }

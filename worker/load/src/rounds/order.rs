@@ -61,6 +61,8 @@ pub struct Candidate {
     pub method: ReadMethod,
     pub bytes: u64,
     pub is_urgent: bool,
+    /// How often its copy has started again.
+    pub restarts: u32,
 }
 
 /// The kinds of rounds, in the order in which they run.
@@ -92,11 +94,21 @@ impl Group {
         !self.is_cycle && self.tables[0].method.uses_ranges()
     }
 
+    /// Returns how often the group has lost a copy that needs a single snapshot.
+    fn lost_copies(&self) -> u32 {
+        if self.is_divisible() {
+            0
+        } else {
+            self.tables.iter().map(|table| table.restarts).max().unwrap_or(0)
+        }
+    }
+
     fn kind(&self) -> RoundKind {
         match self.tables[0].method {
             ReadMethod::Locked => RoundKind::Locked,
             ReadMethod::BufferedRanges => RoundKind::Buffered,
             _ if self.tables.iter().any(|table| table.is_urgent) => RoundKind::Urgent,
+            _ if self.lost_copies() > 0 => RoundKind::Long,
             _ if self.is_divisible() || self.bytes() <= SHORT_SNAPSHOT_BYTES => RoundKind::Short,
             _ => RoundKind::Long,
         }
@@ -129,7 +141,11 @@ pub fn choose_round(mut ready: Vec<Group>, readers: usize) -> Option<(RoundKind,
     ready.retain(|group| group.kind() == kind);
     // A table that cannot be interrupted starts first, so that it does not extend the round. Small tables follow,
     // because DDL on a complete table interrupts nothing.
-    ready.sort_by_key(|group| (group.is_divisible(), group.bytes() > CHUNK_BYTES));
+    ready.sort_by_key(|group| (group.is_divisible(), group.lost_copies(), group.bytes() > CHUNK_BYTES));
+    if kind == RoundKind::Long {
+        // DDL on a neighbour may have interrupted a group, and would do so again.
+        ready.truncate(ready.partition_point(|group| group.lost_copies() == 0).max(1));
+    }
     let (min_groups, max_bytes) = match kind {
         RoundKind::Urgent => (MAX_TABLES, 0),
         RoundKind::Short => (readers, MAX_BYTES),

@@ -1,6 +1,6 @@
 //! One round: opens snapshots, brings the stream to their position, and copies key ranges for a limited time.
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     convert::Infallible,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -9,8 +9,9 @@ use std::{
 use dm_binlog::BinlogPosition;
 use dm_schema::TableName;
 use dm_worker_core::{
+    guards::format_name_list,
     online_load::{LoadHalt, LoadStream, Until},
-    scan::{KeyBound, ReadLock},
+    scan::{KeyBound, ReadLock, TRIAL_TIME},
     tables::schema_tracker::SchemaTracker,
 };
 use dm_worker_db::{
@@ -28,7 +29,7 @@ use super::{
     state::{OpenWindow, Phase, Rounds},
 };
 use crate::{
-    attempt::Load, binlog_hold::BinlogHold, errors::target_error, ledger::table::TableState,
+    attempt::Load, binlog_hold::BinlogHold, copy::Copier, errors::target_error, ledger::table::TableState,
     window::TableWindow,
 };
 
@@ -78,15 +79,22 @@ impl Rounds<'_> {
         if throttle.is_overloaded() {
             return Ok(setbacks);
         }
-        let mut readers = context.subtask.mydumper.threads.max(1) as usize;
+        let mut readers = throttle.readers.lock().get();
+        let stall = &self.load.stall;
         let disturbed = Setbacks { disturbed: setbacks.disturbed.saturating_add(1).min(1000), ..setbacks };
         let Some((kind, mut groups)) = choose_round(self.ready_groups(&stream.tables().tracker), readers)
         else {
             ledger
                 .progress
                 .set_snapshot("none, until the remaining shards have renamed their columns".to_owned());
+            stall.set_obstacle("the remaining shards have not renamed their columns yet");
             return Ok(disturbed);
         };
+        if ledger.lock().header.is_live && !groups[0].is_divisible() && kind == RoundKind::Short {
+            // The stream can defer changes only if no table of the round keeps its ranges.
+            groups.retain(|group| !group.is_divisible());
+        }
+        let first = groups[0].tables[0].source.clone();
         let locks = setbacks.spoiled >= SPOILED_BEFORE_LOCKING && kind != RoundKind::Locked;
         if setbacks.spoiled >= SPOILED_BEFORE_NARROWING {
             readers = if locks { readers } else { 1 };
@@ -99,9 +107,18 @@ impl Rounds<'_> {
         let mut round =
             match context.drain.run_until_cancelled(Box::pin(opening)).await.ok_or(LoadHalt::Stopped)? {
                 Ok(Opening::Open(round)) => *round,
-                Ok(Opening::Disturbed) => return Ok(disturbed),
+                Ok(Opening::Disturbed) => {
+                    stall.set_obstacle(format!(
+                        "DDL or a lock on the source keeps closing the snapshot for {first}"
+                    ));
+                    return Ok(disturbed);
+                }
                 Ok(Opening::NeedsLock) => {
                     return Ok(Setbacks { spoiled: SPOILED_BEFORE_LOCKING, ..setbacks });
+                }
+                Err(failure) if throttle.readers.lock().undo_trial() => {
+                    debug!(%failure, "opening the round again with fewer readers");
+                    return Ok(disturbed);
                 }
                 Err(failure)
                     if failure.retry_policy == RetryPolicy::Retry
@@ -116,10 +133,12 @@ impl Rounds<'_> {
             };
         let windows = self.apply_window(stream, &mut round).await?;
         if round.plan.tables.is_empty() {
+            stall.set_obstacle(format!("table {first} changes whenever a snapshot is opened"));
             round.guard.close(round.snapshot.conns).await?;
             return Ok(Setbacks { spoiled: setbacks.spoiled + 1, ..Setbacks::default() });
         }
         let batches = ledger.lock().batches;
+        stall.set_obstacle(format!("the source sends no rows of {first}, or the target commits none"));
         match self.divide_tables(&mut round, windows).await {
             Err(_) if round.guard.is_revoked() && self.load.attachment.failure().is_none() => {
                 return Ok(disturbed);
@@ -132,17 +151,19 @@ impl Rounds<'_> {
 
     /// Returns the groups of incomplete tables that can be copied at the stream's position.
     fn ready_groups(&self, definitions: &SchemaTracker) -> Vec<Group> {
+        let state = self.load.ledger.lock();
         let candidate = |(name, table): (&TableName, &TableState)| Candidate {
             source: name.clone(),
             target: table.entry.target().folded(),
             method: table.shape.method,
             bytes: table.remaining_bytes(),
             is_urgent: table.is_urgent(self.load.rules),
+            restarts: state.restarts.get(name).map_or(0, |(count, _)| *count),
         };
         let uncreated = self.uncreated.borrow();
         let is_created = |(name, _): &(&TableName, &TableState)| !uncreated.contains(name);
-        let incomplete: Vec<Candidate> =
-            self.load.ledger.lock().incomplete().filter(is_created).map(candidate).collect();
+        let incomplete: Vec<Candidate> = state.incomplete().filter(is_created).map(candidate).collect();
+        drop(state);
         let mut groups = ready_groups(&incomplete, &self.order.lock().prerequisites);
         // The target already has the column names that this shard gets from a later statement.
         let awaits_rename = |table: &Candidate| {
@@ -218,6 +239,12 @@ impl Rounds<'_> {
             {
                 chunk.window = window;
             }
+            if table.closes_end {
+                table.chunks.rotate_right(1);
+            }
+            if round.kind == RoundKind::Buffered {
+                table.chunks.truncate(1);
+            }
         }
         Ok(())
     }
@@ -225,7 +252,7 @@ impl Rounds<'_> {
     /// Copies until the tables are complete or the round must end. Meanwhile, the stream applies the changes of
     /// unrelated tables.
     async fn copy(&self, stream: &mut dyn LoadStream, round: OpenRound) -> Result<(), LoadHalt> {
-        let Load { context, attachment, .. } = self.load;
+        let Load { context, attachment, throttle, .. } = self.load;
         let OpenRound { snapshot, guard, read_lock, plan, started, .. } = round;
         self.load.announce_snapshot(&snapshot);
         context.status.set_load_start(snapshot.location.clone());
@@ -233,10 +260,13 @@ impl Rounds<'_> {
             let order = self.order.lock();
             plan.tables.iter().flat_map(|table| order.related.reachable(&table.target)).cloned().collect()
         };
-        *self.phase.lock() = Phase::Copying {
-            tables: plan.tables.iter().map(|table| table.source.clone()).collect(),
-            related,
-        };
+        let tables = BTreeSet::from_iter(plan.tables.iter().map(|table| table.source.clone()));
+        let defers = self.can_defer(&plan);
+        let names = format_name_list(&Vec::from_iter(tables.iter().map(TableName::quoted)));
+        *self.phase.lock() = Phase::Copying { tables: tables.clone(), related, defers };
+        let copy_started = Instant::now();
+        let earlier_bytes = throttle.counted_bytes();
+        let has_all_readers = snapshot.conns.len() == throttle.readers.lock().get();
         let ending = CancellationToken::new();
         let done = CancellationToken::new();
         let blocked_at = OnceLock::new();
@@ -244,7 +274,7 @@ impl Rounds<'_> {
             let _done = done.drop_guard_ref();
             let read_lock = read_lock;
             let plan = Arc::new(plan);
-            let copier = self.load.copier(&read_lock, &ending);
+            let copier = Copier { is_provisional: defers, ..self.load.copier(&read_lock, &ending) };
             // A blocked stream does not notice that its connection was killed.
             let since = ServerLocation { server: context.identity.unique_id(), at: snapshot.location };
             let mut binlog_hold = BinlogHold::default();
@@ -260,6 +290,13 @@ impl Rounds<'_> {
         let following = async {
             stream.apply(Until::Cancelled(&done)).await?;
             blocked_at.get_or_init(Instant::now);
+            if self.load.ledger.lock().header.is_live {
+                let _wait = context
+                    .status
+                    .stall
+                    .begin_stream_wait(format!("a transaction has to wait for the copy of {names}"));
+                done.cancelled().await;
+            }
             Ok(())
         };
         tokio::try_join!(copying, following)?;
@@ -269,6 +306,14 @@ impl Rounds<'_> {
         // The stream's changes are not ordered against the batches of the copy.
         attachment.drain().await.map_err(|e| target_error(context, &e))?;
         *self.phase.lock() = Phase::Between;
+        if has_all_readers && copy_started.elapsed() >= TRIAL_TIME {
+            let rate =
+                (throttle.counted_bytes() - earlier_bytes) as f64 / copy_started.elapsed().as_secs_f64();
+            Box::pin(throttle.adapt_readers(rate, &[&context.source.from])).await;
+        }
+        if defers {
+            Box::pin(self.apply_deferred(stream, tables)).await?;
+        }
         Ok(())
     }
 
@@ -282,12 +327,15 @@ impl Rounds<'_> {
     ) -> Infallible {
         let Load { ledger, throttle, .. } = self.load;
         let is_live = ledger.lock().header.is_live;
+        let trial_end = throttle.readers.lock().is_searching().then(|| Instant::now() + TRIAL_TIME);
         loop {
             sleep(DEADLINE_POLL_INTERVAL).await;
             let delay = throttle.limit_and_delay().1;
             let causes_lag = is_live
                 && blocked_at.get().is_some_and(|at| at.elapsed().saturating_add(delay) > MAX_ADDED_LAG);
-            let is_over = causes_lag || started.elapsed().saturating_add(delay) > ROUND_TIME;
+            let is_over = causes_lag
+                || trial_end.is_some_and(|end| end <= Instant::now())
+                || started.elapsed().saturating_add(delay) > ROUND_TIME;
             if throttle.is_overloaded() || (is_over && ledger.lock().batches > earlier_batches) {
                 ending.cancel();
             }

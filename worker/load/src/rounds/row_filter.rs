@@ -7,12 +7,12 @@ use dm_worker_core::{
     online_load::{EventRouting, RowRouting},
     scan::{KeyBound, SplitKey},
     tables::table::ReplicatedTable,
-    transaction::{assembler::Transaction, spool::SpooledEvent, xid::XaStep},
+    transaction::{assembler::Transaction, xid::XaStep},
 };
 use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 use tokio::time::Instant;
 
-use super::state::{Phase, Rounds};
+use super::state::{AnnouncedKeys, Phase, Rounds};
 use crate::{errors::shared_table_error, ledger::table::ReadMethod};
 
 /// The keys of one row change.
@@ -43,30 +43,6 @@ impl ChangedKeys {
 }
 
 impl Rounds<'_> {
-    /// Returns whether a transaction may change the rows that the current round is copying.
-    pub(super) fn changes_copied_tables(&self, transaction: &Transaction) -> Result<bool, Failure> {
-        let phase = self.phase.lock();
-        let Phase::Copying { tables, related } = &*phase else { return Ok(false) };
-        // An XA COMMIT has no rows of its own, and an operator's statements may change anything.
-        if transaction.xa.is_some()
-            || transaction.operator.is_some()
-            || transaction.ddl.as_ref().is_some_and(|ddl| self.concerns(ddl))
-        {
-            return Ok(true);
-        }
-        let mut events = transaction.events.read()?;
-        while let Some(event) = events.next_event()? {
-            let SpooledEvent::Rows(rows) = event else { continue };
-            let name = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
-            let is_related = !related.is_empty()
-                && self.load.rules.target_of(&name)?.is_some_and(|to| related.contains(&to.folded()));
-            if is_related || tables.contains(&name) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Records whether the open snapshots are certain to contain a transaction.
     pub(super) fn place_transaction(&self, transaction: &Transaction) {
         let is_late = matches!(transaction.xa, Some(XaStep::Commit(_)));
@@ -113,6 +89,7 @@ impl Rounds<'_> {
         already_reset: &[TableName],
     ) -> Result<EventRouting, Failure> {
         let name = &table.source;
+        self.load.indexes.admit_rows(name, rows).await?;
         let cascades = table.cascades && !rows.logs_cascades();
         let mut broken = self.follow_cascades(rows, table)?;
         // A table that does not belong to the task keeps its rows.
@@ -178,7 +155,14 @@ impl Rounds<'_> {
         };
         let keys: Vec<&KeyBound> =
             changes.iter().flat_map(|change| [&change.before, &change.after]).flatten().collect();
+        let requests = self.load.comparer.requests();
         let mut ranks = self.load.comparer.ranks(key, &keys, &coverage.edges).await?.into_iter();
+        if self.load.comparer.requests() > requests {
+            self.announced
+                .lock()
+                .entry(name.clone())
+                .or_insert_with(|| AnnouncedKeys { table: table.clone(), keys: Vec::new() });
+        }
         let mut is_copied = |key: &Option<KeyBound>| {
             key.is_some() && ranks.next().is_some_and(|rank| coverage.is_copied(rank))
         };
@@ -256,7 +240,7 @@ impl Rounds<'_> {
     }
 }
 
-fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
+pub(super) fn triggers_cascade(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Result<bool, Failure> {
     if rows.kind != RowsKind::Update {
         return Ok(rows.kind == RowsKind::Delete);
     }
@@ -282,7 +266,7 @@ fn has_full_after_images(rows: &RowsEvent<'_>, table: &ReplicatedTable) -> Resul
 }
 
 /// Returns the keys of each change of an event, or `None` if an image lacks one of the key's `columns`.
-fn changed_keys(
+pub(super) fn changed_keys(
     rows: &RowsEvent<'_>,
     table: &ReplicatedTable,
     key: &SplitKey,

@@ -2,7 +2,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
-use dm_worker_core::{context::SnapshotBounds, online_load::WindowRow};
+use dm_worker_core::{
+    context::SnapshotBounds, online_load::WindowRow, scan::KeyBound, tables::table::ReplicatedTable,
+};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 
@@ -19,7 +21,8 @@ pub(super) enum Phase {
     /// The snapshots are open, and the stream advances to their upper bound.
     Window(OpenWindow),
     /// The stream continues until it reaches a change of these source tables, or of the `related` target tables.
-    Copying { tables: BTreeSet<TableName>, related: BTreeSet<TableName> },
+    /// If it `defers`, it keeps the changes of the source tables for the end of the round instead.
+    Copying { tables: BTreeSet<TableName>, related: BTreeSet<TableName>, defers: bool },
 }
 
 /// A load that runs with the binlog stream.
@@ -34,6 +37,8 @@ pub struct Rounds<'a> {
     pub(super) last_late_change: Mutex<Option<Instant>>,
     /// The source tables whose target tables are still being created.
     pub(super) uncreated: watch::Sender<BTreeSet<TableName>>,
+    /// The source tables whose keys only the source can compare.
+    pub(super) announced: Mutex<BTreeMap<TableName, AnnouncedKeys>>,
 }
 
 /// The changes of a round's tables between the bounds of its snapshots.
@@ -81,4 +86,10 @@ impl OpenWindow {
             window.spoil();
         }
     }
+}
+
+/// The keys of one table that the stream is about to change.
+pub(super) struct AnnouncedKeys {
+    pub table: ReplicatedTable,
+    pub keys: Vec<KeyBound>,
 }

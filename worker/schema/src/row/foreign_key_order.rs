@@ -143,6 +143,7 @@ impl RowWriter {
     ) {
         let links =
             target.foreign_keys.iter().filter_map(|key| ForeignKeyLink::from_foreign_key(target, key));
+        self.page_reads.add_children(target, descendants.unwrap_or_default());
         self.foreign_key_order = ForeignKeyOrder {
             table: table_mark(&target.name.quoted()),
             parents: links.map(|link| Reference::new(&link, &link.columns, source, target)).collect(),

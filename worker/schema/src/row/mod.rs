@@ -27,6 +27,7 @@ mod load_data;
 mod members;
 mod merge_order;
 mod omitted_value;
+mod page_reads;
 mod plan;
 mod predicate;
 mod row_hash;

@@ -260,7 +260,7 @@ impl RowWriter {
     }
 
     /// Appends the table name with a FORCE INDEX hint for the identity key.
-    fn push_table_with_hint(&self, out: &mut Vec<u8>) {
+    pub(super) fn push_table_with_hint(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.table);
         if let Some(index) = &self.index {
             out.extend_from_slice(b" FORCE INDEX (");

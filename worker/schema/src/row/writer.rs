@@ -1,6 +1,8 @@
 //! Converts row changes to SQL statements.
 
-use super::{foreign_key_order::ForeignKeyOrder, key_list::KeyList, keyless_scan::KeylessScan};
+use super::{
+    foreign_key_order::ForeignKeyOrder, key_list::KeyList, keyless_scan::KeylessScan, page_reads::PageReads,
+};
 use std::sync::Arc;
 
 use dm_binlog::Value;
@@ -69,6 +71,7 @@ pub struct RowWriter {
     pub(super) key_list: Option<KeyList>,
     pub(super) scan: Option<KeylessScan>,
     pub(super) foreign_key_order: ForeignKeyOrder,
+    pub(super) page_reads: PageReads,
     pub(super) keeps_source_order: bool,
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
@@ -141,6 +144,7 @@ impl RowWriter {
             key_list,
             scan: None,
             foreign_key_order: ForeignKeyOrder::default(),
+            page_reads: PageReads::for_table(source, target),
             keeps_source_order: false,
             generated_check: GeneratedCheck::for_table(source, target),
             offset: 0,

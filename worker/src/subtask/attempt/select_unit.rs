@@ -13,7 +13,7 @@ use dm_worker_core::{
     unit::Unit,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
-use dm_worker_load::{has_unfinished_load, report_finished_load};
+use dm_worker_load::{compact_finished_load, has_unfinished_load, report_finished_load};
 use dm_worker_sync::SyncUnit;
 use tracing::{info, warn};
 
@@ -128,6 +128,9 @@ impl Attempt {
         if resume.is_sealed {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return Err(sealed_failure(&context.subtask));
+        }
+        if let Some(load) = &resume.load {
+            Box::pin(compact_finished_load(context, &attachment, load)).await?;
         }
         let is_loading = has_unfinished_load(&resume);
         if resume.checkpoint.is_some() && !is_loading && !context.subtask.task_mode.syncs() {

@@ -15,6 +15,9 @@ use tracing::warn;
 
 use super::Attempt;
 
+/// A lane idles unless its next batch is queued while it writes one.
+const QUEUE_BYTES_PER_READER: usize = 2 << 20;
+
 impl Attempt {
     /// Takes over the target only to fence earlier writers, then closes the connections.
     ///
@@ -57,6 +60,8 @@ impl Attempt {
         spec.loads = true;
         let writers = lane_count(context.subtask.loader.pool_size);
         spec.lanes = if has_stream { spec.lanes.max(writers) } else { writers };
+        let readers = context.subtask.max_readers().min(writers) as usize;
+        spec.limits.queue_bytes = spec.limits.queue_bytes.max(readers * QUEUE_BYTES_PER_READER);
         if context.subtask.task_mode.reads_files() && !has_stream {
             spec.stream = LOAD_STREAM;
             // Tables are loaded in any order, and the dump is already consistent.

@@ -1,10 +1,15 @@
 //! Decides whether a DDL statement can run concurrently with the row changes of other tables.
-use dm_schema::{TableName, ddl::DdlKind};
+use dm_schema::{
+    SqlMode, TableName,
+    ddl::DdlKind,
+    lex::{Token, tokenize},
+};
 use dm_worker_core::{
     checkpoint::stored::{PendingDdl, StoredTable},
+    context::SubtaskContext,
     rules::{OnlineDdlRole, Rules},
-    tables::registry::TableRegistry,
-    transaction::assembler::Statement,
+    tables::{registry::TableRegistry, schema_tracker::SchemaTracker},
+    transaction::{Transaction, assembler::Statement},
 };
 use dm_worker_db::failure::Failure;
 
@@ -81,4 +86,85 @@ fn changes_only_tables(rules: &Rules, targets: &[TableName], pending: &PendingDd
         }
     }
     Ok(true)
+}
+
+/// Returns whether the rows of the plan's own table may overtake it. A non-unique index changes the result of no row
+/// change. If the target cannot build it online, the rows wait for the target's lock instead.
+pub fn allows_writes(
+    context: &SubtaskContext,
+    catalog: &SchemaTracker,
+    plan: &Plan,
+    transaction: &Transaction,
+) -> bool {
+    let [step] = plan.steps.as_slice() else { return false };
+    // The rows follow the source's statement, of which a filter, a swap or a merge may have left only this step.
+    let is_ordinary =
+        !catalog.merges_shards && transaction.ddl.as_ref().is_some_and(|ddl| only_adds_indexes(&ddl.sql));
+    is_ordinary
+        && context.retry_hints.allows_writes_during_ddl()
+        && only_adds_indexes(&String::from_utf8_lossy(&step.sql))
+}
+
+/// Returns whether a statement only adds non-unique indexes on columns, and asks for no lock.
+fn only_adds_indexes(sql: &str) -> bool {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let is_any = |token: &Token<'_>, words: &[&str]| words.iter().any(|word| token.is_word(word));
+    let has_expression = tokens
+        .windows(2)
+        .any(|pair| (pair[0].is_punct('(') || pair[0].is_punct(',')) && pair[1].is_punct('('));
+    if has_expression
+        || tokens
+            .iter()
+            .any(|token| is_any(token, &["COPY", "SHARED", "EXCLUSIVE", "PARTITION", "PARTITIONING"]))
+    {
+        return false;
+    }
+    let clauses = match tokens.as_slice() {
+        [create, index, ..] if create.is_word("CREATE") => return index.is_word("INDEX"),
+        [alter, table, _, rest @ ..] if alter.is_word("ALTER") && table.is_word("TABLE") => match rest {
+            [dot, _, clauses @ ..] if dot.is_punct('.') => clauses,
+            clauses => clauses,
+        },
+        _ => return false,
+    };
+    let mut depth = 0;
+    let ends_clause = |token: &Token<'_>| {
+        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
+        depth == 0 && token.is_punct(',')
+    };
+    clauses.split(ends_clause).all(|clause| match clause {
+        [first, second, ..] => {
+            is_any(first, &["ALGORITHM", "LOCK"])
+                || (first.is_word("ADD") && is_any(second, &["INDEX", "KEY"]))
+        }
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::only_adds_indexes;
+
+    #[test]
+    fn only_an_online_non_unique_index_admits_rows() {
+        for sql in [
+            "CREATE INDEX i ON d.t (a, b(3))",
+            "ALTER TABLE `d`.`t` ADD KEY (a, b), ADD INDEX i (c), LOCK=NONE",
+            "alter table t add key (a)",
+        ] {
+            assert!(only_adds_indexes(sql), "{sql}");
+        }
+        for clauses in [
+            "ADD UNIQUE KEY (a)",
+            "ADD FULLTEXT (a)",
+            "ADD KEY (a), ADD b INT",
+            "ADD KEY (a), ALGORITHM=COPY",
+            "ADD KEY (b, (a + 1))",
+            "ADD `key` INT",
+            "",
+        ] {
+            assert!(!only_adds_indexes(&format!("ALTER TABLE d.t {clauses}")), "{clauses}");
+        }
+        assert!(!only_adds_indexes("CREATE UNIQUE INDEX i ON t (a)"));
+    }
 }

@@ -12,6 +12,7 @@ use dm_worker_core::{
     context::SubtaskContext,
     metrics::SubtaskSyncMetrics,
     tables::{names::table_number, provenance::read_provenance, schema_tracker::SchemaTracker},
+    target_server::OnlineLog,
     transaction::{
         assembler::{Statement, Transaction, abbreviate_sql},
         recent::{OpenDdl, RecentTransactions},
@@ -24,7 +25,7 @@ use tracing::{info, warn};
 
 use super::{
     adapt::{remaining_steps, rewrite::rewrite_for_target},
-    concurrency::{affected_tables, is_excluded, tables_outdated_by_creation},
+    concurrency::{affected_tables, allows_writes, is_excluded, tables_outdated_by_creation},
     cross_source_guard::check_other_sources,
     kept_rows::row_removals,
     normalise::view_renames::skip_view_renames,
@@ -316,9 +317,14 @@ impl<'a> DdlExecutor<'a> {
         transaction: &Transaction,
     ) -> Result<(), Failure> {
         let target = state.target();
-        let tables: Vec<u64> = affected.iter().map(table_number).collect();
+        let mut tables: Vec<u64> = affected.iter().map(table_number).collect();
         if !is_ddl_ordering_disabled() {
             target.drain_tables(&tables).await?;
+        }
+        state.online_log = OnlineLog::default();
+        if allows_writes(self.context, state.catalog(), &plan, transaction) {
+            state.online_log = OnlineLog::read(self.context).await?;
+            tables.clear();
         }
         state.tables_mut().begin_ddl(affected, plan.pending.clone());
         self.checkpoint.positions.mark_hole(txn);

@@ -49,6 +49,12 @@ impl LoadStream for ControlledPipeline<'_, '_> {
     fn tables(&mut self) -> &mut TableRegistry {
         self.pipeline.state.tables_mut()
     }
+
+    async fn apply_deferred(&mut self) -> Result<(), LoadHalt> {
+        let pipeline = &mut *self.pipeline;
+        pipeline.rows.apply_deferred(&mut pipeline.state).await?;
+        if pipeline.must_stop() { Err(LoadHalt::Stopped) } else { Ok(()) }
+    }
 }
 
 impl Pipeline<'_> {

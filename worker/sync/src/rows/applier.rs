@@ -23,6 +23,7 @@ use tracing::info;
 use super::{
     batcher::check_applied_part,
     changes::{TransactionChanges, row_write_failure},
+    deferred::DeferredRows,
     overwrite::OverwritableTables,
     safe_mode::SafeMode,
 };
@@ -40,6 +41,7 @@ pub struct RowApplier<'a> {
     overwritable: Option<OverwritableTables>,
     /// The unfinished load, which decides which changes the target needs.
     pub load: Option<&'a dyn OnlineLoad>,
+    pub deferred: Box<DeferredRows>,
 }
 
 impl<'a> RowApplier<'a> {
@@ -52,6 +54,7 @@ impl<'a> RowApplier<'a> {
             expects_logged_cascades: context.identity.logs_cascades(),
             overwritable: None,
             load: None,
+            deferred: Box::new(DeferredRows::new(context)),
         }
     }
 
@@ -116,6 +119,21 @@ impl<'a> RowApplier<'a> {
         Ok(())
     }
 
+    /// Submits the events that the load has deferred. Returns early if the subtask stops.
+    pub async fn apply_deferred(&mut self, state: &mut ApplyState<'_>) -> Result<(), Failure> {
+        let Some((txn, transaction)) = self.deferred.take()? else { return Ok(()) };
+        let mut events = transaction.events.read()?;
+        while let Some(SpooledEvent::Rows(rows)) = events.next_event()?
+            && !self.context.drain.is_cancelled()
+        {
+            let mut changes = TransactionChanges::default();
+            self.convert_row_event(state, &rows, &txn, &transaction, &mut changes, false).await?;
+            state.batcher_mut().add_deferred(&mut changes).await?;
+            tokio::task::consume_budget().await;
+        }
+        state.flush().await
+    }
+
     /// Applies a transaction like [`Self::apply_rows`], deletes the target rows that conflict with its rows, and
     /// waits for the commit.
     pub async fn overwrite_rows(
@@ -160,24 +178,28 @@ impl<'a> RowApplier<'a> {
                 load.before_cascading_rows(&rows.table, state.catalog()).await?;
             }
         }
-        if self.load.is_some_and(|load| load.discards(&rows.table)) {
+        let is_deferred = self.load.is_some_and(|load| load.defers(&rows.table));
+        if is_deferred {
+            self.deferred.push(held, txn, transaction)?;
+        }
+        if is_deferred || self.load.is_some_and(|load| load.discards(&rows.table)) {
             changes.skip_event(&rows);
             return Ok(0);
         }
         changes.replay = replay;
         changes.resets_omitted = held.resets_omitted;
-        if state.tables_mut().is_blocked_by_ddl(&rows.table)? && !is_ddl_ordering_disabled() {
+        if state.tables_mut().is_blocked_by_ddl(&rows.table)?
+            && !is_ddl_ordering_disabled()
+            && !state.online_log.admit(&rows)
+        {
             info!(table = %rows.table.table_lossy(), "row changes are waiting for the running DDL on their table");
             state.wait_for_concurrent_ddl().await?;
         }
         let mut table = match state.tables_mut().cached_resolution(&rows.table) {
             Some(table) => table,
-            None => {
-                let table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
-                drain_after_token_switch(state, changes).await?;
-                table
-            }
+            None => state.tables_mut().resolve(&rows.table, &transaction.start).await?,
         };
+        drain_after_token_switch(state, changes).await?;
         let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
         if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
             state.tables_mut().switch_to_table_token(known);

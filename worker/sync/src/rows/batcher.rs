@@ -115,7 +115,7 @@ impl<'a> Batcher<'a> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.txns.is_empty()
+        self.txns.is_empty() && self.merger.row_count() == 0
     }
 
     /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
@@ -212,6 +212,19 @@ impl<'a> Batcher<'a> {
         Ok(())
     }
 
+    /// Adds changes whose transactions were submitted without them.
+    pub async fn add_deferred(&mut self, changes: &mut TransactionChanges) -> Result<(), Failure> {
+        self.check_max_allowed_packet(changes)?;
+        if self.merger.row_count() >= self.max_rows
+            || self.merger.sql_bytes() + changes.sql_bytes() > self.max_bytes.min(COLLECT_BYTES)
+        {
+            self.flush().await?;
+        }
+        self.marker.origins.extend(&changes.origins);
+        self.merger.add_changes(changes, 0);
+        Ok(())
+    }
+
     /// Submits the collected transactions to the target as one batch, without waiting for the commit.
     pub async fn flush(&mut self) -> Result<(), Failure> {
         if self.is_empty() {
@@ -228,6 +241,9 @@ impl<'a> Batcher<'a> {
     async fn submit(&mut self, mut batch: Batch) -> Result<(), Failure> {
         if let Some(in_flight) = self.target.tokens_in_flight(self.merger.tokens()) {
             self.merger.find_independent_changes(in_flight, batch.part.is_some());
+        }
+        if self.target.wants_reads(self.merger.row_count()) {
+            batch.reads = self.merger.page_reads();
         }
         self.merger.move_into(&mut batch, self.strict);
         self.target.submit(batch).await

@@ -267,6 +267,23 @@ impl Merger {
         self.starts_early = has_to_wait && count >= MIN_INDEPENDENT_CHANGES;
     }
 
+    /// Returns the queries for [`Batch::reads`].
+    pub fn page_reads(&self) -> Vec<Vec<u8>> {
+        let mut queries = Vec::new();
+        for is_early in [true, false] {
+            for group in &self.groups {
+                let changes = group
+                    .changes
+                    .iter()
+                    .map(|&n| &self.changes[n])
+                    .filter(|change| (self.starts_early && change.is_independent) == is_early);
+                let changes = Vec::from_iter(changes.filter_map(|change| change.encoded));
+                group.table.writer.push_page_reads(&mut queries, &self.fragments, &changes, group.cascades);
+            }
+        }
+        queries
+    }
+
     /// Writes the statements into `batch`, and resets the merger. With `strict`, any change that matches no row fails the batch.
     pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
         let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);

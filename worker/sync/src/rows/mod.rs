@@ -2,6 +2,7 @@
 pub(super) mod applier;
 pub(super) mod batcher;
 pub(super) mod changes;
+mod deferred;
 pub(super) mod load_snapshots;
 pub(super) mod merge;
 #[cfg(test)]

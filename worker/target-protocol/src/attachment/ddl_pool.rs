@@ -24,6 +24,8 @@ use crate::{
     shared::Shared,
 };
 
+const MAX_POOL_CONNECTIONS: usize = 3;
+
 /// Extra connections that execute statements concurrently with the DDL connection.
 ///
 /// Nothing pings them between two calls of [`Attachment::execute_pooled_ddl`], so a pool must not be kept idle.
@@ -58,7 +60,9 @@ impl Attachment {
             guard: spec.profile.guard.text(&[(&condition, holder)]),
         };
         let mut opening = Vec::new();
-        for name in ddl_pool_lock_names(spec).into_iter().take(spec.lanes as usize - 1) {
+        for name in
+            ddl_pool_lock_names(spec).into_iter().take(MAX_POOL_CONNECTIONS.min(spec.lanes as usize - 1))
+        {
             // The guard also rejects a connection that has reached another server.
             let queries = [&[pool.guard.clone(), lock_query(&name)], session].concat();
             opening.push(self.shared.open_pool_link(queries));

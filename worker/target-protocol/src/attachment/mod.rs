@@ -4,6 +4,8 @@ mod concurrent_ddl;
 mod connections;
 pub(crate) mod ddl_pool;
 mod fence_self_test;
+pub(crate) mod index_build;
+mod load_records;
 mod placement;
 mod previous_owner;
 mod takeover;
@@ -11,7 +13,6 @@ mod tasks;
 
 use std::{
     fmt,
-    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -24,13 +25,13 @@ use tokio::{sync::mpsc::UnboundedSender, task::JoinSet, time::timeout};
 
 use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, place_batch};
 use crate::{
+    DdlTracking,
     batch::Batch,
     ddl::{DdlDecision, DdlRecord, DdlStep},
     ddl_run::DdlLayout,
     error::TargetError,
     executed::ExecutedSet,
     lane::QueuedBatch,
-    load::{ChunkState, LoadChunk},
     resume::{AddedTables, CheckpointUpdate, ResumeState, StartPoint, TargetStats},
     round_trip::RoundTripTime,
     shared::{Shared, State},
@@ -77,7 +78,7 @@ impl Attachment {
     /// flight.
     ///
     /// `Ok` does not mean that the batch is committed. The error of a batch is returned by a later call.
-    pub async fn submit(&self, batch: Batch) -> Result<(), TargetError> {
+    pub async fn submit(&self, mut batch: Batch) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
         let weight = batch.weight().min(shared.queue_bytes).max(1);
@@ -116,6 +117,7 @@ impl Attachment {
             state.stats.transactions += count;
             return Ok(());
         }
+        shared.read_ahead.add_batch(number, batch.rows, std::mem::take(&mut batch.reads));
         let (lane, work) = place_batch(&mut state, &shared.spec, batch, number);
         let in_flight = state.in_flight + 1;
         shared.set_in_flight(&mut state, in_flight);
@@ -190,7 +192,18 @@ impl Attachment {
 
     /// Waits until every batch is acknowledged and no concurrent DDL is running.
     pub async fn drain(&self) -> Result<(), TargetError> {
-        self.shared.drained().await
+        self.shared.drained().await?;
+        let mut state = self.shared.state();
+        if state.in_flight == 0 {
+            // An interrupted chunk would keep later chunks from using its lane.
+            state.open_chunks.clear();
+        }
+        Ok(())
+    }
+
+    /// Returns whether a batch with this many row changes should have [`Batch::reads`].
+    pub fn wants_reads(&self, rows: u64) -> bool {
+        self.shared.spec.profile.ddl == DdlTracking::UserLock && self.shared.read_ahead.wants_reads(rows)
     }
 
     /// Drains all batches, then executes one DDL statement between its intent record and its done record.
@@ -211,13 +224,7 @@ impl Attachment {
     ///
     /// Concurrent calls run one at a time. `more` must be empty if the server executes DDL as jobs.
     pub async fn execute_load_ddl(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
-        let (mut sql, mut starts) = (step.sql, vec![0]);
-        for statement in more {
-            // A definition from a file may end in a comment.
-            sql.extend_from_slice(b"\n;");
-            starts.push(sql.len());
-            sql.extend_from_slice(statement.as_bytes());
-        }
+        let (sql, starts) = join_statements(step.sql, more);
         self.shared.run_ddl_statements(DdlStep { sql, ..step }, DdlLayout::Serial(&starts)).await
     }
 
@@ -350,33 +357,6 @@ impl Attachment {
             .await
     }
 
-    /// Stores the chunks and the manifest of a load, replacing an earlier plan. Must be called before any row
-    /// is read.
-    pub async fn plan_load(&self, chunks: &[LoadChunk], manifest: &[u8]) -> Result<(), TargetError> {
-        let _order = self.shared.order.lock().await;
-        self.shared.drained().await?;
-        self.shared
-            .with_control_lane(async |shared, control| shared.write_plan(control, chunks, manifest).await)
-            .await
-    }
-
-    /// Stores `chunks`, none of which may have a batch in flight. Without a `manifest`, that is one transaction.
-    ///
-    /// With a `manifest`, the chunks must be unknown to the previous manifest. A last transaction then replaces the
-    /// manifest, deletes the `removed` chunk IDs and marks the load as unfinished.
-    pub async fn change_load(
-        &self,
-        chunks: &[ChunkState],
-        removed: &[Range<u64>],
-        manifest: Option<&[u8]>,
-    ) -> Result<(), TargetError> {
-        self.shared
-            .with_control_lane(async |shared, control| {
-                shared.change_plan(control, chunks, removed, manifest).await
-            })
-            .await
-    }
-
     /// Stores the executed set together with `update`. Meant to be called every second; sends nothing if
     /// nothing has changed. During a load or before [`Self::begin`], it stores nothing and discards `update`.
     pub async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), TargetError> {
@@ -463,7 +443,8 @@ impl Attachment {
         let mut ddl = self.shared.ddl.lock().await;
         let mut control = self.shared.control.lock().await;
         // The request of a cancelled operation may still be executed.
-        self.shared.closed_gracefully.store(outcome.is_ok() && !ddl.busy && !control.busy, Ordering::Release);
+        let is_busy = ddl.busy || control.busy || self.shared.state().index_builds > 0;
+        self.shared.closed_gracefully.store(outcome.is_ok() && !is_busy, Ordering::Release);
         ddl.link.disconnect().await;
         control.link.disconnect().await;
         outcome
@@ -485,4 +466,16 @@ fn check_load_not_finished(state: &State) -> Result<(), TargetError> {
         return Err(TargetError::Misuse { message });
     }
     Ok(())
+}
+
+/// Returns the statements as one request, and the offset of each statement.
+fn join_statements(mut sql: Vec<u8>, more: &[String]) -> (Vec<u8>, Vec<usize>) {
+    let mut starts = vec![0];
+    for statement in more {
+        // A definition from a file may end in a comment.
+        sql.extend_from_slice(b"\n;");
+        starts.push(sql.len());
+        sql.extend_from_slice(statement.as_bytes());
+    }
+    (sql, starts)
 }

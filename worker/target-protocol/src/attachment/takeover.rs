@@ -89,8 +89,10 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
         other => Err(superseded_error(&spec, other)),
     };
+    let idle = lanes.iter_mut().map(|lane| &mut lane.link).chain([&mut ddl_link]).collect();
+    let reading = StoredMeta::read(&mut control, &spec, &names, is_ours);
     let StoredMeta { lanes: found, checkpoint, rules, meta_was_removed, damage, is_sealed, ddl, load } =
-        StoredMeta::read(&mut control, &spec, &names, is_ours).await?;
+        Box::pin(keep_alive_during(reading, idle, &spec)).await?;
     let own = meta_rows::find_control_row(&found)?;
     let control_done = own.parse_done(spec.mode)?;
     if !spec.breaks_roster() {
@@ -158,6 +160,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         has_unfinished_ddl: unfinished.is_some(),
         rejected_transactions: Vec::new(),
         rejected_statement: 0,
+        index_builds: 0,
         load_finished: false,
         in_flight: 0,
         stats: crate::TargetStats::default(),
@@ -225,6 +228,21 @@ async fn inspect_meta(
     let mode = meta_rows::parse_checkpoint(&mut results, spec.mode)?
         .map_or(spec.mode, |started| started.executed.mode());
     Ok((control, previous, mode))
+}
+
+/// Pings the `idle` connections while `work` runs, which may take longer than their `wait_timeout`.
+async fn keep_alive_during<T>(
+    work: impl Future<Output = Result<T, TargetError>>,
+    mut idle: Vec<&mut Link>,
+    spec: &TargetSpec,
+) -> Result<T, TargetError> {
+    let mut work = std::pin::pin!(work);
+    loop {
+        if let Ok(result) = tokio::time::timeout(spec.limits.ping, &mut work).await {
+            return result;
+        }
+        try_join_all(Vec::from_iter(idle.iter_mut().map(|link| link.ping(spec.limits.statement)))).await?;
+    }
 }
 
 /// Returns whether `row` belongs to lane `index` of the stream in `spec`.

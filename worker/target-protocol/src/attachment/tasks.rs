@@ -8,8 +8,11 @@ use tokio::task::JoinSet;
 use tracing::Instrument;
 
 use super::Attachment;
-use crate::lane::{Lane, QueuedBatch};
 use crate::shared::Shared;
+use crate::{
+    lane::{Lane, QueuedBatch},
+    read_ahead,
+};
 
 impl Attachment {
     /// Starts a task for each lane, and one that keeps the other connections alive.
@@ -22,6 +25,7 @@ impl Attachment {
             senders.push(sender);
             tasks.spawn(lane.run(Arc::clone(&shared), queue).in_current_span());
         }
+        tasks.spawn(read_ahead::run(Arc::clone(&shared)).in_current_span());
         tasks.spawn(keep_control_alive(Arc::clone(&shared)).in_current_span());
         Self { shared, lanes: Mutex::new(Some(senders)), tasks: tokio::sync::Mutex::new(tasks) }
     }

@@ -95,6 +95,8 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         definers,
         exclude_objects,
         is_from_migrate: _,
+        adapts_readers: _,
+        is_restored,
     } = subtask;
     // Secrets are never shown.
     let Endpoint { host, port, user, password: _, tls: _ } = target;
@@ -113,6 +115,7 @@ fn lost_settings(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static 
         ("objects", *objects != back.objects),
         ("definers", *definers != back.definers),
         ("exclude-objects", *exclude_objects != back.exclude_objects),
+        ("restored", *is_restored),
     ];
     let mut names: Vec<_> = flagged_names(common).collect();
     if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {

@@ -73,7 +73,7 @@ async fn assert_keys_rank_like_rows(source: &Database, key: &SplitKey, table: &s
     let bound =
         |row: &Row| key.bound(&Vec::from_iter((0..row.len()).filter_map(|i| column_bytes(row, i)))).unwrap();
     let keys: Vec<KeyBound> = rows.iter().map(bound).collect();
-    let comparer = KeyComparer(SharedConnection::new(config.from));
+    let comparer = KeyComparer::new(SharedConnection::new(config.from));
     let ranks = comparer.ranks(key, &Vec::from_iter(&keys), &keys).await.unwrap();
     assert!(ranks.into_iter().eq(0..keys.len()), "{key:?}");
 }
@@ -108,7 +108,7 @@ async fn text_keys_are_ranked_by_their_collation() {
     }
 }
 
-async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) {
+async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor, scanned_rows: u64) {
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
@@ -123,7 +123,11 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
                  SELECT {values} FROM n"
             )
         };
-        for sql in [format!("CREATE TABLE {table} ({columns}) ENGINE=InnoDB"), fill(1, 300)] {
+        for sql in [
+            format!("CREATE TABLE {table} ({columns}) ENGINE=InnoDB"),
+            fill(1, 300),
+            format!("ANALYZE TABLE {table}"),
+        ] {
             writer.query_drop(&sql).await.unwrap_or_else(|e| panic!("{sql}: {e}"));
         }
         let create = show_create(&mut conn, "TABLE", &table).await.unwrap();
@@ -133,9 +137,9 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
         let mut conditions = Vec::new();
         let mut remaining = SplitKey::choose(&model).map(KeyRange::full);
         if let Some(range) = &mut remaining {
-            let plan = ChunkPlan::split(&mut conn, family, &table, range.clone(), 300, ROWS_PER_CHUNK, None)
-                .await
-                .unwrap();
+            let size = ChunkSize { rows: ROWS_PER_CHUNK, scanned_rows };
+            let plan =
+                ChunkPlan::split(&mut conn, family, &table, range.clone(), 300, size, None).await.unwrap();
             for bound in plan.bounds {
                 let (chunk, rest) = range.clone().split_at(bound);
                 conditions.push(chunk.where_clause());
@@ -150,7 +154,9 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
         if UNSPLITTABLE_TABLES.contains(case) {
             assert_eq!(conditions, [""], "{columns}");
         } else {
-            assert!((9..=20).contains(&chunks), "{columns}: {chunks} chunks: {conditions:?}");
+            // An estimated chunk can have three times the rows.
+            let fewest = if scanned_rows < ROWS_PER_CHUNK { 4 } else { 9 };
+            assert!((fewest..=20).contains(&chunks), "{columns}: {chunks} chunks: {conditions:?}");
         }
         // Insert rows beyond the previous minimum and maximum.
         for sql in [fill(0, 0), fill(301, 301)] {
@@ -177,12 +183,16 @@ async fn assert_chunks_partition_rows(flavor: dm_tests::Flavor, family: Flavor) 
 
 #[tokio::test]
 async fn mariadb_tables_are_split_by_any_key() {
-    assert_chunks_partition_rows(dm_tests::Flavor::MariaDb, Flavor::MariaDb).await;
+    for scanned_rows in [ROWS_PER_CHUNK, ROWS_PER_CHUNK / 2] {
+        assert_chunks_partition_rows(dm_tests::Flavor::MariaDb, Flavor::MariaDb, scanned_rows).await;
+    }
 }
 
 #[tokio::test]
 async fn mysql_tables_are_split_by_any_key() {
-    assert_chunks_partition_rows(dm_tests::Flavor::MySql, Flavor::MySql).await;
+    for scanned_rows in [ROWS_PER_CHUNK, ROWS_PER_CHUNK / 2] {
+        assert_chunks_partition_rows(dm_tests::Flavor::MySql, Flavor::MySql, scanned_rows).await;
+    }
 }
 
 #[test]
@@ -212,4 +222,61 @@ fn key_ranges_render_as_where_clauses() {
     assert_eq!(first.where_clause(), " WHERE (`a` <= 5 OR `a` IS NULL)");
     assert_eq!(last.where_clause(), " WHERE `a` > 5");
     assert!(split_key("`f` float NOT NULL, PRIMARY KEY (`f`)").is_none());
+}
+
+#[tokio::test]
+async fn large_tables_are_split_evenly_without_a_scan() {
+    for (server, family) in [
+        (dm_tests::Server::MariaDb, Flavor::MariaDb),
+        (dm_tests::Server::MySql57, Flavor::MySql),
+        (dm_tests::Server::MySql84, Flavor::MySql),
+    ] {
+        let source = Database::start(server, DatabaseOptions::default()).await.unwrap();
+        let numbers = Vec::from_iter((0..40_000).map(|i| format!("({i})"))).join(",");
+        source
+            .run(&[
+                "CREATE DATABASE d CHARACTER SET utf8mb4",
+                "CREATE TABLE d.n (i INT)",
+                &format!("INSERT INTO d.n VALUES {numbers}"),
+            ])
+            .await
+            .unwrap();
+        let mut conn = connect_for_scan(&source.source_config().unwrap()).await.unwrap();
+        for (columns, values) in [
+            ("id BIGINT PRIMARY KEY", "i * i * i"),
+            ("id CHAR(40) PRIMARY KEY", "SHA1(i)"),
+            ("id BINARY(20) PRIMARY KEY", "UNHEX(SHA1(i))"),
+            ("tenant INT, at DATETIME, PRIMARY KEY (tenant, at)", "i % 3, '2020-01-01' + INTERVAL i HOUR"),
+        ] {
+            let create = format!("CREATE TABLE d.t ({columns}) CHARSET utf8mb4");
+            source
+                .run(&[
+                    "DROP TABLE IF EXISTS d.t",
+                    &create,
+                    &format!("INSERT INTO d.t SELECT {values} FROM d.n"),
+                    "ANALYZE TABLE d.t",
+                ])
+                .await
+                .unwrap();
+            let model = TableModel::parse_create(&create, SqlMode::default(), "d", &TableDefaults::default());
+            let mut rest = KeyRange::full(SplitKey::choose(&model.unwrap()).unwrap());
+            let before = scanned_keys(&mut conn).await;
+            let size = ChunkSize { rows: 2000, scanned_rows: 1000 };
+            let plan =
+                ChunkPlan::split(&mut conn, family, "d.t", rest.clone(), 40_000, size, None).await.unwrap();
+            let scanned = scanned_keys(&mut conn).await - before;
+            let mut sizes = Vec::new();
+            for bound in plan.bounds {
+                let chunk;
+                (chunk, rest) = rest.split_at(bound);
+                sizes.push(
+                    query_count(&mut conn, format!("SELECT COUNT(*) FROM d.t{}", chunk.where_clause())).await,
+                );
+            }
+            let is_even = sizes.len() < 60 && sizes.iter().all(|rows| *rows < 12_000);
+            assert!(scanned < 1000 && is_even, "{server}, {columns}: {scanned} keys scanned for {sizes:?}");
+            assert_eq!(sizes.iter().sum::<u64>(), 40_000);
+            conn.query_drop("COMMIT").await.unwrap();
+        }
+    }
 }

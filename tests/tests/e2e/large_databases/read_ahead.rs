@@ -1,0 +1,63 @@
+//! A stream that foreign keys confine to one lane keeps several page reads in progress.
+use std::time::Duration;
+
+use anyhow::Result;
+use dm_tests::{DatabaseOptions, Server, wait_until};
+
+use super::{Shop, TIMEOUT, global_status, table};
+
+async fn check_read_ahead(target: Server) -> Result<()> {
+    let children =
+        ", PRIMARY KEY (id), UNIQUE (body), FOREIGN KEY (k) REFERENCES parents (id) ON DELETE CASCADE";
+    let statements =
+        [&table("parents", ", PRIMARY KEY (id), KEY (k)", 30_000), &table("children", children, 30_000)];
+    let mut shop =
+        Shop::create((target, DatabaseOptions::default().with_slow_disk()), &statements.map(String::as_str))
+            .await?;
+    let worker = shop.fixture.cluster.member_mut("w1")?;
+    worker.set_flag("--log-level", "debug");
+    worker.restart()?;
+    shop.fixture.cluster.wait_ready().await?;
+    shop.start().await?;
+    shop.wait_equal().await?;
+    let target = &shop.fixture.target;
+    target.delay_page_reads(Duration::from_millis(20))?;
+    for change in [
+        "UPDATE children SET body = CONCAT(body, CHAR(39)) WHERE id % 59 = 1",
+        "INSERT INTO children SELECT id + 30000, id, CONCAT(body, 'new') FROM parents WHERE id % 59 = 30",
+        "DELETE FROM parents WHERE id % 59 = 2",
+    ] {
+        // The DDL follows at once, and must neither wait for the reads nor make them fail.
+        shop.write(&[change, "ALTER TABLE children COMMENT 'changed'"]).await?;
+        let concurrent = wait_until(TIMEOUT, change, async || {
+            Ok(global_status(target, "Innodb_data_pending_reads").await? >= 7)
+        })
+        .await;
+        shop.fixture.cluster.attach_logs(concurrent)?;
+        shop.fixture.wait_synced(TIMEOUT, "t", "s").await?;
+    }
+    target.delay_page_reads(Duration::ZERO)?;
+    let log = shop.log()?;
+    assert!(log.contains("reading ahead"));
+    assert_eq!(log.lines().find(|line| line.contains("read-ahead")), None);
+    shop.wait_equal().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_reads_pages_concurrently() -> Result<()> {
+    check_read_ahead(Server::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_reads_pages_concurrently() -> Result<()> {
+    check_read_ahead(Server::MySql84).await
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_reads_pages_concurrently() -> Result<()> {
+        check_read_ahead(Server::MySql57).await
+    }
+}

@@ -1,0 +1,52 @@
+//! Notices that a load copies no rows, or copies the same rows again and again.
+use dm_worker_core::status::STALL_TIME;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::ledger::LedgerState;
+
+/// A table that has started again this often is not merely unlucky.
+const MAX_RESTARTS: u32 = 3;
+
+#[derive(Default)]
+pub struct StallWatch {
+    /// The cause to report if no progress follows. It is `None` during steps that copy no rows by their nature.
+    obstacle: Mutex<Option<String>>,
+    /// The last sum of batches and committed rows, and when it was first seen.
+    progress: Mutex<Option<(u64, Instant)>>,
+}
+
+impl StallWatch {
+    /// Sets a cause that completes a sentence after "because".
+    pub fn set_obstacle(&self, cause: impl Into<String>) {
+        *self.obstacle.lock() = Some(cause.into());
+    }
+
+    pub fn clear_obstacle(&self) {
+        *self.obstacle.lock() = None;
+    }
+
+    /// Returns why the load is stalled, if it is. `throttled` names an exceeded limit. A wait for the rate that the user has
+    /// chosen is no stall.
+    pub fn check(
+        &self,
+        state: &LedgerState,
+        committed_rows: u64,
+        throttled: &str,
+        waits_for_rate: bool,
+    ) -> Option<String> {
+        let is_incomplete = |name| state.tables.get(name).is_some_and(|table| !table.ranges.is_complete());
+        if let Some((name, (_, reason))) =
+            state.restarts.iter().find(|(name, (count, _))| *count >= MAX_RESTARTS && is_incomplete(*name))
+        {
+            return Some(format!("the copy of table {name} keeps starting again: {reason}"));
+        }
+        let cause =
+            if throttled.is_empty() { self.obstacle.lock().clone() } else { Some(throttled.to_owned()) };
+        let has_all_rows = !state.tables.is_empty() && state.incomplete().next().is_none();
+        let count = state.batches + committed_rows;
+        let mut progress = self.progress.lock();
+        progress.take_if(|(last, _)| *last != count || waits_for_rate || has_all_rows || cause.is_none());
+        if progress.get_or_insert((count, Instant::now())).1.elapsed() >= STALL_TIME { cause } else { None }
+    }
+}
