@@ -44,7 +44,7 @@ async fn check_repair(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
 
 /// Starts a diff during the load of task `copy`, stops the diff, and lets the load finish.
 async fn check_waiting_and_detaching(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
-    start_slow_load(fixture, "copy").await?;
+    start_slow_load(fixture, "copy", 100_000).await?;
     terminal.start_command("dmctl diff copy").await?;
     terminal.wait_for_line(&["is waiting", "load"]).await?;
     terminal.press("C-c").await?;

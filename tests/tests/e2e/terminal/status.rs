@@ -19,7 +19,7 @@ async fn terminal_shows_problems_and_pipes_keep_dms_format() -> Result<()> {
     find_line(&terminal.run(STATUS_TABLE_COMMAND).await?, &["No sources", "dmctl operate-source create"])?;
     start_shop(&fixture).await?;
     check_json_is_the_default(&fixture, &terminal).await?;
-    start_slow_load(&fixture, "订单迁移").await?;
+    start_slow_load(&fixture, "订单迁移", 50_000).await?;
     check_load_bars_and_alignment(&terminal).await?;
     check_failed_task_output(&fixture, &terminal).await?;
     check_progress_indicators(&mut fixture, &terminal).await?;

@@ -16,13 +16,13 @@ pub async fn start_shop(fixture: &Fixture) -> Result<()> {
     fixture.wait_replicating(WAIT_TIMEOUT, "shop", "s1").await
 }
 
-/// Starts a load of `big`.`t` that is throttled so that it outlasts the test.
-pub async fn start_slow_load(fixture: &Fixture, task: &str) -> Result<()> {
+/// Starts a load of `big`.`t` that is throttled so that it outlasts the test. About 5,000 rows arrive at once.
+pub async fn start_slow_load(fixture: &Fixture, task: &str, rows: u32) -> Result<()> {
     fixture
         .source
         .run(&[
             "CREATE DATABASE big",
-            "CREATE TABLE big.t (id INT PRIMARY KEY) SELECT seq AS id FROM big.seq_1_to_100000",
+            &format!("CREATE TABLE big.t (id INT PRIMARY KEY) SELECT seq AS id FROM big.seq_1_to_{rows}"),
             "ANALYZE TABLE big.t",
         ])
         .await?;

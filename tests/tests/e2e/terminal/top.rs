@@ -71,7 +71,7 @@ mod smoke {
     async fn top_shows_faults_live_and_restores_the_terminal() -> Result<()> {
         let mut fixture = Fixture::start(3, 2).await?;
         start_shop(&fixture).await?;
-        start_slow_load(&fixture, "copy").await?;
+        start_slow_load(&fixture, "copy", 50_000).await?;
         let leader = fixture.cluster.leader().await?;
         // dmctl gets only the leader's address and must discover the other masters.
         let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 110, 40).await?;
