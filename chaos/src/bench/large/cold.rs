@@ -38,7 +38,7 @@ const TABLES: [(&str, &str, &str); 5] = [
     ),
 ];
 
-/// What each transaction does.
+/// The changes that each transaction of a backlog makes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Shape {
     /// Updates a scattered row.

@@ -1,4 +1,4 @@
-//! Where a subtask starts after a switch or a restore, and with which table definitions.
+//! Finds the position and the table definitions with which a subtask starts after a switch or a restore.
 //!
 //! The subtask may read its first rows after their table was altered again. Neither server has the definition of those
 //! rows then, so the switch stores the definitions on the side that it opens, in `<task>_start`.

@@ -177,7 +177,7 @@ impl Ranges {
         self.chunks.iter().map(|chunk| self.encode(chunk.lower.clone(), chunk.upper.clone()).len()).sum()
     }
 
-    /// Renumbers the chunks, and returns the records that replace all of the table's. One record stands for all finished
+    /// Renumbers the chunks, and returns the records that replace all of the table's. One record covers all finished
     /// chunks. The IDs are consecutive and the last record has no upper bound, which is how every release detects a
     /// missing record.
     pub fn compact(&mut self, table: &TableName, first_id: u64) -> Vec<ChunkState> {
