@@ -2,9 +2,9 @@
 //!
 //! Each event is decompressed on demand into a reused buffer.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, Read};
 
-use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
+use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
 use crate::checksum::ChecksumAlgorithm;
 use crate::decoder::Decoder;
@@ -52,22 +52,38 @@ impl<'a> PayloadEvent<'a> {
         outer: &EventHeader,
         max_event_bytes: u64,
     ) -> Result<PayloadReader<'a>, DecodeError> {
-        let source = match self.compression {
-            ZSTD => PayloadData::Zstd(Box::new(
-                StreamingDecoder::new(self.data).map_err(|e| decompression_error(&e))?,
-            )),
-            NONE => PayloadData::Plain(self.data),
+        self.reader_of(Box::new(self.data), self.data.len() as u64, outer, max_event_bytes)
+    }
+
+    /// Works like [`Self::reader`] for data that the caller has stored elsewhere, and that has `data_bytes`.
+    ///
+    /// # Errors
+    /// Fails like [`Self::reader`].
+    pub fn reader_of<'d>(
+        &self,
+        mut data: Box<dyn BufRead + Send + 'd>,
+        data_bytes: u64,
+        outer: &EventHeader,
+        max_event_bytes: u64,
+    ) -> Result<PayloadReader<'d>, DecodeError> {
+        let zstd = match self.compression {
+            ZSTD => {
+                let mut frame = Box::new(FrameDecoder::new());
+                frame.init(&mut data).map_err(|e| decompression_error(&e))?;
+                Some(frame)
+            }
+            NONE => None,
             other => {
                 return Err(DecodeError::unsupported(HEADER_LEN, "transaction compression algorithm", other));
             }
         };
         let remaining = match (self.compression, self.uncompressed_size) {
             // An uncompressed payload omits the size.
-            (NONE, 0) => self.data.len() as u64,
+            (NONE, 0) => data_bytes,
             (_, size) => size,
         };
         Ok(PayloadReader {
-            source,
+            source: PayloadData { data, zstd },
             decoder: Decoder::new(Flavor::MySql),
             outer: *outer,
             checksum: self.checksum,
@@ -171,43 +187,40 @@ fn decompression_error(error: &dyn std::fmt::Display) -> DecodeError {
 }
 
 /// The bytes of the payload's events, decompressed as they are read.
-enum PayloadData<'a> {
-    Plain(&'a [u8]),
-    Zstd(Box<StreamingDecoder<&'a [u8], FrameDecoder>>),
+struct PayloadData<'a> {
+    data: Box<dyn BufRead + Send + 'a>,
+    /// `None` if the data is not compressed.
+    zstd: Option<Box<FrameDecoder>>,
 }
 
 impl std::fmt::Debug for PayloadData<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Plain(_) => "Plain",
-            Self::Zstd(_) => "Zstd",
-        })
+        f.write_str(if self.zstd.is_some() { "Zstd" } else { "Plain" })
     }
 }
 
 impl Read for PayloadData<'_> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let stream = match self {
-            Self::Plain(bytes) => return bytes.read(buf),
-            Self::Zstd(stream) => stream,
-        };
+        let Some(frame) = &mut self.zstd else { return self.data.read(buf) };
         loop {
-            let len = stream.read(buf)?;
+            while frame.can_collect() == 0 && !frame.is_finished() {
+                frame
+                    .decode_blocks(&mut self.data, BlockDecodingStrategy::UptoBlocks(1))
+                    .map_err(io::Error::other)?;
+            }
+            let len = frame.read(buf)?;
             if len > 0 || buf.is_empty() {
                 return Ok(len);
             }
-            let frame = &mut stream.decoder;
             let sum = frame.get_checksum_from_data();
             if sum.is_some() && sum != frame.get_calculated_checksum() {
                 return Err(io::Error::other("the checksum of a zstd frame does not match"));
             }
-            let mut rest: &[u8] = stream.get_ref();
-            if rest.is_empty() {
+            if self.data.fill_buf()?.is_empty() {
                 return Ok(0);
             }
             // A writer may end a frame and begin another.
-            stream.decoder.reset(&mut rest).map_err(io::Error::other)?;
-            *stream.get_mut() = rest;
+            frame.reset(&mut self.data).map_err(io::Error::other)?;
         }
     }
 }

@@ -85,12 +85,21 @@ impl<'a> UserVar<'a> {
 }
 
 impl<'a> PayloadEvent<'a> {
-    /// Decodes a TRANSACTION_PAYLOAD event without decompressing it. The data follows a list of
-    /// type-length-value fields that ends with type 0.
+    /// Decodes a TRANSACTION_PAYLOAD event without decompressing it.
     pub(crate) fn decode(
         r: &mut Reader<'a>,
         checksum: Option<ChecksumAlgorithm>,
     ) -> Result<Self, DecodeError> {
+        let (event, size) = Self::decode_fields(r, checksum)?;
+        Ok(Self { data: r.take_u64(size)?, ..event })
+    }
+
+    /// Decodes the type-length-value fields that precede the data and end with type 0. Returns the event without its
+    /// data, and the size of the data.
+    pub(crate) fn decode_fields(
+        r: &mut Reader<'_>,
+        checksum: Option<ChecksumAlgorithm>,
+    ) -> Result<(Self, u64), DecodeError> {
         let checksum = checksum.unwrap_or(ChecksumAlgorithm::None);
         let (mut size, mut compression, mut uncompressed_size) = (None, 255, 0);
         loop {
@@ -114,7 +123,7 @@ impl<'a> PayloadEvent<'a> {
         let at = r.offset();
         let size =
             size.ok_or_else(|| DecodeError::invalid(at, "compressed transaction: the size is missing"))?;
-        Ok(Self { compression, uncompressed_size, checksum, data: r.take_u64(size)? })
+        Ok((Self { compression, uncompressed_size, checksum, data: &[] }, size))
     }
 }
 

@@ -28,6 +28,7 @@ mod jsonb_opaque;
 mod jsonb_path;
 mod jsonb_string;
 mod old_temporal;
+mod payload_parts;
 mod position;
 mod position64;
 mod reader;
@@ -60,6 +61,7 @@ pub use gtid::{Gtid, GtidParseError, GtidSet, MariaDbGtidPos, MySqlGtidSet, Sid,
 pub use header::{EventHeader, HEADER_LEN, header_flags, type_code};
 pub use jsonb::{jsonb_to_string, jsonb_to_text, push_json_double};
 pub use jsonb_diff::changed_json_to_text;
+pub use payload_parts::PayloadParts;
 pub use position::{BinlogLocation, BinlogPosition, file_number, split_file_name};
 pub use position64::{LAST_32_BIT_POSITION, position_after, position_before};
 pub use rows::{RowsEvent, RowsKind};

@@ -18,7 +18,7 @@ use dm_worker_core::{
 use dm_worker_db::{
     failure::Failure,
     server::ServerInfo,
-    source::{connect_binlog, corrupt_event_failure, next_event},
+    source::{connect_binlog, corrupt_event_failure, next_event_part},
 };
 
 use super::{
@@ -127,7 +127,7 @@ impl WriteDetector {
     /// Waits for the next event or heartbeat, and returns the foreign write that it completes, if any.
     pub async fn check_next_event(&mut self) -> Result<Option<ForeignWrite>, Failure> {
         let mut found = None;
-        let reached = match self.observer.push_event(&next_event(&mut self.client).await?)? {
+        let reached = match self.observer.push_event(&next_event_part(&mut self.client).await?)? {
             Observed::Transaction(transaction) if transaction.end > self.checked.in_binlog() => {
                 let tables = if self.record(&transaction)? {
                     self.foreign_tables(&transaction)?

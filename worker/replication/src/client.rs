@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use dm_binlog::{Flavor, type_code as code};
+use dm_binlog::{EventHeader, Flavor, type_code as code};
 use tokio::time::timeout;
 
 use crate::config::{ReplicationConfig, StartAt};
 use crate::connection::Connection;
 use crate::dump;
 use crate::error::ReplicationError;
-use crate::packet::PacketStream;
+use crate::packet::{PacketStream, SplitRule};
 
 /// The initial read timeout for a MariaDB stream that starts at a GTID position. The server may scan a whole
 /// file for the position, and sends no heartbeats meanwhile.
@@ -23,6 +23,8 @@ pub struct BinlogClient {
     read_timeout: Duration,
     /// Whether MariaDB may still be searching for the requested GTID position.
     searching_gtid: bool,
+    /// The bytes that remain of an event which is being returned in parts.
+    unread_event_bytes: usize,
     server_version: String,
     connection_id: u32,
 }
@@ -66,6 +68,7 @@ impl BinlogClient {
             server_version: conn.server_version().to_owned(),
             connection_id: conn.connection_id(),
             packets: conn.packets,
+            unread_event_bytes: 0,
             read_timeout: config.read_timeout,
             searching_gtid: config.flavor == Flavor::MariaDb && matches!(config.start, StartAt::Gtid(_)),
         })
@@ -89,13 +92,40 @@ impl BinlogClient {
     /// timeout counts from the call or the last received byte, and is longer while MariaDB searches for a
     /// GTID position. The client is unusable after an error.
     pub async fn next(&mut self) -> Result<Bytes, ReplicationError> {
+        self.read(|_| false).await
+    }
+
+    /// Works like [`Self::next`], but returns a compressed transaction of 16 MiB or more in consecutive parts, see
+    /// [`dm_binlog::PayloadParts`].
+    ///
+    /// # Errors
+    /// Fails like [`Self::next`].
+    pub async fn next_part(&mut self) -> Result<Bytes, ReplicationError> {
+        self.read(|packet| packet[0] == 0x00 && packet[5] == code::TRANSACTION_PAYLOAD).await
+    }
+
+    /// Returns whether further parts of the last event follow.
+    pub fn is_inside_event(&self) -> bool {
+        self.unread_event_bytes > 0
+    }
+
+    async fn read(&mut self, splits: SplitRule) -> Result<Bytes, ReplicationError> {
         let idle_timeout =
             if self.searching_gtid { self.read_timeout.max(GTID_SEARCH_TIMEOUT) } else { self.read_timeout };
-        let mut packet = self.packets.read(idle_timeout).await?;
+        let mut packet = self.packets.read_part(idle_timeout, splits).await?;
+        if self.is_inside_event() {
+            self.unread_event_bytes = self.unread_event_bytes.saturating_sub(packet.len());
+            return Ok(packet);
+        }
         match packet.first() {
             Some(0x00) => {
                 packet.advance(1);
                 self.searching_gtid &= is_file_header_event(&packet);
+                if self.packets.is_splitting()
+                    && let Ok(header) = EventHeader::parse(&packet)
+                {
+                    self.unread_event_bytes = (header.event_size as usize).saturating_sub(packet.len());
+                }
                 Ok(packet)
             }
             Some(0xFF) => Err(ReplicationError::from_packet(&packet)),

@@ -2,7 +2,7 @@
 
 use std::{io, time::Duration};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use dm_dial::DialError;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout_at};
@@ -20,6 +20,19 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 /// timeout.
 const READ_GRACE_PERIOD: Duration = Duration::from_millis(200);
 
+/// The first part of a split payload has at least this size, so that its headers are complete.
+const FIRST_PART_BYTES: usize = 128;
+
+/// Decides from its first bytes whether a payload of several packets is returned in parts.
+pub(crate) type SplitRule = fn(&[u8]) -> bool;
+
+/// The current packet of a payload that is being returned in parts.
+#[derive(Debug, Clone, Copy)]
+struct SplitPacket {
+    unread: usize,
+    is_last: bool,
+}
+
 /// A connection that reads and writes MySQL packets. Reading is cancel-safe.
 #[derive(Debug)]
 pub(crate) struct PacketStream {
@@ -27,6 +40,7 @@ pub(crate) struct PacketStream {
     buffer: BytesMut,
     /// The received part of a payload that spans several packets.
     partial: Option<BytesMut>,
+    split: Option<SplitPacket>,
     sequence: u8,
     authenticated: bool,
     /// The time from which the idle timeout of the pending read is counted.
@@ -39,6 +53,7 @@ impl PacketStream {
             stream,
             buffer: BytesMut::with_capacity(READ_BUFFER_BYTES),
             partial: None,
+            split: None,
             sequence: 0,
             authenticated: false,
             waiting_since: None,
@@ -100,8 +115,17 @@ impl PacketStream {
 
     /// Reads one complete payload. Fails if no byte arrives for `idle_timeout`.
     pub(crate) async fn read(&mut self, idle_timeout: Duration) -> Result<Bytes, ReplicationError> {
+        self.read_part(idle_timeout, |_| false).await
+    }
+
+    /// Works like [`Self::read`], but returns a payload that `splits` selects as its bytes arrive.
+    pub(crate) async fn read_part(
+        &mut self,
+        idle_timeout: Duration,
+        splits: SplitRule,
+    ) -> Result<Bytes, ReplicationError> {
         loop {
-            if let Some(payload) = self.take_buffered()? {
+            if let Some(payload) = self.take_buffered(splits)? {
                 self.waiting_since = None;
                 return Ok(payload);
             }
@@ -123,16 +147,35 @@ impl PacketStream {
         }
     }
 
+    /// Returns whether the last read has returned a part of a payload.
+    pub(crate) fn is_splitting(&self) -> bool {
+        self.split.is_some()
+    }
+
     /// Removes the next payload from the buffer, reassembling split packets. Returns `None` if the payload is
     /// incomplete.
-    fn take_buffered(&mut self) -> Result<Option<Bytes>, ReplicationError> {
+    fn take_buffered(&mut self, splits: SplitRule) -> Result<Option<Bytes>, ReplicationError> {
         loop {
+            self.split.take_if(|packet| packet.unread == 0 && packet.is_last);
+            if let Some(packet) = &mut self.split
+                && packet.unread > 0
+                && !self.buffer.is_empty()
+            {
+                let part = self.buffer.split_to(packet.unread.min(self.buffer.len()));
+                packet.unread -= part.len();
+                return Ok(Some(part.freeze()));
+            }
             let Some(&[a, b, c, sequence]) = self.buffer.first_chunk::<4>() else {
                 self.buffer.reserve(READ_BUFFER_BYTES);
                 return Ok(None);
             };
             let len = usize::from(a) | usize::from(b) << 8 | usize::from(c) << 16;
-            let missing = (4 + len).saturating_sub(self.buffer.len());
+            let may_split = len == MAX_FRAME_BYTES && self.partial.is_none();
+            // The rule is applied as soon as the first bytes are there, before room for the packet is reserved.
+            let is_split = self.split.is_some()
+                || (may_split && self.buffer.get(4..4 + FIRST_PART_BYTES).is_none_or(splits));
+            let needed = if is_split { len.min(FIRST_PART_BYTES) } else { len };
+            let missing = (4 + needed).saturating_sub(self.buffer.len());
             if missing > 0 {
                 self.buffer.reserve(missing.max(READ_BUFFER_BYTES));
                 return Ok(None);
@@ -146,6 +189,11 @@ impl PacketStream {
                 )));
             }
             self.sequence = sequence.wrapping_add(1);
+            if is_split {
+                self.buffer.advance(4);
+                self.split = Some(SplitPacket { unread: len, is_last: len < MAX_FRAME_BYTES });
+                continue;
+            }
             let mut packet = self.buffer.split_to(4 + len);
             let payload = packet.split_off(4);
             let joined = self.partial.as_ref().map_or(0, BytesMut::len) + payload.len();

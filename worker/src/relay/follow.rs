@@ -129,7 +129,7 @@ impl RelayActor {
         client: BinlogClient,
         metrics: &SourceRelayMetrics,
     ) -> Result<std::convert::Infallible, Interruption> {
-        let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
+        let mut reader = BinlogReader::start(BinlogFeed::of_whole_events(client));
         let mut last_report = Instant::now();
         loop {
             let waiting = Instant::now();

@@ -38,10 +38,7 @@ use dm_worker_core::{
         spool_space::SpoolSpace,
     },
 };
-use dm_worker_db::{
-    failure::{Failure, RetryPolicy},
-    source::{corrupt_event_failure, hash_event},
-};
+use dm_worker_db::failure::{Failure, RetryPolicy};
 use tracing::warn;
 
 use self::mariadb_gtids::PositionSwitch;
@@ -299,7 +296,7 @@ impl<'a> Pipeline<'a> {
             if self.must_stop() {
                 return self.state.flush().await;
             }
-            match self.state.has_concurrent_ddl() {
+            match self.state.has_concurrent_ddl() && !self.assembler.is_event_split() {
                 true => self.last_event.record_event(&event),
                 false => self.last_event = LastEvent::default(),
             }
@@ -334,11 +331,11 @@ impl<'a> Pipeline<'a> {
     /// Decodes one binlog event, and applies the transaction that the event completes, if any.
     async fn handle_event(&mut self, raw: &Bytes) -> Result<(), Failure> {
         let begin = self.assembler.position().pos;
-        let decoded = self.decoder.decode(raw);
-        let (header, event) = decoded.map_err(|e| {
-            self.assembler.add_location(corrupt_event_failure(self.assembler.position().text(), e))
-        })?;
-        self.metrics.event_size.observe(raw.len() as f64);
+        let decoded = self.assembler.decode(&mut self.decoder, raw);
+        let Some((header, event)) = decoded.map_err(|failure| self.assembler.add_location(failure))? else {
+            return Ok(());
+        };
+        self.metrics.event_size.observe(header.event_size.into());
         self.fingerprint_candidates.record_times(&header, &event);
         if let Event::MariaGtidList(list) = &event
             && let Some(order) = &mut self.gtid_order
@@ -380,7 +377,7 @@ impl<'a> Pipeline<'a> {
         }
         self.context.status.sync.record_event(header.timestamp, self.assembler.position());
         let Some(transaction) = finished else { return Ok(()) };
-        let end = (begin, hash_event(&header, raw, self.decoder.checksum()));
+        let end = (begin, self.assembler.hash_event(&self.decoder, &header, raw));
         self.handle_transaction(transaction, end).await
     }
 

@@ -6,7 +6,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{WorkerFixture, assert_same_rows};
+use crate::fixture::{TASK, WorkerFixture, assert_same_rows};
 
 /// An expression that returns a different 8 KiB value for each row.
 const ROW_VALUE: &str = "CONCAT(@n := @n + 1, REPEAT(SHA2(@n, 512), 63))";
@@ -134,6 +134,46 @@ async fn killed_in_the_middle(source: Flavor, compressed: bool) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_large_transaction_killed_in_the_middle() -> Result<()> {
     killed_in_the_middle(Flavor::MySql, false).await
+}
+
+/// Random bytes cannot be compressed, so the one event of this transaction is as large as its rows.
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_does_not_grow_with_the_compressed_size_of_a_transaction() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, false).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    let table = "CREATE TABLE shop.b (id INT PRIMARY KEY AUTO_INCREMENT, v VARBINARY(1024))";
+    fixture.source.run(&["CREATE DATABASE shop", table]).await?;
+    fixture.wait_caught_up().await?;
+    let idle = peak_memory(&mut fixture)?;
+    let numbers = "WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 1000)";
+    let one_mb = format!("INSERT INTO shop.b (v) {numbers} SELECT RANDOM_BYTES(1024) FROM n");
+    let mut statements = vec!["SET SESSION binlog_transaction_compression = ON", "BEGIN"];
+    statements.extend(std::iter::repeat_n(one_mb.as_str(), large_mb() as usize / 2));
+    statements.push("COMMIT");
+    fixture.source.run(&statements).await?;
+    // Once it is applied, the event is the fingerprint of the source, so the next owner reads it again.
+    let applied = |field: &str| format!("JSON_VALUE(position_proof, '$.applied.{field}')");
+    let size = format!("{} - {}", applied("end"), applied("begin"));
+    fixture
+        .target
+        .wait_for_row(&format!("SELECT 1 FROM dm_meta.{TASK}_checkpoint WHERE {size} > 80e6"))
+        .await?;
+    let grown = peak_memory(&mut fixture)? - idle;
+    fixture.worker().kill9()?;
+    drop(leader);
+    fixture.start_worker()?;
+    let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.source.run(&["INSERT INTO shop.b (v) VALUES ('last')"]).await?;
+    fixture.wait_caught_up().await?;
+    let again = peak_memory(&mut fixture)?.saturating_sub(idle);
+    println!(
+        "{} MB compressed: {} MiB more, and {} MiB after a restart",
+        large_mb() / 2,
+        grown >> 20,
+        again >> 20
+    );
+    assert!(grown.max(again) < MAX_MEMORY_GROWTH, "memory grew by {grown} and {again} bytes");
+    assert_same_rows(&fixture, SUMS, SUMS).await
 }
 
 /// The spool is limited to 1 MiB.

@@ -11,7 +11,7 @@ use dm_relay::RelayError;
 use dm_replication::{BinlogClient, ReplicationError, StartAt};
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
-    source::{next_event, open_binlog},
+    source::{next_event, next_event_part, open_binlog},
 };
 use tracing::{info, warn};
 
@@ -22,6 +22,8 @@ const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 enum FeedInput {
     Source(BinlogClient),
+    /// A source connection for a consumer that has no assembler, and therefore cannot take an event in parts.
+    WholeEvents(BinlogClient),
     Relay(Box<dm_relay::RelayReader>),
 }
 
@@ -53,6 +55,11 @@ impl BinlogFeed {
         Self { input: FeedInput::Source(client), relay_switch: None }
     }
 
+    /// Works like [`Self::from_client`], but never returns an event in parts.
+    pub fn of_whole_events(client: BinlogClient) -> Self {
+        Self { input: FeedInput::WholeEvents(client), relay_switch: None }
+    }
+
     /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
     /// on. Otherwise connects to the source without waiting for the relay log.
     pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
@@ -75,7 +82,7 @@ impl BinlogFeed {
         Ok(Self { input: FeedInput::Source(client), relay_switch })
     }
 
-    /// Waits for the next event. This is not cancellation safe: do not call it again after a cancelled call.
+    /// Waits for the next event or part of an event. This is not cancellation safe: do not call it again after a cancelled call.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
         if let Some(change) = &mut self.relay_switch
             && change.polled_at.elapsed() >= RELAY_POLL_INTERVAL
@@ -88,10 +95,14 @@ impl BinlogFeed {
         }
         match &mut self.input {
             FeedInput::Relay(reader) => reader.next().await.map_err(relay_failure),
+            FeedInput::WholeEvents(client) => next_event(client).await,
             FeedInput::Source(client) => {
-                let event = next_event(client).await?;
-                if let Some(change) = &mut self.relay_switch {
-                    change.record_event(&event);
+                let was_inside_event = client.is_inside_event();
+                let event = next_event_part(client).await?;
+                match &mut self.relay_switch {
+                    Some(change) if was_inside_event || client.is_inside_event() => change.last = None,
+                    Some(change) => change.record_event(&event),
+                    None => {}
                 }
                 Ok(event)
             }
@@ -111,7 +122,7 @@ impl BinlogFeed {
 
 impl FeedInput {
     async fn close(self) {
-        if let Self::Source(client) = self {
+        if let Self::Source(client) | Self::WholeEvents(client) = self {
             client.close().await;
         }
     }

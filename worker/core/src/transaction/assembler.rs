@@ -1,5 +1,6 @@
 //! Assembles binlog events into complete transactions, without using a socket or a clock. Row events are
 //! buffered in a [`spool`](super::spool).
+mod payload;
 mod replace;
 mod skipped;
 mod statements;
@@ -9,14 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dm_binlog::{
     BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, FragmentAssembler,
-    Gtid, PayloadEvent, RowsEvent, TableMap,
+    Gtid, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
 use dm_proto::{error::Code, worker::ErrorOperator};
 use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
 
-use self::replace::Annotation;
+use self::{payload::SpooledPayload, replace::Annotation};
 pub(crate) use super::statement::SourceSyntax;
 pub use super::{Transaction, statement::Statement, text::abbreviate_sql};
 use super::{
@@ -62,6 +63,8 @@ pub struct Assembler {
     space: Arc<SpoolSpace>,
     /// The fragments of an incomplete row event.
     fragments: FragmentAssembler,
+    /// The current event, if it is a compressed transaction that arrives in parts.
+    payload: Option<Box<SpooledPayload>>,
     /// The checksum algorithm of the current binlog file.
     checksum: Option<ChecksumAlgorithm>,
     annotation: Annotation,
@@ -195,36 +198,6 @@ impl Assembler {
             (inner, _) => {
                 Err(self.unsupported_event_error(&inner, "a fragmented event that is not a row event"))
             }
-        }
-    }
-
-    /// Handles the events of a compressed transaction (`binlog_transaction_compression`), which all end where
-    /// the payload ends. They are decompressed one at a time, so they need no more memory than an
-    /// uncompressed transaction.
-    fn handle_payload(
-        &mut self,
-        outer: &EventHeader,
-        payload: &PayloadEvent<'_>,
-    ) -> Result<Option<Transaction>, Failure> {
-        let inside = |e| corrupt_event_failure("in a compressed transaction", e);
-        let mut reader = payload.reader(outer, MAX_EVENT_BYTES).map_err(inside)?;
-        let mut finished = None;
-        loop {
-            let item = match reader.advance() {
-                Ok(Some(item)) => item,
-                Ok(None) => return Ok(finished),
-                Err(error) => return Err(inside(error)),
-            };
-            if finished.is_some() {
-                return Err(Failure::new(
-                    Code::BinlogCorrupt,
-                    format!(
-                        "a compressed transaction in the binlog has events after its commit (event type {})",
-                        item.header.type_code
-                    ),
-                ));
-            }
-            finished = self.handle_event(&item.header, &item.event, &Bytes::copy_from_slice(item.raw))?;
         }
     }
 

@@ -5,7 +5,7 @@ use dm_replication::{BinlogClient, StartAt};
 use dm_worker_db::{
     failure::Failure,
     server::ServerInfo,
-    source::{connect_binlog, next_event},
+    source::{connect_binlog, next_event_part},
 };
 
 use super::{
@@ -61,7 +61,7 @@ impl BinlogRange {
     pub async fn next_transaction(&mut self) -> Result<Option<Box<Transaction>>, Failure> {
         let (mut last_heartbeat, mut idle_heartbeats) = (BinlogPosition::default(), 0);
         while self.observer.in_transaction() || self.observer.position().max(&last_heartbeat) < &self.end {
-            match self.observer.push_event(&next_event(&mut self.client).await?)? {
+            match self.observer.push_event(&next_event_part(&mut self.client).await?)? {
                 Observed::Transaction(transaction) => return Ok(Some(transaction)),
                 Observed::Heartbeat(position) if position == last_heartbeat => idle_heartbeats += 1,
                 Observed::Heartbeat(position) => (last_heartbeat, idle_heartbeats) = (position, 0),

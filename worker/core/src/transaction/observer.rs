@@ -4,7 +4,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dm_binlog::{BinlogPosition, Decoder, Event};
 use dm_replication::StartAt;
-use dm_worker_db::{failure::Failure, server::ServerInfo, source::corrupt_event_failure};
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 
 use super::{
     Transaction,
@@ -68,12 +68,11 @@ impl TransactionObserver {
         self.assembler.in_transaction()
     }
 
-    /// Consumes the next event of the stream.
+    /// Consumes the next event of the stream, or a part of it.
     pub fn push_event(&mut self, raw: &Bytes) -> Result<Observed, Failure> {
-        let (header, event) = self
-            .decoder
-            .decode(raw)
-            .map_err(|e| corrupt_event_failure(self.assembler.position().text(), e))?;
+        let Some((header, event)) = self.assembler.decode(&mut self.decoder, raw)? else {
+            return Ok(Observed::Other);
+        };
         if let Event::Heartbeat(file) = &event {
             return Ok(Observed::Heartbeat(BinlogPosition::new(
                 String::from_utf8_lossy(file),

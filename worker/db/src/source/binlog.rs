@@ -74,6 +74,11 @@ pub async fn next_event(client: &mut BinlogClient) -> Result<Bytes, Failure> {
     client.next().await.map_err(|e| binlog_failure(&e))
 }
 
+/// Works like [`next_event`], but returns a large compressed transaction in parts, which an assembler spools.
+pub async fn next_event_part(client: &mut BinlogClient) -> Result<Bytes, Failure> {
+    client.next_part().await.map_err(|e| binlog_failure(&e))
+}
+
 fn replication_config(source: &SourceConfig, identity: &ServerInfo, start: StartAt) -> ReplicationConfig {
     let from = &source.from;
     ReplicationConfig {

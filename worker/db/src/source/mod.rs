@@ -14,8 +14,8 @@ mod start_position;
 mod start_time;
 
 pub use binlog::{
-    binlog_failure, check_replication_login, connect_binlog, corrupt_event_failure, next_event, open_binlog,
-    pin_binlog_file,
+    binlog_failure, check_replication_login, connect_binlog, corrupt_event_failure, next_event,
+    next_event_part, open_binlog, pin_binlog_file,
 };
 pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
@@ -25,7 +25,7 @@ pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};
 pub use location::ServerLocation;
 pub use source_catalog::{SourceCatalog, SourceDefinition};
 pub use source_fingerprint::{
-    AppliedEvent, BinlogStart, ReachedFile, SourceFingerprint, hash_event, read_stream_start,
+    AppliedEvent, BinlogStart, EventHasher, ReachedFile, SourceFingerprint, hash_event, read_stream_start,
 };
 pub use source_gtids::{SourceGtids, gtid_domain};
 pub use start_position::{check_binlog_available, effective_start};

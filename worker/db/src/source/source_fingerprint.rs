@@ -6,7 +6,7 @@ use dm_proto::{config::SourceConfig, error::Code};
 use dm_replication::{ReplicationError, StartAt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::binlog::{binlog_failure, corrupt_event_failure, open_binlog};
 use crate::{connection::QueryTimeout, failure::Failure, server::ServerInfo};
@@ -85,11 +85,37 @@ pub fn hash_event(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumA
         Some(ChecksumAlgorithm::Crc32) => bytes.len().saturating_sub(CHECKSUM_BYTES),
         Some(ChecksumAlgorithm::None) | None => bytes.len(),
     };
-    let seed = u64::from(header.timestamp) << 32 | u64::from(header.server_id);
-    xxh3_64_with_seed(
-        bytes.get(HEADER_LEN..end).unwrap_or_default(),
-        seed ^ u64::from(header.type_code) << 24,
-    )
+    xxh3_64_with_seed(bytes.get(HEADER_LEN..end).unwrap_or_default(), hash_seed(header))
+}
+
+fn hash_seed(header: &EventHeader) -> u64 {
+    (u64::from(header.timestamp) << 32 | u64::from(header.server_id)) ^ u64::from(header.type_code) << 24
+}
+
+/// Computes [`hash_event`] for an event that arrives in parts.
+pub struct EventHasher {
+    hasher: Box<Xxh3>,
+    received: usize,
+    body_end: usize,
+}
+
+impl EventHasher {
+    pub fn new(header: &EventHeader, checksum: Option<ChecksumAlgorithm>) -> Self {
+        let body_end =
+            (header.event_size as usize).saturating_sub(checksum.map_or(0, ChecksumAlgorithm::size));
+        Self { hasher: Box::new(Xxh3::with_seed(hash_seed(header))), received: 0, body_end }
+    }
+
+    /// Adds the next part. The first part starts with the header.
+    pub fn update(&mut self, part: &[u8]) {
+        let index_of = |offset: usize| offset.saturating_sub(self.received).min(part.len());
+        self.hasher.update(part.get(index_of(HEADER_LEN)..index_of(self.body_end)).unwrap_or_default());
+        self.received += part.len();
+    }
+
+    pub fn finish(&self) -> u64 {
+        self.hasher.digest()
+    }
 }
 
 impl SourceFingerprint {
@@ -180,7 +206,7 @@ async fn read_leading_events(
     let mut decoder = Decoder::new(identity.flavor);
     let mut found = None;
     for _ in 0..MAX_LEADING_EVENTS {
-        let bytes = match client.next().await {
+        let bytes = match client.next_part().await {
             Ok(bytes) => bytes,
             Err(error) => return Ok(Err(error)),
         };
@@ -194,7 +220,15 @@ async fn read_leading_events(
             && let Some(end) = header.next_position()
         {
             // Do not decode the event: a rows event would lack its table map.
-            let hash = hash_event(&header, &bytes, decoder.checksum());
+            let mut hasher = EventHasher::new(&header, decoder.checksum());
+            hasher.update(&bytes);
+            while client.is_inside_event() {
+                match client.next_part().await {
+                    Ok(part) => hasher.update(&part),
+                    Err(error) => return Ok(Err(error)),
+                }
+            }
+            let hash = hasher.finish();
             found = found.map(|f: BinlogStart| BinlogStart { event: Some((u64::from(end), hash)), ..f });
             break;
         }
@@ -262,5 +296,21 @@ mod tests {
         let mut later = event(9, 1, &[]);
         later[0] = 8;
         assert_ne!(plain, of(&later, None));
+    }
+
+    #[test]
+    fn an_event_has_the_same_hash_in_parts() {
+        for size in [23_u32, 60, 300, 5000] {
+            let mut event = Vec::from_iter((0..size).map(|i| (i * 7) as u8));
+            event[9..13].copy_from_slice(&size.to_le_bytes());
+            let header = EventHeader::parse(&event).unwrap();
+            for checksum in [None, Some(ChecksumAlgorithm::Crc32)] {
+                for part_bytes in [1, 21, 6000] {
+                    let mut hasher = EventHasher::new(&header, checksum);
+                    event.chunks(part_bytes).for_each(|part| hasher.update(part));
+                    assert_eq!(hasher.finish(), hash_event(&header, &event, checksum));
+                }
+            }
+        }
     }
 }

@@ -16,7 +16,7 @@ use dm_worker_core::{
 };
 use dm_worker_db::{
     failure::Failure,
-    source::{connect_binlog, corrupt_event_failure, next_event},
+    source::{connect_binlog, corrupt_event_failure, next_event_part},
 };
 
 use super::{
@@ -173,7 +173,7 @@ async fn read_transaction(context: &SubtaskContext, start: &BinlogPosition) -> R
         TransactionObserver::new(&context.process, &context.identity, Rules::new(&context.subtask)?, &at);
     let mut client = connect_binlog(&context.source, &context.identity, at).await?;
     loop {
-        match observer.push_event(&next_event(&mut client).await?)? {
+        match observer.push_event(&next_event_part(&mut client).await?)? {
             Observed::Heartbeat(_) => {
                 return Err(Failure::new(
                     Code::BinlogRead,
