@@ -214,16 +214,13 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             .await;
         let mut cache = CatalogCache::default();
         let facts = Servers { source: &source_info, target: &target_info, profile: &profile };
-        tables::check_tables(&subtask, facts, resumes, (&mut conn, &mut cache), &mut target, items).await;
-        hazards::check_hazards(
-            &subtask,
-            resumes,
-            (&mut conn, &source_info),
-            &cache,
-            Some((&mut target, &target_info)),
-            items,
-        )
-        .await;
+        let checking = async {
+            tables::check_tables(&subtask, facts, resumes, (&mut conn, &mut cache), &mut target, items).await;
+            let target = Some((&mut target, &target_info));
+            hazards::check_hazards(&subtask, resumes, (&mut conn, &source_info), &cache, target, items).await;
+        };
+        let connecting = definitions::connect_for_trial(&subtask, &profile, resumes);
+        let ((), trial_conn) = tokio::join!(Box::pin(checking), Box::pin(connecting));
         let obstacles = Box::pin(dm_worker_objects::preview_accounts(&source, &mut conn, &subtask)).await;
         for obstacle in
             obstacles.unwrap_or_else(|failure| vec![Problem::from_failure(dm_worker_objects::ITEM, &failure)])
@@ -260,7 +257,16 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             .await;
         }
         let cached = (&mut conn, &cache);
-        definitions::check_target_definitions(&subtask, &profile, resumes, cached, &mut target, items).await;
+        definitions::check_target_definitions(
+            &subtask,
+            &profile,
+            resumes,
+            cached,
+            &mut target,
+            trial_conn,
+            items,
+        )
+        .await;
         Box::pin(definitions::rehearse_objects(&subtask, &profile, (&mut conn, &cache), &mut target, items))
             .await;
         start_point::check_start_position(request, &source, &subtask, resumes, &mut conn, items).await;

@@ -74,16 +74,28 @@ pub async fn check_target_definitions(
     resumes: bool,
     source: (&mut Conn, &CatalogCache),
     target: &mut Conn,
+    trial_conn: Option<Conn>,
     items: &mut CheckItems,
 ) {
     if !is_tried(ITEM, subtask, profile) {
         return;
     }
     let mut report = TrialReport::default();
-    if let Err(failure) = Box::pin(try_definitions(subtask, profile, source, target, &mut report)).await {
+    if let Err(failure) =
+        Box::pin(try_definitions(subtask, profile, source, target, trial_conn, &mut report)).await
+    {
         report.error = Some(failure);
     }
     report.add_to(items, resumes);
+}
+
+/// Opens the connection for [`check_target_definitions`] in advance. After an error, that check connects and reports it.
+pub async fn connect_for_trial(subtask: &SubtaskConfig, profile: &Profile, resumes: bool) -> Option<Conn> {
+    // A task that resumes rarely has a table to create.
+    if resumes || !is_tried(ITEM, subtask, profile) {
+        return None;
+    }
+    dm_worker_core::target_server::connect(subtask).await.ok()
 }
 
 fn is_tried(item: &str, subtask: &SubtaskConfig, profile: &Profile) -> bool {
@@ -99,6 +111,7 @@ async fn try_definitions(
     profile: &Profile,
     (source, cache): (&mut Conn, &CatalogCache),
     target: &mut Conn,
+    trial_conn: Option<Conn>,
     report: &mut TrialReport,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
@@ -117,7 +130,7 @@ async fn try_definitions(
         return Ok(());
     }
     let mut verdicts =
-        trial::start_trial(subtask, profile, tried.iter().map(|(_, sql)| sql.clone()).collect());
+        trial::start_trial(subtask, profile, trial_conn, tried.iter().map(|(_, sql)| sql.clone()).collect());
     let scratch = trial::scratch_table(subtask);
     for (group, sql) in tried {
         let verdict = next_verdict(&mut verdicts)

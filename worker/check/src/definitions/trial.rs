@@ -41,10 +41,12 @@ pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
 }
 
 /// Starts to test the candidate definitions on the target, and returns a channel with their results in order.
-/// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled.
+/// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled. It uses `conn`, if that is
+/// already open.
 pub fn start_trial(
     subtask: &SubtaskConfig,
     profile: &Profile,
+    conn: Option<Conn>,
     candidates: Vec<String>,
 ) -> mpsc::Receiver<TrialResult> {
     let (results, receiver) = mpsc::channel(candidates.len() + 1);
@@ -60,7 +62,7 @@ pub fn start_trial(
     let work = async move {
         let message = "cannot create scratch tables on the target";
         let Err(failure) =
-            TRIAL_TIMEOUT.run_while_progressing(message, trial.run(&subtask, &candidates)).await
+            TRIAL_TIMEOUT.run_while_progressing(message, trial.run(&subtask, conn, &candidates)).await
         else {
             return;
         };
@@ -173,9 +175,26 @@ struct Trial {
 
 impl Trial {
     /// Connects to the target, tests the candidate definitions and disconnects.
-    async fn run(&self, subtask: &SubtaskConfig, candidates: &[String]) -> Result<(), Failure> {
-        let mut conn = target_server::connect(subtask).await?;
-        let tried = self.try_all(&mut conn, candidates).await;
+    async fn run(
+        &self,
+        subtask: &SubtaskConfig,
+        conn: Option<Conn>,
+        candidates: &[String],
+    ) -> Result<(), Failure> {
+        let mut prepared = None;
+        if let Some(mut conn) = conn {
+            // The server may have closed the idle connection, so only an error on a new connection is reported.
+            prepared = self.schema.prepare(&mut conn).await.ok().map(|created| (conn, Ok(created)));
+        }
+        let (mut conn, created_schema) = match prepared {
+            Some(prepared) => prepared,
+            None => {
+                let mut conn = target_server::connect(subtask).await?;
+                let created = self.schema.prepare(&mut conn).await;
+                (conn, created)
+            }
+        };
+        let tried = async { self.try_all(&mut conn, created_schema?, candidates).await }.await;
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
         let _ = conn.disconnect().await;
         tried.map_err(|e| {
@@ -185,9 +204,13 @@ impl Trial {
 
     /// Creates and drops the scratch table for each candidate, and sends each
     /// result. Drops the meta schema afterwards if the trial created it.
-    async fn try_all(&self, conn: &mut Conn, mut remaining: &[String]) -> Result<(), Error> {
+    async fn try_all(
+        &self,
+        conn: &mut Conn,
+        mut created_schema: bool,
+        mut remaining: &[String],
+    ) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
-        let mut created_schema = self.schema.prepare(conn).await?;
         while !remaining.is_empty() && !self.results.is_closed() {
             let (mut statements, mut bytes) = (Vec::new(), 0);
             for candidate in remaining.iter().take(self.batch) {

@@ -3,11 +3,14 @@ use dm_dial::Query as _;
 use dm_proto::config::Endpoint;
 use mysql_async::Conn;
 
+use super::BatchQuery as _;
+
 /// Returns the server's connection limit and the number of connections in use.
 pub async fn read_connection_usage(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
-    let max: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await?;
-    let used: Option<(String, u64)> = conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?;
-    Ok((effective_limit(max), used.map_or(0, |(_, used)| used)))
+    let queries = ["SELECT 'max', @@GLOBAL.max_connections", "SHOW GLOBAL STATUS LIKE 'Threads_connected'"];
+    let results = conn.query_each::<(String, u64)>(&queries.map(str::to_owned)).await?;
+    let value = |query: usize| Some(results.get(query)?.first()?.1);
+    Ok((effective_limit(value(0)), value(1).unwrap_or(0)))
 }
 
 /// Returns the connection limit for a value of `max_connections`. TiDB reports 0 for no limit.

@@ -46,15 +46,15 @@ pub async fn create_tables(
     let dialect = translation::definition_dialect(context.identity.flavor, &context.profile);
     // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
     // created in its place gets no statement.
-    let mut done = existing_target_tables(context, plan).await?;
+    let tables = existing_target_tables(context, plan);
     // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
-    if !context.profile.mariadb {
-        let databases = attachment
-            .databases()
-            .await
-            .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
-        done.extend(databases.into_iter().map(TableName::schema_only));
-    }
+    let databases =
+        async { if context.profile.mariadb { Ok(Vec::new()) } else { attachment.databases().await } };
+    let (tables, databases) = tokio::join!(tables, databases);
+    let mut done = tables?;
+    let databases = databases
+        .map_err(|e| target_error(context, &e).context("cannot list the databases on the target"))?;
+    done.extend(databases.into_iter().map(TableName::schema_only));
     let missing: HashSet<&TableName> =
         plan.targets().into_iter().filter(|name| !done.contains(*name)).collect();
     let mut needs_pool = missing.len() >= MIN_POOLED_TABLES;
