@@ -154,8 +154,12 @@ impl IndexBuilder<'_> {
 
     /// Builds the indexes of some `selected` tables. Returns false if no table or no connection is available.
     async fn build_batch(&self, selected: impl Fn(&TableState) -> bool) -> Result<bool, Failure> {
-        let tables = self.next_batch(selected);
-        let Some(slot) = self.free_slot().filter(|_| !tables.is_empty()) else { return Ok(false) };
+        let free_slots = self.free_slots();
+        let Some(&slot) = free_slots.first() else { return Ok(false) };
+        let tables = self.next_batch(selected, free_slots.len());
+        if tables.is_empty() {
+            return Ok(false);
+        }
         self.change_running(|running| {
             running.extend(
                 tables
@@ -163,6 +167,8 @@ impl IndexBuilder<'_> {
                     .map(|entry| (entry.source(), RunningBuild { slot, target: entry.target(), log: None })),
             )
         });
+        // Another builder may take the tables that this batch has left.
+        self.ledger.table_completed.notify_one();
         let numbers: Vec<u64> = tables.iter().map(|entry| table_number(&entry.target())).collect();
         self.attachment.drain_tables(&numbers).await.map_err(|e| target_error(self.context, &e))?;
         let mut alteration = self.begin_alteration(&tables).await?;
@@ -180,13 +186,13 @@ impl IndexBuilder<'_> {
         Ok(true)
     }
 
-    fn free_slot(&self) -> Option<usize> {
+    fn free_slots(&self) -> Vec<usize> {
         let slots = if self.context.profile.ddl == DdlTracking::Jobs {
             1
         } else {
             max_builds(self.throttle.readers.lock().get())
         };
-        (0..slots).find(|slot| self.running.borrow().values().all(|build| build.slot != *slot))
+        (0..slots).filter(|slot| self.running.borrow().values().all(|build| build.slot != *slot)).collect()
     }
 
     fn change_running(&self, change: impl FnOnce(&mut BTreeMap<TableName, RunningBuild>)) {
@@ -209,21 +215,21 @@ impl IndexBuilder<'_> {
         Box::pin(Alteration::begin(self.context, &tracked)).await
     }
 
-    /// Returns `selected` tables of one database that lack indexes, as many as one request should have.
-    fn next_batch(&self, selected: impl Fn(&TableState) -> bool) -> Vec<ManifestTable> {
+    /// Returns `selected` tables of one database that lack indexes, as many as one request should have. A request
+    /// builds one table after the other, so it leaves a share of the tables to each of the `free_slots`.
+    fn next_batch(&self, selected: impl Fn(&TableState) -> bool, free_slots: usize) -> Vec<ManifestTable> {
         // A TiDB DDL job can be found again only if its statement has its own record.
         let max_tables = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { MAX_BATCH_TABLES };
         let mut batch: Vec<ManifestTable> = Vec::new();
         let mut rows = 0;
-        for table in self
-            .ledger
-            .lock()
+        let state = self.ledger.lock();
+        let waiting = state
             .tables
             .values()
             .filter(|table| table.lacks_indexes && selected(table))
-            .filter(|table| !self.running.borrow().contains_key(&table.entry.source()))
-            .take(max_tables)
-        {
+            .filter(|table| !self.running.borrow().contains_key(&table.entry.source()));
+        let waiting = Vec::from_iter(waiting.take(max_tables * free_slots));
+        for table in &waiting[..waiting.len().div_ceil(free_slots)] {
             rows += table.ranges.rows;
             if batch.first().is_some_and(|first| {
                 rows > MAX_BATCH_ROWS || first.target_schema != table.entry.target_schema

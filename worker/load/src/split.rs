@@ -17,8 +17,6 @@ use crate::{
 /// A table with this many unfinished chunks, or this size of their bounds, gets no more. One request stores them all.
 const MAX_CHUNKS: usize = 200;
 const MAX_STORED_BYTES: usize = 128 << 10;
-/// The chunks of one split then outlast a round of 64 readers, and the last of them leaves no long tail.
-const MAX_CHUNK_GROWTH: u64 = 16;
 
 impl LoadPlan {
     /// Concurrently splits the large tables, and stores their chunks. With a `deadline`, a later round splits the rest.
@@ -103,8 +101,7 @@ impl Splitter<'_> {
             return Ok(false);
         }
         let remaining = table.rows_estimate.saturating_sub(ranges.rows);
-        let max_growth = if self.deadline.is_some() { MAX_CHUNK_GROWTH } else { u64::MAX };
-        let size = ChunkSize::choose(remaining, table.row_bytes, self.readers, max_growth);
+        let size = ChunkSize::choose(remaining, table.row_bytes, self.readers, self.deadline.is_some());
         let rows = remaining.saturating_sub((ranges.chunks.len() as u64 - 1) * size.rows);
         let flavor = self.ledger.context.identity.flavor;
         let plan =

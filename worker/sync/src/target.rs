@@ -72,6 +72,11 @@ impl<'a> SyncTarget<'a> {
         self.attachment.wants_reads(rows)
     }
 
+    /// Returns the number of row changes whose pages can be read ahead, or `None` if no pages are read ahead.
+    pub fn max_read_ahead_rows(&self) -> Option<u64> {
+        self.attachment.max_read_ahead_rows()
+    }
+
     /// Reports that no table is replicated until the target has executed `sql`.
     pub fn begin_ddl_wait(&self, sql: &str) -> StreamWait<'a> {
         self.context

@@ -98,6 +98,15 @@ pub struct PartMark {
     pub checksum: u64,
 }
 
+/// Queries that make the target read the pages which the statements of a batch need, in the order of the statements.
+#[derive(Debug, Clone, Default)]
+pub struct PageReads {
+    /// The queries for the pages that the statements search or change.
+    pub pages: Vec<Vec<u8>>,
+    /// The queries for the adjacent pages, which only a page split needs.
+    pub neighbours: Vec<Vec<u8>>,
+}
+
 /// Consecutive committed source transactions, one part of a large transaction, or rows of a load chunk.
 ///
 /// Every source transaction must be submitted in source order, even if filters removed all its rows. A batch
@@ -133,8 +142,8 @@ pub struct Batch {
     pub remaining_bounds: Option<Vec<u8>>,
     /// Keeps the records of the batch's chunks unfinished, until the caller replaces them.
     pub is_provisional: bool,
-    /// Queries that make the target read the pages which the statements need, in the same order. They may never run.
-    pub reads: Vec<Vec<u8>>,
+    /// Queries for the read-ahead, which may never run.
+    pub reads: PageReads,
     /// The chunks from [`Batch::append_chunk`], each with the index of its first statement.
     pub(crate) appended_chunks: Vec<(usize, ChunkMark)>,
     /// Set for each part of a split transaction except the last. `txns` is then empty.
@@ -342,7 +351,7 @@ impl Batch {
             + self.fallback.as_ref().map_or(0, |fallback| fallback.weight())
             + (self.tokens.len() + self.tables.len()) * 16
             + self.origins.len()
-            + self.reads.iter().map(Vec::len).sum::<usize>()
+            + self.reads.pages.iter().chain(&self.reads.neighbours).map(Vec::len).sum::<usize>()
             + self.txns.len() * 64
             + 256
     }

@@ -16,6 +16,8 @@ pub struct Broken {
     pub no_ddl_kill: bool,
     /// A takeover does not wait for the previous DDL connection to close.
     pub no_ddl_wait: bool,
+    /// The connection of an index build does not check who owns the source.
+    pub unfenced_build: bool,
     /// A concurrent DDL and the rows of its tables do not wait for each other.
     pub ddl_overtakes: bool,
     /// A batch is recorded as applied in a separate request, before its rows are written.

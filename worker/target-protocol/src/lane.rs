@@ -255,6 +255,7 @@ impl Lane {
         state.stats.rows += work.batch.rows;
         if work.batch.chunk.is_some() {
             state.stats.loaded_rows += work.batch.rows;
+            state.chunk_batches.entry(self.index).and_modify(|batches| *batches -= 1);
         }
         state.stats.rows_missed += missed;
         state.stats.warnings += warnings;

@@ -63,7 +63,7 @@ mod txn;
 pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
 pub use attachment::{Attachment, ddl_pool::DdlPool, index_build::IndexBuildError};
-pub use batch::{Batch, ChunkMark, Expected, MissObserver, PartMark, time_zone_statement};
+pub use batch::{Batch, ChunkMark, Expected, MissObserver, PageReads, PartMark, time_zone_statement};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use damage::record_damage;

@@ -164,6 +164,7 @@ impl Probe {
             "SHOW VARIABLES WHERE Variable_name IN ({}, 'local_infile', 'log_bin', {}, \
              'binlog_transaction_dependency_tracking', 'binlog_transaction_dependency_history_size', \
              'innodb_ddl_buffer_size', 'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', \
+             'innodb_buffer_pool_size', 'innodb_page_size', \
              'group_replication_transaction_size_limit', 'wsrep_on', 'wsrep_max_ws_size'{names})",
             Product::VARIABLES,
             ServerIdentity::VARIABLES
@@ -218,6 +219,12 @@ impl Probe {
         } else {
             "STRING_TO_VECTOR"
         };
+        if !tidb
+            && let [Ok(pool), Ok(page)] =
+                ["innodb_buffer_pool_size", "innodb_page_size"].map(|name| value(name).parse())
+        {
+            profile.buffer_pool_pages = u64::checked_div(pool, page);
+        }
         let implicit_timestamps = !tidb && matches!(value("explicit_defaults_for_timestamp"), "OFF" | "0");
         let tablespaces = if tidb || profile.mariadb {
             "DO 0"

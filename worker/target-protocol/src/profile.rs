@@ -105,6 +105,8 @@ pub struct Profile {
     /// Set if the server compares the keys of each transaction with a history of this many keys, to log the
     /// transaction's dependencies. It does not add the keys of a larger transaction to the history.
     pub writeset_history: Option<u64>,
+    /// The size of InnoDB's buffer pool, if the server has one.
+    pub buffer_pool_pages: Option<u64>,
     /// The size in bytes beyond which the server's cluster rejects a transaction.
     pub transaction_size_limit: Option<usize>,
     /// The row size limit in bytes, if it is below the packet limit.
@@ -156,6 +158,7 @@ impl Default for Profile {
             load_data_locks: false,
             load_settings: Vec::new(),
             writeset_history: None,
+            buffer_pool_pages: None,
             transaction_size_limit: None,
             max_row: None,
             converts_text: true,

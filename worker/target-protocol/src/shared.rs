@@ -1,6 +1,6 @@
 //! The state that all connections of an attachment share.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -33,14 +33,6 @@ use crate::{
 /// How long a request is retried after lock conflicts before a warning is logged.
 const LOCK_WARNING_DELAY: Duration = Duration::from_secs(5);
 
-/// A load chunk whose last batch has not been submitted yet.
-#[derive(Debug)]
-pub(crate) struct OpenChunk {
-    pub(crate) lane: u32,
-    /// The numbers of the chunk's latest batches, as many as may be in flight.
-    pub(crate) last: VecDeque<u64>,
-}
-
 /// The large transaction that is being applied in parts.
 #[derive(Debug)]
 pub(crate) struct SplitTransaction {
@@ -69,8 +61,10 @@ pub(crate) struct State {
     /// The next checkpoint must delete the lane rows beyond the current lane count.
     pub(crate) has_surplus_lanes: bool,
     pub(crate) split_transaction: Option<SplitTransaction>,
-    /// The load chunks in progress, by id.
-    pub(crate) open_chunks: HashMap<u64, OpenChunk>,
+    /// The lane of each load chunk whose last batch has not been submitted yet.
+    pub(crate) open_chunks: HashMap<u64, u32>,
+    /// The number of load batches in flight on each lane.
+    pub(crate) chunk_batches: HashMap<u32, usize>,
     /// The tables of the running concurrent DDL.
     pub(crate) ddl_tables: Vec<u64>,
     /// The marker of origins for each DDL transaction that is not applied yet.
@@ -159,7 +153,7 @@ impl Shared {
             queue_bytes,
             round_trip_time,
             throughput: Throughput::default(),
-            read_ahead: ReadQueue::default(),
+            read_ahead: ReadQueue::new(spec.profile.buffer_pool_pages),
             last_lock_timeout: watch::Sender::new(None),
             names,
             attempt,

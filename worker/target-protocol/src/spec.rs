@@ -166,6 +166,10 @@ impl TargetSpec {
         self.switches().no_ddl_kill
     }
 
+    pub(crate) fn breaks_build_fence(&self) -> bool {
+        self.switches().unfenced_build
+    }
+
     pub(crate) fn breaks_done(&self) -> bool {
         self.switches().done_forgotten
     }

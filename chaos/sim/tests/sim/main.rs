@@ -13,6 +13,7 @@
 //! sets the number of seeds (12 by default), and `RAFT_DM_SIM_FROM` the first seed. `replay` reads
 //! `RAFT_DM_SIM_SEED`, `RAFT_DM_SIM_SWITCH` and `RAFT_DM_SIM_LOG` (a level such as `info`).
 mod cutover;
+mod extra_connections;
 mod hosts;
 mod load_rounds;
 mod machine;
@@ -60,13 +61,16 @@ fn assert_invariants_hold(from: u64, count: u64) {
         println!("{}\n    {}", outcome.text, replay_line(outcome.seed, Switch::None));
     }
     println!("{count} seeds in {:.1} s", begun.elapsed().as_secs_f64());
-    for what in ["terms", "epochs", "commits", "transactions"] {
+    for what in ["terms", "epochs", "commits", "transactions", "builds", "reads"] {
         println!("total {what}: {}", outcomes.iter().map(|o| o.count(what)).sum::<u64>());
     }
     // The runs are meaningful only if the faults cause elections and takeovers.
     let terms: u64 = outcomes.iter().map(|o| o.count("terms")).sum();
     let epochs: u64 = outcomes.iter().map(|o| o.count("epochs")).sum();
     assert!(terms >= 3 * count && epochs >= 5 * count, "{terms} terms and {epochs} epochs in {count} seeds");
+    for what in ["builds", "reads"] {
+        assert!(outcomes.iter().map(|o| o.count(what)).sum::<u64>() >= count, "too few {what}");
+    }
     assert!(
         failed.is_empty(),
         "{} of {count} seeds failed: {}",
@@ -134,6 +138,11 @@ fn a_snapshot_that_loses_a_field_is_caught() {
 #[test]
 fn a_position_committed_before_its_rows_is_caught() {
     assert_caught(Switch::PositionFirst, 20, &["has no row"]);
+}
+
+#[test]
+fn an_index_build_that_a_takeover_ignores_is_caught() {
+    assert_caught(Switch::BuildsIgnored, 20, &["has outlived the takeover"]);
 }
 
 #[test]

@@ -43,14 +43,18 @@ impl Oracle {
     }
 
     pub fn summary(&self) -> String {
+        let builds = crate::extra_connections::extra_connections().builds;
+        let reads = crate::extra_connections::extra_connections().reads;
         format!(
-            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits on the target, {} transactions",
+            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits on the target, {} transactions, {} builds, {} reads",
             self.trace.clone().finalize(),
             self.leaders.len(),
             self.epochs,
             self.entries.len(),
             self.commits,
             sources().committed.values().map(Vec::len).sum::<usize>(),
+            builds,
+            reads,
         )
     }
 

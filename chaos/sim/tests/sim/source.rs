@@ -27,7 +27,10 @@ use tokio::{
     sync::Notify,
 };
 
-use crate::net::{self, Listener, Stream};
+use crate::{
+    extra_connections::build_indexes,
+    net::{self, Listener, Stream},
+};
 
 pub const ADDRESS: &str = "source:3306";
 const TRANSACTIONS_PER_BATCH: usize = 5;
@@ -165,6 +168,10 @@ impl Unit for SimulatedSync {
         let failed = |e: &dm_target::TargetError| {
             target_failure(&context.process, &context.task, &context.source_id, e)
         };
+        if let Some(build) = &resume.unfinished_ddl {
+            // A build that gets no connection of its own has an intent record, which the load discards too.
+            attachment.forget_ddl(build).await.map_err(|e| failed(&e))?;
+        }
         if resume.checkpoint.is_none() {
             let start = StartPoint {
                 executed: ExecutedSet::from_gtid_set(GtidSet::parse(Flavor::MySql, "").unwrap()),
@@ -190,6 +197,7 @@ impl Unit for SimulatedSync {
             error = attachment.failed() => return Err(failed(&error)),
             ended = streaming => return ended,
             ended = checkpointing => return ended,
+            error = build_indexes(&attachment, context) => return Err(failed(&error)),
         }
         attachment.close().await.map_err(|e| failed(&e))?;
         Ok(UnitEnd::Drained)
@@ -248,6 +256,7 @@ fn append_transaction(source: &str, [n, key, before]: [u64; 3], batch: &mut Batc
     };
     batch.push_statement(hot.as_bytes(), Some(1), true);
     batch.tokens.push(key + 1);
+    batch.reads.pages.push(b"SELECT 'page'".to_vec());
     batch.rows += 2;
 }
 

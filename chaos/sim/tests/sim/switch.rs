@@ -12,6 +12,8 @@ pub enum Switch {
     StaleLeaderObeyed,
     SnapshotLosesField,
     PositionFirst,
+    /// A takeover does not find the connections of index builds.
+    BuildsIgnored,
     /// The run has no random faults, but the incident that needs this safeguard.
     Without(Safeguard),
     /// A very short lease, so that sources move constantly. This must not cause a violation.
@@ -21,7 +23,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 19] = [
+    pub const ALL: [(&'static str, Self); 20] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -29,6 +31,7 @@ impl Switch {
         ("stale_leader_obeyed", Self::StaleLeaderObeyed),
         ("snapshot_loses_field", Self::SnapshotLosesField),
         ("position_first", Self::PositionFirst),
+        ("builds_ignored", Self::BuildsIgnored),
         ("no_reconnect", Self::Without(Safeguard::Reconnect)),
         ("no_handover", Self::Without(Safeguard::Handover)),
         ("masters_not_learnt", Self::Without(Safeguard::LearnMasters)),

@@ -21,8 +21,11 @@ const ROWS: u64 = 250_000;
 const THREADS: u32 = 16;
 const READ_DELAY: Duration = Duration::from_millis(2);
 /// Each table has about six times the size of the buffer pool. The parent of a child has half its ID.
+///
+/// These tables have so few pages that the backlogs insert into each page several times. Unless splits are their point,
+/// the inserted values are therefore short.
 const TABLES: [(&str, &str, &str); 5] = [
-    ("plain", "id INT PRIMARY KEY, n INT, pad BINARY(255), more BINARY(255)", "2 * i, 0, '', ''"),
+    ("plain", "id INT PRIMARY KEY, n INT, pad VARBINARY(510)", "2 * i, 0, REPEAT('a', 510)"),
     ("parents", "id INT PRIMARY KEY, n INT, pad BINARY(255), more BINARY(255)", "i, 0, '', ''"),
     (
         "children",
@@ -51,7 +54,9 @@ pub enum Shape {
     ParentDeletes,
     /// Inserts into a table with a second unique key, and updates a counter.
     UniqueKey,
-    /// Updates an indexed column, and a counter.
+    /// The same with a long value, so that most inserts split an index page.
+    PageSplits,
+    /// Updates an indexed column to a long value, and a counter.
     IndexedColumn,
 }
 
@@ -60,17 +65,21 @@ impl Shape {
     fn statements(self, serial: u64) -> String {
         let row = serial * 104_729 % ROWS + 1;
         let counter = format!("UPDATE counters SET n = n + 1 WHERE id = {}", row % 997 + 1);
-        let name = format!("RPAD({}, 500, 'b')", 1_000_000 + ROWS - row);
+        let short_name = format!("'{}'", 1_000_000 + ROWS - row);
+        let name = format!("RPAD({short_name}, 500, 'b')");
+        let insert_account =
+            |name| format!("INSERT INTO accounts VALUES ({ROWS} + {serial}, {name}); {counter}");
         match self {
             Self::Update => format!("UPDATE plain SET n = n + 1 WHERE id = 2 * {row}"),
-            Self::Insert => format!("INSERT INTO plain VALUES (2 * {row} + 1, 0, '', ''); {counter}"),
+            Self::Insert => format!("INSERT INTO plain VALUES (2 * {row} + 1, 0, ''); {counter}"),
             Self::ParentDeletes if serial.is_multiple_of(10) => {
                 format!("DELETE FROM parents WHERE id = {row}")
             }
             Self::Cascade | Self::ParentDeletes => {
                 format!("UPDATE children SET n = n + 1 WHERE id = 2 * {row}")
             }
-            Self::UniqueKey => format!("INSERT INTO accounts VALUES ({ROWS} + {serial}, {name}); {counter}"),
+            Self::UniqueKey => insert_account(short_name),
+            Self::PageSplits => insert_account(name),
             Self::IndexedColumn => format!("UPDATE indexed SET name = {name} WHERE id = {row}; {counter}"),
         }
     }
@@ -88,7 +97,7 @@ pub struct Options {
     /// The transactions of each backlog.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..=13_000))]
     transactions: u64,
-    /// Measure this many backlogs of each shape, and report the median.
+    /// Measure this many backlogs of each shape without page splits, and report the median.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3))]
     repeat: u64,
 }
@@ -102,7 +111,10 @@ pub async fn run(options: &Options) -> Result<()> {
         Shape::value_variants().iter().filter(|shape| options.only.is_empty() || options.only.contains(shape))
     {
         let mut runs = Vec::new();
-        for _ in 0..options.repeat {
+        // After one backlog, most pages have been split.
+        let repeat =
+            if matches!(shape, Shape::PageSplits | Shape::IndexedColumn) { 1 } else { options.repeat };
+        for _ in 0..repeat {
             cluster.dmctl(&["pause-task", TASK]).await?.success()?;
             let transactions = serials
                 .by_ref()

@@ -20,7 +20,9 @@ async fn check_read_ahead(target: Server) -> Result<()> {
     shop.fixture.cluster.wait_ready().await?;
     shop.start().await?;
     shop.wait_equal().await?;
+    let reads_neighbours = target == Server::MySql84;
     let target = &shop.fixture.target;
+    let earlier_backward_reads = global_status(target, "Handler_read_prev").await?;
     target.delay_page_reads(Duration::from_millis(20))?;
     for change in [
         "UPDATE children SET body = CONCAT(body, CHAR(39)) WHERE id % 59 = 1",
@@ -37,6 +39,9 @@ async fn check_read_ahead(target: Server) -> Result<()> {
         shop.fixture.wait_synced(TIMEOUT, "t", "s").await?;
     }
     target.delay_page_reads(Duration::ZERO)?;
+    // The inserts have split pages of the unique index. Only the query for a left neighbour scans backwards.
+    let backward_reads = global_status(target, "Handler_read_prev").await? - earlier_backward_reads;
+    assert_eq!(backward_reads > 1000, reads_neighbours, "{backward_reads}");
     let log = shop.log()?;
     assert!(log.contains("reading ahead"));
     assert_eq!(log.lines().find(|line| line.contains("read-ahead")), None);

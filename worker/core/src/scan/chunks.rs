@@ -23,6 +23,11 @@ const MAX_BOUNDS: usize = 256;
 const MAX_BOUND_BYTES: usize = 64 << 10;
 /// The margin to [`MAX_BOUNDS`] is for statistics that underestimate a table.
 const CHUNKS_PER_SPLIT: u64 = 200;
+/// Where a later round splits again, the bounds cover half of the rest. The chunks then shrink towards the end of the
+/// table, so that all readers finish together.
+const CHUNKS_IN_ROUNDS: u64 = 2 * MAX_BOUNDS as u64;
+/// The chunks of one split then outlast a round of 64 readers.
+const MAX_GROWTH_IN_ROUNDS: u64 = 16;
 const USUAL_READERS: u64 = 4;
 /// A search that needs more steps for one bound is not converging.
 const MAX_BISECTIONS: usize = 200;
@@ -37,11 +42,15 @@ pub struct ChunkSize {
 
 impl ChunkSize {
     /// Chooses smaller chunks than usual for many `readers`, and larger ones if one split could not cover the
-    /// `remaining_rows`. Chunks grow by at most `max_growth`.
-    pub fn choose(remaining_rows: u64, row_bytes: u64, readers: usize, max_growth: u64) -> Self {
+    /// `remaining_rows`. `has_rounds` means that the split need not cover all of them.
+    pub fn choose(remaining_rows: u64, row_bytes: u64, readers: usize, has_rounds: bool) -> Self {
         let usual = ChunkPlan::rows_per_chunk(row_bytes);
         let smallest = (usual * USUAL_READERS / USUAL_READERS.max(readers as u64)).max(MIN_CHUNK_ROWS);
-        let rows = (remaining_rows / CHUNKS_PER_SPLIT).clamp(smallest, usual.saturating_mul(max_growth));
+        let rows = if has_rounds {
+            (remaining_rows / CHUNKS_IN_ROUNDS).clamp(smallest, usual * MAX_GROWTH_IN_ROUNDS)
+        } else {
+            (remaining_rows / CHUNKS_PER_SPLIT).max(smallest)
+        };
         Self { rows, scanned_rows: rows.min(usual) }
     }
 }

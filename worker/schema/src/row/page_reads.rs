@@ -5,10 +5,15 @@ use super::{
     fragments::has_bit,
     sorted_rows::{push_all, push_list},
 };
-use crate::{Key, TableModel, quote_identifier};
+use crate::{ColumnType, Key, TableModel, TypeKind, quote_identifier};
 
 /// One connection reads the pages of a query one after the other, so short queries keep more reads in progress.
-const ROWS_PER_QUERY: usize = 16;
+const ROWS_PER_QUERY: usize = 8;
+/// A neighbour needs its own statement, because MySQL skips the index dives only outside a UNION.
+const ROWS_PER_NEIGHBOUR_QUERY: usize = 4;
+const PAGE_BYTES: usize = 16 << 10;
+/// The size of a record's header, and of the shortest usual primary key.
+const ENTRY_OVERHEAD_BYTES: usize = 9;
 /// Each row has its own lookup. For a list of keys and stale statistics, MySQL scans a covering index despite the hint.
 const UNION: &[u8] = b" UNION ALL ";
 /// A parent row can have any number of children.
@@ -23,6 +28,47 @@ struct IndexLookup {
     columns: Vec<usize>,
     /// The query for the entries that rows have before their change.
     current_entries: JoinQuery,
+    /// The least size of each column in an entry. `None` if a range condition cannot scan the index in both directions.
+    least_sizes: Option<Vec<StoredSize>>,
+}
+
+/// A lower bound of the bytes that a value takes in an index.
+#[derive(Debug, Clone, Copy)]
+enum StoredSize {
+    Fixed(usize),
+    /// The size follows from the value's literal.
+    Variable,
+}
+
+impl StoredSize {
+    /// Returns `None` for a type whose literals are not compared in the order of its index.
+    fn of_type(ty: &ColumnType) -> Option<Self> {
+        use TypeKind::*;
+        Some(match ty.kind {
+            TinyInt | SmallInt | Year => Self::Fixed(1),
+            MediumInt | Int | Decimal | Date | DateTime | Timestamp => Self::Fixed(3),
+            BigInt => Self::Fixed(8),
+            Char | Binary => Self::Fixed(ty.length.unwrap_or(1) as usize),
+            VarChar | VarBinary => Self::Variable,
+            _ => return None,
+        })
+    }
+
+    fn bytes(self, literal: &[u8]) -> usize {
+        let quote = literal.iter().position(|byte| *byte == b'\'');
+        match (self, quote) {
+            (Self::Fixed(bytes), _) => bytes,
+            (Self::Variable, Some(quote)) => literal.len().saturating_sub(quote + 2),
+            (Self::Variable, None) => 0,
+        }
+    }
+}
+
+impl IndexLookup {
+    fn is_changed_by(&self, fragments: &SqlFragments, change: &EncodedChange) -> bool {
+        change.kind != RowKind::Update
+            || self.columns.iter().any(|&i| has_bit(fragments.get(change.changed), i))
+    }
 }
 
 /// The text before and after the changed table and its condition.
@@ -66,7 +112,13 @@ impl PageReads {
             let names = || columns.iter().map(|&i| target.columns[i].name.as_str());
             let quoted = Vec::from_iter(names().map(quote_identifier));
             let table = format!("{} i FORCE INDEX ({})", target.name.quoted(), quote_identifier(&key.name));
+            // With a descending part, ORDER BY would sort half of the index.
+            let is_ascending = |key: &Key| key.parts.iter().all(|part| !part.descending);
+            let is_ordered =
+                is_ascending(key) && target.keys.iter().filter(|key| key.primary).all(is_ascending);
+            let sizes = columns.iter().map(|&i| StoredSize::of_type(&target.columns[i].ty));
             Some(IndexLookup {
+                least_sizes: if is_ordered { sizes.collect() } else { None },
                 columns: names().map(|name| source.column_index(name)).collect::<Option<_>>()?,
                 current_entries: JoinQuery::new("1", &quoted, &table, &quoted),
                 table,
@@ -127,10 +179,7 @@ impl RowWriter {
             };
             queries.push(query_rows("SELECT 1 FROM ", ""));
             for index in &self.page_reads.indexes {
-                let changes_index = |change: &&EncodedChange| {
-                    index.columns.iter().any(|&i| has_bit(fragments.get(change.changed), i))
-                };
-                if kind == RowKind::Update && !changes.iter().any(changes_index) {
+                if !changes.iter().any(|change| index.is_changed_by(fragments, change)) {
                     continue;
                 }
                 if kind != RowKind::Insert {
@@ -146,6 +195,24 @@ impl RowWriter {
         }
     }
 
+    /// Appends the queries for both neighbours of the index pages into which the changes insert an entry.
+    pub fn push_neighbour_reads(
+        &self,
+        queries: &mut Vec<Vec<u8>>,
+        fragments: &SqlFragments,
+        changes: &[EncodedChange],
+    ) {
+        for index in &self.page_reads.indexes {
+            let Some(sizes) = &index.least_sizes else { continue };
+            let entries = changes
+                .iter()
+                .filter(|change| index.is_changed_by(fragments, change))
+                .filter_map(|change| self.new_entry(index, fragments, change));
+            let scans = Vec::from_iter(entries.map(|entry| neighbour_scans(&index.table, &entry, sizes)));
+            queries.extend(scans.chunks(ROWS_PER_NEIGHBOUR_QUERY).map(|scans| scans.join(&b';')));
+        }
+    }
+
     /// Returns the query for the positions at which the changes insert index entries, if they have all values.
     fn new_entries_query(
         &self,
@@ -155,18 +222,60 @@ impl RowWriter {
     ) -> Option<Vec<u8>> {
         let mut lookups = Vec::new();
         for change in changes {
-            let mut sql = format!("SELECT 1 FROM {}", index.table).into_bytes();
-            let mut separator = " WHERE ";
-            for &column in &index.columns {
-                let (_, value) = self.written_columns(fragments, change).find(|(i, _)| *i == column)?;
-                push_all(
-                    &mut sql,
-                    &[separator.as_bytes(), &self.columns[column].quoted, b"=", fragments.get(value)],
-                );
-                separator = " AND ";
-            }
+            let mut sql = format!("SELECT 1 FROM {} WHERE ", index.table).into_bytes();
+            push_comparison(&mut sql, &self.new_entry(index, fragments, change)?, b"=");
             lookups.push(sql);
         }
         Some(lookups.join(UNION))
     }
+
+    /// Returns the entry that a change writes into an index, if the change has all of its values.
+    fn new_entry<'a>(
+        &'a self,
+        index: &IndexLookup,
+        fragments: &'a SqlFragments,
+        change: &EncodedChange,
+    ) -> Option<Vec<EntryPart<'a>>> {
+        let part = |&column: &usize| {
+            let (_, value) = self.written_columns(fragments, change).find(|(i, _)| *i == column)?;
+            Some(EntryPart { column: &self.columns[column].quoted, value: fragments.get(value) })
+        };
+        index.columns.iter().map(part).collect()
+    }
+}
+
+struct EntryPart<'a> {
+    column: &'a [u8],
+    value: &'a [u8],
+}
+
+/// Appends a condition that compares the last of `parts` with `operator`, and all others for equality.
+fn push_comparison(out: &mut Vec<u8>, parts: &[EntryPart<'_>], operator: &[u8]) {
+    let Some((last, equal)) = parts.split_last() else { return };
+    for part in equal {
+        push_all(out, &[part.column, b"=", part.value, b" AND "]);
+    }
+    push_all(out, &[last.column, operator, last.value]);
+}
+
+/// Returns two statements that each pass as many entries as a page can hold, starting at `entry`.
+fn neighbour_scans(table: &str, entry: &[EntryPart<'_>], sizes: &[StoredSize]) -> Vec<u8> {
+    let entry_bytes: usize = entry.iter().zip(sizes).map(|(part, size)| size.bytes(part.value)).sum();
+    let limit = format!(" LIMIT {},1", PAGE_BYTES / (entry_bytes + ENTRY_OVERHEAD_BYTES));
+    let push_scan = |out: &mut Vec<u8>, operator: &[u8]| {
+        push_all(out, &[b"SELECT 1 FROM ", table.as_bytes(), b" WHERE "]);
+        // The range optimizer does not use an index for a comparison of rows.
+        push_list(out, b" OR ", 1..=entry.len(), |out, parts| {
+            push_comparison(out, &entry[..parts], operator)
+        });
+    };
+    let mut sql = Vec::new();
+    // ORDER BY would cause index dives. They are harmless in the second scan, whose range starts at the first page.
+    push_scan(&mut sql, b">");
+    push_all(&mut sql, &[limit.as_bytes(), b";"]);
+    push_scan(&mut sql, b"<");
+    sql.extend_from_slice(b" ORDER BY ");
+    push_list(&mut sql, b",", entry, |out, part| push_all(out, &[part.column, b" DESC"]));
+    sql.extend_from_slice(limit.as_bytes());
+    sql
 }

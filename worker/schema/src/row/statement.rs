@@ -185,7 +185,7 @@ impl RowWriter {
     ) {
         let sorted = self.sort_by_key(changes);
         if kind == RowKind::Delete {
-            // Only the multi-table form accepts an index hint, without which the server would scan and lock all of a small table.
+            // Only the multi-table form accepts an index hint, without which the server would more often scan a small table.
             push_all(out, &[b"DELETE ", &self.table, b" FROM "]);
             self.push_table_with_hint(out);
         } else {

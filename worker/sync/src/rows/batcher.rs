@@ -188,6 +188,9 @@ impl<'a> Batcher<'a> {
         let affordable_rows = self.target.rows_per_request();
         let max_txns = self.max_rows.max(distance.batch_rows().min(affordable_rows));
         let max_rows = max_txns.max(FAST_ROW_LIMIT.min(affordable_rows));
+        // Small batches would cost a distant target more than the pages that it has to read twice.
+        let max_read_rows = self.target.max_read_ahead_rows().unwrap_or(u64::MAX).max(distance.batch_rows());
+        let max_rows = max_rows.min(max_read_rows);
         if self.merger.sql_bytes() + changes.sql_bytes()
             > self.max_bytes.min(COLLECT_BYTES * distance.size_factor())
         {

@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use dm_schema::{EncodedChange, OrderRule, RowKind, SqlFragments, TokenMode};
-use dm_target::Batch;
+use dm_target::{Batch, PageReads};
 use dm_worker_core::tables::table::ReplicatedTable;
 use nohash_hasher::{IntMap, IntSet};
 
@@ -246,17 +246,20 @@ impl Merger {
         }
         let mut has_to_wait = is_part || !in_flight.is_empty();
         let mut blocked = IntSet::from_iter(in_flight);
+        let queue_tables = self.queue_tables(&blocked);
         let mut count = 0;
         for group in &self.groups {
             if *group.table.writer.token_mode() != TokenMode::Keys {
                 has_to_wait = true;
                 continue;
             }
+            let is_queue = queue_tables.contains(&Arc::as_ptr(&group.table));
             for &number in &group.changes {
                 let change = &mut self.changes[number];
                 let Some(encoded) = &change.encoded else { continue };
                 let tokens = &self.change_tokens[change.tokens.clone()];
-                change.is_independent = group.table.writer.locks_only_its_row(encoded)
+                change.is_independent = !is_queue
+                    && group.table.writer.locks_only_its_row(encoded)
                     && !tokens.iter().any(|token| blocked.contains(token));
                 match change.is_independent {
                     true => count += 1,
@@ -267,9 +270,34 @@ impl Merger {
         self.starts_early = has_to_wait && count >= MIN_INDEPENDENT_CHANGES;
     }
 
+    /// Returns the tables that are used as a queue: most of their deleted rows were inserted by this batch, or have one
+    /// of the tokens `in_flight`.
+    ///
+    /// Such a table is small, so the server scans it for a DELETE despite the index hint. The scan would wait for the rows
+    /// that a later batch has changed early, until the lock wait times out.
+    fn queue_tables(&self, in_flight: &IntSet<u64>) -> Vec<*const ReplicatedTable> {
+        let groups_of = |kind: RowKind| self.groups.iter().filter(move |group| group.first.kind == kind);
+        if groups_of(RowKind::Delete).next().is_none() {
+            return Vec::new();
+        }
+        let tokens_of = |number: &usize| &self.change_tokens[self.changes[*number].tokens.clone()];
+        let inserts = groups_of(RowKind::Insert).flat_map(|group| &group.changes);
+        let inserted = IntSet::from_iter(inserts.flat_map(tokens_of).copied());
+        let is_recent = |token: &u64| inserted.contains(token) || in_flight.contains(token);
+        let mut recent_minus_old: BTreeMap<_, i64> = BTreeMap::new();
+        // A DELETE of a single row never scans.
+        for group in groups_of(RowKind::Delete).filter(|group| group.changes.len() > 1) {
+            let balance = recent_minus_old.entry(Arc::as_ptr(&group.table)).or_default();
+            for number in &group.changes {
+                *balance += if tokens_of(number).iter().any(is_recent) { 1 } else { -1 };
+            }
+        }
+        recent_minus_old.into_iter().filter(|(_, balance)| *balance > 0).map(|(table, _)| table).collect()
+    }
+
     /// Returns the queries for [`Batch::reads`].
-    pub fn page_reads(&self) -> Vec<Vec<u8>> {
-        let mut queries = Vec::new();
+    pub fn page_reads(&self) -> PageReads {
+        let mut reads = PageReads::default();
         for is_early in [true, false] {
             for group in &self.groups {
                 let changes = group
@@ -278,10 +306,12 @@ impl Merger {
                     .map(|&n| &self.changes[n])
                     .filter(|change| (self.starts_early && change.is_independent) == is_early);
                 let changes = Vec::from_iter(changes.filter_map(|change| change.encoded));
-                group.table.writer.push_page_reads(&mut queries, &self.fragments, &changes, group.cascades);
+                let writer = &group.table.writer;
+                writer.push_page_reads(&mut reads.pages, &self.fragments, &changes, group.cascades);
+                writer.push_neighbour_reads(&mut reads.neighbours, &self.fragments, &changes);
             }
         }
-        queries
+        reads
     }
 
     /// Writes the statements into `batch`, and resets the merger. With `strict`, any change that matches no row fails the batch.

@@ -248,6 +248,24 @@ fn only_changes_without_a_path_to_a_batch_in_flight_start_early() {
     assert!(statements(&batch)[0].ends_with("SET `v`=1 WHERE `id` BETWEEN 3 AND 199"));
 }
 
+#[test]
+fn the_changes_of_a_queue_table_do_not_start_early() {
+    let tables = tables();
+    let starts_early = |deleted: std::ops::Range<i64>| {
+        let mut steps = Vec::from_iter((0..200).map(|id| (0, Some((id, None, 0)), Some((id, None, 1)))));
+        steps.extend((200..210).map(|id| (0, None, Some((id, None, 0)))));
+        steps.extend(deleted.map(|id| (0, Some((id, None, 0)), None)));
+        let mut merger = Merger::default();
+        merger.add_changes(&mut encode_changes(&tables, &steps), 0);
+        merger.find_independent_changes(Vec::new(), true);
+        let mut batch = Batch::new();
+        merger.move_into(&mut batch, false);
+        batch.independent_statements.is_some()
+    };
+    assert!(!starts_early(200..212));
+    assert!(starts_early(208..220), "most of the deleted rows are old");
+}
+
 /// Many updates of one row become one statement, and so do single updates of many rows.
 #[test]
 fn changes_merge_into_the_fewest_statements() {

@@ -116,7 +116,7 @@ impl Shared {
         }
         let rows = meta_rows::parse_lane_rows(&mut results)?;
         let owner = meta_rows::find_control_row(&rows)?;
-        if owner.attempt != self.attempt {
+        if owner.attempt != self.attempt && !self.spec.breaks_build_fence() {
             self.fail(superseded_error(&self.spec, owner));
         }
         self.check_alive().map(|()| Some(link))

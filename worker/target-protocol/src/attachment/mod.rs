@@ -23,9 +23,8 @@ use dm_binlog::BinlogPosition;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc::UnboundedSender, task::JoinSet, time::timeout};
 
-use self::placement::{MAX_IN_FLIGHT_PER_CHUNK, forced_lane, place_batch};
+use self::placement::{forced_lane, has_room_for_chunk, place_batch};
 use crate::{
-    DdlTracking,
     batch::Batch,
     ddl::{DdlDecision, DdlRecord, DdlStep},
     ddl_run::DdlLayout,
@@ -158,20 +157,12 @@ impl Attachment {
     /// Waits until `chunk` may submit another batch, or the attachment has failed. All batches of a chunk use
     /// one lane, so more of them would take queue space from the chunks of other lanes.
     pub async fn wait_for_chunk_capacity(&self, chunk: u64) {
-        let before = {
-            let state = self.shared.state();
-            let open =
-                state.open_chunks.get(&chunk).filter(|open| open.last.len() >= MAX_IN_FLIGHT_PER_CHUNK);
-            open.and_then(|open| Some((open.lane, *open.last.front()?)))
-        };
-        let Some((lane, number)) = before else { return };
-        let Some(acked) = self.shared.lane_acked.get(lane as usize) else { return };
-        let mut acked = acked.subscribe();
-        tokio::select! {
-            biased;
-            () = self.shared.dead.cancelled() => {}
+        let mut in_flight = self.shared.in_flight.subscribe();
+        while !has_room_for_chunk(&self.shared.state(), chunk) {
             // The sender lives as long as the attachment.
-            _ = acked.wait_for(|n| *n > number) => {}
+            if self.shared.dead.run_until_cancelled(in_flight.changed()).await.is_none() {
+                return;
+            }
         }
     }
 
@@ -203,7 +194,13 @@ impl Attachment {
 
     /// Returns whether a batch with this many row changes should have [`Batch::reads`].
     pub fn wants_reads(&self, rows: u64) -> bool {
-        self.shared.spec.profile.ddl == DdlTracking::UserLock && self.shared.read_ahead.wants_reads(rows)
+        self.shared.read_ahead.wants_reads(rows)
+    }
+
+    /// Returns the number of row changes whose pages can be read ahead into the target's buffer pool, or `None` if no
+    /// pages are read ahead.
+    pub fn max_read_ahead_rows(&self) -> Option<u64> {
+        self.shared.read_ahead.max_batch_rows()
     }
 
     /// Drains all batches, then executes one DDL statement between its intent record and its done record.

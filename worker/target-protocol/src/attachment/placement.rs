@@ -1,13 +1,13 @@
 //! Assigns each batch to a lane.
 
-use std::collections::VecDeque;
-
 use crate::batch::{Batch, ChunkMark};
-use crate::shared::{OpenChunk, SplitTransaction, State};
+use crate::shared::{SplitTransaction, State};
 use crate::txn::TxnId;
 use crate::{lane::QueuedBatch, spec::TargetSpec};
 
-pub(super) const MAX_IN_FLIGHT_PER_CHUNK: usize = 3;
+/// A lane writes one batch of a load while the next one waits. With longer queues, some lanes would hold the bytes that
+/// others need, and would still be writing when the others have drained at the end of a round.
+const MAX_CHUNK_BATCHES_PER_LANE: usize = 2;
 
 /// Registers the batch with the number `number`, and returns its lane and its queue entry.
 pub(super) fn place_batch(
@@ -35,7 +35,7 @@ pub(super) fn place_batch(
     let mut placement = state.detector.place(number, (&batch.tokens, &batch.tables), bytes, lane);
     placement.waits.extend(previous_part);
     match &batch.chunk {
-        Some(mark) => remember_chunk(state, mark, placement.lane, number),
+        Some(mark) => remember_chunk(state, mark, placement.lane),
         None => {
             let lane = mark_lane.unwrap_or(placement.lane);
             let latest = (placement.lane, number);
@@ -53,10 +53,7 @@ fn concerns(batch: &Batch, txn: &TxnId) -> bool {
 /// Returns the lane of a batch's load chunk or split transaction, or `None` if any lane will do.
 pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     if let Some(mark) = &batch.chunk {
-        let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
-        // A new chunk takes the lane with the fewest open chunks, so that chunks do not wait for each other.
-        let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
-        return open.or_else(|| state.detector.cheapest_lane(others));
+        return chunk_lane(state, mark.chunk);
     }
     if let Some(split) = &state.split_transaction
         && concerns(batch, &split.txn)
@@ -77,16 +74,24 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     u32::try_from(lane?).ok()
 }
 
+fn chunk_lane(state: &State, chunk: u64) -> Option<u32> {
+    // A new chunk takes the lane with the fewest open chunks, so that chunks do not wait for each other.
+    let others = |lane: u32| state.open_chunks.values().filter(|open| **open == lane).count();
+    state.open_chunks.get(&chunk).copied().or_else(|| state.detector.cheapest_lane(others))
+}
+
+/// Returns whether the lane of a chunk should take the chunk's next batch now.
+pub(super) fn has_room_for_chunk(state: &State, chunk: u64) -> bool {
+    let batches = chunk_lane(state, chunk).and_then(|lane| state.chunk_batches.get(&lane));
+    batches.is_none_or(|batches| *batches < MAX_CHUNK_BATCHES_PER_LANE)
+}
+
 /// Records `lane` for later batches of the same chunk.
-fn remember_chunk(state: &mut State, mark: &ChunkMark, lane: u32, number: u64) {
+fn remember_chunk(state: &mut State, mark: &ChunkMark, lane: u32) {
+    *state.chunk_batches.entry(lane).or_default() += 1;
     if mark.last {
         state.open_chunks.remove(&mark.chunk);
     } else {
-        let open = state.open_chunks.entry(mark.chunk);
-        let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
-        open.last.push_back(number);
-        if open.last.len() > MAX_IN_FLIGHT_PER_CHUNK {
-            open.last.pop_front();
-        }
+        state.open_chunks.insert(mark.chunk, lane);
     }
 }

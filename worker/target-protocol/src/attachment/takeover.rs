@@ -155,6 +155,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         has_surplus_lanes: spec.stream == MAIN_STREAM && in_stream > spec.lanes as usize,
         split_transaction: None,
         open_chunks: std::collections::HashMap::new(),
+        chunk_batches: std::collections::HashMap::new(),
         ddl_tables: Vec::new(),
         ddl_origins: std::collections::HashMap::new(),
         has_unfinished_ddl: unfinished.is_some(),

@@ -12,6 +12,28 @@ use crate::support::{Child, TEST_TIMEOUT, gtid_mode, prepare, read_tables, spec,
 
 const COUNT: u64 = 1200;
 
+/// A build opens a new connection, which the takeover could not kill.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_fence_stops_the_index_build_of_a_previous_owner() {
+    let db = start_target(Flavor::MariaDb).await;
+    let mode = gtid_mode(Flavor::MariaDb);
+    for (task, is_fenced) in [("fenced", true), ("unfenced", false)] {
+        prepare(&db, task, mode).await;
+        db.run(&[&format!("CREATE TABLE {task}.built (k INT)")]).await.unwrap();
+        let mut previous = spec(&db, task, 1, mode);
+        previous.broken.unfenced_build = !is_fenced;
+        // A ping would tell the previous owner that its connections were killed.
+        previous.limits.ping = Duration::from_secs(3600);
+        let (previous, _) = Attachment::take_over(previous).await.unwrap();
+        let _owner = Attachment::take_over(spec(&db, task, 2, mode)).await.unwrap();
+        let sql = format!("ALTER TABLE {task}.built ADD KEY (k)");
+        let built = previous.build_indexes(0, Vec::new(), &sql, &[]).await;
+        let indexes: Vec<mysql_async::Row> =
+            db.conn().await.unwrap().query(format!("SHOW INDEX FROM {task}.built")).await.unwrap();
+        assert_eq!((built.is_err(), indexes.is_empty()), (is_fenced, is_fenced), "{built:?}");
+    }
+}
+
 /// Starts an applier that stops itself (SIGSTOP) at a failpoint, and waits until it has.
 async fn stopped_at(db: &Database, child: &mut Child, hold: &str) -> ChildProcess {
     child.hold = format!("{hold}:stop");

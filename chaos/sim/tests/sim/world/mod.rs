@@ -8,6 +8,7 @@ use dm_consensus::MemoryLog;
 use parking_lot::Mutex;
 
 use crate::{
+    extra_connections::extra_connections,
     hosts::{Host, STEP},
     machine::{self, SimRng},
     net,
@@ -85,8 +86,14 @@ impl World {
             Switch::NoEpoch => |spec: &mut dm_target::TargetSpec| spec.broken.no_epoch = true,
             Switch::NoSeq => |spec: &mut dm_target::TargetSpec| spec.broken.no_seq = true,
             Switch::PositionFirst => |spec: &mut dm_target::TargetSpec| spec.broken.position_first = true,
+            Switch::None => |spec: &mut dm_target::TargetSpec| {
+                Arc::make_mut(&mut spec.profile).buffer_pool_pages = Some(1536);
+            },
             _ => |_: &mut dm_target::TargetSpec| {},
         };
+        // The other controls need many seeds, which the extra connections would only slow down.
+        extra_connections().is_enabled = matches!(switch, Switch::None | Switch::BuildsIgnored);
+        extra_connections().hides_builds = switch == Switch::BuildsIgnored;
         dm_target::simulation::install(dm_target::simulation::Target {
             connect: target_server::connect,
             adjust,

@@ -6,6 +6,7 @@ use super::{
     clauses::{expect_end, lock_name, parse_final_condition, primary_key_columns, require_table},
     database,
 };
+use crate::extra_connections::{BUILD_TIME, extra_connections};
 use crate::target_server::{
     SqlError,
     sql::{Reader, Row, Token, Value, statements},
@@ -80,6 +81,10 @@ impl Session {
 
     /// Executes one statement, waiting for row locks up to the simulated `innodb_lock_wait_timeout`.
     async fn execute_statement(&mut self, tokens: &[Token]) -> Result<Outcome, SqlError> {
+        let mut reader = Reader::new(tokens);
+        if reader.take("ALTER TABLE") {
+            return build_index(&mut reader).await;
+        }
         let deadline = tokio::time::Instant::now() + Duration::from_secs(2);
         loop {
             let changed = database().changed.clone();
@@ -131,6 +136,10 @@ impl Session {
         }
         if reader.take("SET") || reader.take("USE") {
             return done(0);
+        }
+        if reader.take("SHOW GLOBAL STATUS LIKE") {
+            // One read is always pending, which keeps the read-ahead running.
+            return Ok(Outcome { affected: 0, rows: vec![vec![reader.literal()?, Value::Number(1)]] });
         }
         let mut guard = database();
         let database = &mut *guard;
@@ -211,9 +220,9 @@ impl Session {
         if reader.take("IS_USED_LOCK") {
             reader.expect_symbol(b'(')?;
             let name = lock_name(reader)?;
-            return one(vec![
-                database.locks.get(&name).map_or(Value::Null, |id| Value::Number((*id).into())),
-            ]);
+            let holder =
+                database.locks.get(&name).filter(|_| !extra_connections().hidden_locks.contains(&name));
+            return one(vec![holder.map_or(Value::Null, |id| Value::Number((*id).into()))]);
         }
         if reader.take("VERSION") {
             return one(vec![text("9.7.0"), text("target|3306|1|/data"), Value::Number(64 << 20)]);
@@ -230,8 +239,13 @@ impl Session {
             let rows = if database.tables.exists(&name) { vec![vec![text("InnoDB")]] } else { Vec::new() };
             return Ok(Outcome { affected: 0, rows });
         }
-        if let Ok(Value::Number(1)) = reader.literal() {
-            return one(vec![Value::Number(1)]);
+        if reader.take("@@max_connections") {
+            // A quarter of the free connections may read ahead.
+            return one([9, 0, 1].map(Value::Number).into());
+        }
+        if let Ok(literal) = reader.literal() {
+            extra_connections().reads += u64::from(literal == text("page"));
+            return one(vec![literal]);
         }
         let columns = reader.names()?;
         reader.expect("FROM")?;
@@ -284,4 +298,15 @@ impl Session {
             }
         }
     }
+}
+
+/// Executes `ALTER TABLE 'source' epoch`. As on a real server, only KILL ends it early; a closed connection does not.
+async fn build_index(reader: &mut Reader<'_>) -> Result<Outcome, SqlError> {
+    let (Value::Text(source), Value::Number(epoch)) = (reader.literal()?, reader.literal()?) else {
+        return Err(SqlError::syntax("ALTER TABLE"));
+    };
+    tokio::time::sleep(BUILD_TIME).await;
+    let violation = extra_connections().complete_build(&source, epoch);
+    database().violations.extend(violation);
+    Ok(Outcome::default())
 }

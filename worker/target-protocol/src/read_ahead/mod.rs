@@ -3,118 +3,58 @@
 //! A lane reads one page at a time, and conflicts often leave only one lane at work. These queries are autocommitted,
 //! lock no row, and their results are discarded. They belong to batches in flight, so they end wherever the stream
 //! drains: before DDL on their tables, and at a switch.
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+mod queue;
+
+use std::{sync::Arc, time::Duration};
 
 use futures::future::try_join_all;
-use parking_lot::Mutex;
-use tokio::{
-    sync::Notify,
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::queue::DiskState;
+pub(crate) use self::queue::ReadQueue;
 use crate::{ConnectionRole, TargetError, link::Link, shared::Shared};
 
-/// Smaller batches mean that the task keeps up.
-const MIN_BATCH_ROWS: u64 = 16;
-/// Pages that are read further ahead of the oldest batch could leave the buffer pool before they are used.
-const MAX_ROWS_AHEAD: u64 = 256;
 const MAX_READERS: u64 = 16;
 /// The connections of an account's limit that remain for catalog queries, index builds and a diff.
 const RESERVED_CONNECTIONS: u64 = 16;
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The first samples of a backlog follow each other quickly, because its batches wait for the result.
+const FIRST_SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
+const COLD_SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const WARM_SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The target is cold after this many consecutive samples with a pending read, and warm after this many without.
 const COLD_SAMPLES: u32 = 2;
-const WARM_SAMPLES: u32 = 4;
+const WARM_SAMPLES: u32 = 6;
+/// Running readers stop only after this many samples without a pending read, because they cause the pauses themselves.
+const SAMPLES_TO_STOP: u32 = 20;
+/// Appended rows fill a new page less often than this, unless they are very long.
+const MAX_ROWS_PER_SPLIT: f64 = 8.0;
+/// The weight that the earlier samples keep. A lane reports its rows only when it commits.
+const SAMPLE_DECAY: f64 = 0.8;
 /// The connections close after this time without a backlog.
 const IDLE_TIME: Duration = Duration::from_secs(3);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(60);
 /// A query that misses its index must not scan a table, or delay DDL.
 const TIME_LIMIT_SQL: &str =
     "SET SESSION autocommit = 1 /*!50708 , max_execution_time = 2000 */ /*M! , max_statement_time = 2 */";
-
-struct PendingReads {
-    rows: u64,
-    queries: VecDeque<Vec<u8>>,
-}
-
-/// The queries of the batches in flight.
-#[derive(Default)]
-pub(crate) struct ReadQueue {
-    batches: Mutex<BTreeMap<u64, PendingReads>>,
-    changed: Notify,
-    /// Set while writing the queries would only cost CPU time.
-    is_unwanted: AtomicBool,
-}
-
-impl ReadQueue {
-    pub(crate) fn wants_reads(&self, rows: u64) -> bool {
-        rows >= MIN_BATCH_ROWS && !self.is_unwanted.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn add_batch(&self, number: u64, rows: u64, queries: Vec<Vec<u8>>) {
-        // A batch without queries keeps the sampling alive, so that a target which becomes cold is noticed.
-        if !queries.is_empty() || (rows >= MIN_BATCH_ROWS && !self.wants_reads(rows)) {
-            self.batches.lock().insert(number, PendingReads { rows, queries: queries.into() });
-            self.changed.notify_waiters();
-        }
-    }
-
-    pub(crate) fn remove_batch(&self, number: u64) {
-        if self.batches.lock().remove(&number).is_some() {
-            self.changed.notify_waiters();
-        }
-    }
-
-    fn oldest_batch(&self) -> Option<u64> {
-        self.batches.lock().keys().next().copied()
-    }
-
-    fn pop_query(&self) -> Option<Vec<u8>> {
-        let mut rows_ahead = 0;
-        for batch in self.batches.lock().values_mut() {
-            rows_ahead += batch.rows;
-            if !batch.queries.is_empty() || rows_ahead > MAX_ROWS_AHEAD {
-                return batch.queries.pop_front();
-            }
-        }
-        None
-    }
-
-    async fn wait_for<T>(&self, find: impl Fn(&Self) -> Option<T>) -> T {
-        loop {
-            let changed = self.changed.notified();
-            if let Some(found) = find(self) {
-                return found;
-            }
-            changed.await;
-        }
-    }
-}
+/// The last value is whether FORCE INDEX skips the index dives, which would read ten more pages for each neighbour.
+const SETTINGS_SQL: &str = "SELECT @@max_connections, @@max_user_connections, 0 /*!80003 + 1 */";
 
 /// Serves the queue until the attachment ends. No error affects the attachment.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let queue = &shared.read_ahead;
     let serving = async {
         loop {
-            let oldest = queue.wait_for(ReadQueue::oldest_batch).await;
-            sleep(SAMPLE_INTERVAL + 2 * shared.round_trip_time.0).await;
-            if queue.oldest_batch() == Some(oldest)
+            queue.wait_for(ReadQueue::oldest_batch).await;
+            sleep(FIRST_SAMPLE_INTERVAL + 2 * shared.round_trip_time.0).await;
+            if queue.oldest_batch().is_some()
                 && let Err(error) = Box::pin(serve_backlog(&shared)).await
             {
                 tracing::info!(%error, "pausing the read-ahead on the target");
-                queue.is_unwanted.store(true, Ordering::Relaxed);
+                queue.set_disk_state(DiskState::Warm);
                 sleep(PAUSE_AFTER_ERROR).await;
             }
-            queue.is_unwanted.store(false, Ordering::Relaxed);
+            queue.set_disk_state(DiskState::Cold);
         }
     };
     shared.dead.run_until_cancelled(serving).await;
@@ -122,12 +62,11 @@ pub(crate) async fn run(shared: Arc<Shared>) {
 
 /// Runs the readers whenever the target is cold, until the backlog has ended.
 async fn serve_backlog(shared: &Shared) -> Result<(), TargetError> {
-    let queries =
-        ["SELECT @@max_connections, @@max_user_connections", "SHOW GLOBAL STATUS LIKE 'Threads_connected'"]
-            .map(str::to_owned);
+    let queries = [SETTINGS_SQL.to_owned(), status_query("Threads_connected")];
     let (mut link, mut results) =
         Link::open_with_queries(&shared.spec, ConnectionRole::ReadAhead, &queries).await?;
-    let (server_limit, account_limit): (u64, i64) = results.first()?.unwrap_or_default();
+    let (server_limit, account_limit, finds_neighbours): (u64, i64, bool) =
+        results.first()?.unwrap_or_default();
     let (_, connected): (String, u64) = results.first()?.unwrap_or_default();
     let readers = reader_count(
         shared.spec.lanes.into(),
@@ -145,7 +84,9 @@ async fn serve_backlog(shared: &Shared) -> Result<(), TargetError> {
         tracing::debug!(readers, "reading ahead, because the target waits for its disk");
         let warm = CancellationToken::new();
         let reading = try_join_all((0..readers).map(|_| read_pages(shared, &warm)));
-        tokio::try_join!(reading, cancel_when_warm(shared, &mut link, &warm))?;
+        let sampling = sample_until_warm(shared, &mut link, finds_neighbours, &warm);
+        let repeating = async { Ok(warm.run_until_cancelled(repeat_late_batches(shared)).await) };
+        tokio::try_join!(reading, sampling, repeating)?;
     }
     link.close().await;
     Ok(())
@@ -161,11 +102,19 @@ fn reader_count(lanes: u64, free: u64, account_limit: u64) -> u64 {
     MAX_READERS.min(lanes).min(free / 4).min(allowed)
 }
 
+fn status_query(variable: &str) -> String {
+    format!("SHOW GLOBAL STATUS LIKE '{variable}'")
+}
+
+async fn read_status(shared: &Shared, link: &mut Link, variable: &str) -> Result<u64, TargetError> {
+    let row: Option<(String, u64)> =
+        link.first(&status_query(variable), shared.spec.limits.statement).await?;
+    Ok(row.map_or(0, |(_, value)| value))
+}
+
 /// Unlike the number of reads, this sample ignores the reads that the operating system's cache serves.
 async fn has_pending_read(shared: &Shared, link: &mut Link) -> Result<bool, TargetError> {
-    let sql = "SHOW GLOBAL STATUS LIKE 'Innodb_data_pending_reads'";
-    let row: Option<(String, String)> = link.first(sql, shared.spec.limits.statement).await?;
-    Ok(row.is_some_and(|(_, reads)| reads != "0"))
+    Ok(read_status(shared, link, "Innodb_data_pending_reads").await? > 0)
 }
 
 /// Returns false if the backlog ends first.
@@ -178,28 +127,75 @@ async fn wait_until_cold(shared: &Shared, link: &mut Link) -> Result<bool, Targe
         cold_samples = if is_cold { cold_samples + 1 } else { 0 };
         warm_samples = if is_cold { 0 } else { warm_samples.saturating_add(1) };
         let is_warm = warm_samples >= WARM_SAMPLES;
-        queue.is_unwanted.store(is_warm, Ordering::Relaxed);
+        queue.set_disk_state(if is_warm { DiskState::Warm } else { DiskState::Cold });
         if cold_samples >= COLD_SAMPLES {
             return Ok(true);
         }
-        sleep(if is_warm { WARM_SAMPLE_INTERVAL } else { SAMPLE_INTERVAL }).await;
+        sleep(if is_warm { WARM_SAMPLE_INTERVAL } else { FIRST_SAMPLE_INTERVAL }).await;
     }
     Ok(false)
 }
 
-async fn cancel_when_warm(
+/// Tells the queue whether pages split, and cancels `warm` when the target no longer waits for its disk.
+async fn sample_until_warm(
     shared: &Shared,
     link: &mut Link,
+    finds_neighbours: bool,
     warm: &CancellationToken,
 ) -> Result<(), TargetError> {
+    let queue = &shared.read_ahead;
+    let mut splits = SplitRate::default();
     let mut warm_samples = 0;
-    while warm_samples < WARM_SAMPLES {
-        sleep(WARM_SAMPLE_INTERVAL).await;
-        let is_cold = has_pending_read(shared, link).await? && shared.read_ahead.oldest_batch().is_some();
+    while warm_samples < SAMPLES_TO_STOP {
+        if finds_neighbours {
+            let created_pages = read_status(shared, link, "Innodb_pages_created").await?;
+            splits.add_sample(created_pages, shared.state().stats.rows);
+            queue.set_disk_state(if splits.is_high() { DiskState::Splitting } else { DiskState::Cold });
+        }
+        sleep(COLD_SAMPLE_INTERVAL).await;
+        let is_cold = has_pending_read(shared, link).await? && queue.oldest_batch().is_some();
         warm_samples = if is_cold { 0 } else { warm_samples + 1 };
     }
     warm.cancel();
     Ok(())
+}
+
+/// Compares the pages that the target has recently created with the rows that the lanes have applied.
+///
+/// A new index has full pages, so after a load nearly every scattered insert splits one. InnoDB reads both neighbours
+/// of such a page while it excludes all other splits in the index.
+#[derive(Default)]
+struct SplitRate {
+    totals: Option<(u64, u64)>,
+    recent_pages: f64,
+    recent_rows: f64,
+}
+
+impl SplitRate {
+    fn add_sample(&mut self, created_pages: u64, applied_rows: u64) {
+        if let Some((pages, rows)) = self.totals.replace((created_pages, applied_rows)) {
+            self.recent_pages = self.recent_pages * SAMPLE_DECAY + created_pages.saturating_sub(pages) as f64;
+            self.recent_rows = self.recent_rows * SAMPLE_DECAY + applied_rows.saturating_sub(rows) as f64;
+        }
+    }
+
+    fn is_high(&self) -> bool {
+        // A few pages, such as those of the undo log, prove nothing.
+        self.recent_pages > (self.recent_rows / MAX_ROWS_PER_SPLIT).max(MAX_ROWS_PER_SPLIT)
+    }
+}
+
+/// Reads the pages of the oldest batch again if the batch is late. A server that is short of free pages evicts clean
+/// pages first, and the lane would then read them one at a time while the readers idle.
+async fn repeat_late_batches(shared: &Shared) {
+    loop {
+        let (number, expected) = shared.read_ahead.wait_for(ReadQueue::prepared_batch).await;
+        let committed =
+            shared.read_ahead.wait_for(|queue| (queue.oldest_batch() != Some(number)).then_some(()));
+        if timeout(expected + shared.round_trip_time.0, committed).await.is_err() {
+            shared.read_ahead.repeat_batch(number);
+        }
+    }
 }
 
 async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), TargetError> {
@@ -208,8 +204,9 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
         Link::open_with_queries(&shared.spec, ConnectionRole::ReadAhead, &[TIME_LIMIT_SQL.to_owned()])
             .await?;
     let mut link = opened.0.tolerating_errors();
-    while let Some(next) =
-        warm.run_until_cancelled(timeout(limits.ping, shared.read_ahead.wait_for(ReadQueue::pop_query))).await
+    while let Some(next) = warm
+        .run_until_cancelled(timeout(limits.ping, shared.read_ahead.wait_for(ReadQueue::take_query)))
+        .await
     {
         let Ok(sql) = next else {
             link.ping(limits.statement).await?;
@@ -232,16 +229,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_stay_near_the_oldest_batch_and_end_with_their_batch() {
-        let queue = ReadQueue::default();
-        for (number, rows) in [(1, 20), (2, 1000), (3, 1000)] {
-            queue.add_batch(number.into(), rows, vec![vec![number]; 2]);
-        }
-        assert_eq!(Vec::from_iter(std::iter::from_fn(|| queue.pop_query())).concat(), [1, 1, 2, 2]);
-        queue.remove_batch(2);
-        assert_eq!(queue.pop_query(), Some(vec![3]));
-        queue.remove_batch(3);
-        assert_eq!(queue.pop_query(), None);
+    fn only_frequent_splits_count() {
+        let is_high = |samples: &[(u64, u64)]| {
+            let mut splits = SplitRate::default();
+            samples.iter().for_each(|(pages, rows)| splits.add_sample(*pages, *rows));
+            splits.is_high()
+        };
+        assert!(!is_high(&[(9000, 0)]), "the server's earlier pages do not count");
+        assert!(!is_high(&[(0, 0), (3, 0)]));
+        assert!(!is_high(&[(0, 0), (40, 1000)]));
+        assert!(is_high(&[(0, 0), (25, 0)]));
+        assert!(is_high(&[(0, 0), (400, 0), (500, 1000)]));
     }
 
     #[test]
