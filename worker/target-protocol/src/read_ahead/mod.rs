@@ -33,6 +33,8 @@ const MAX_ROWS_PER_SPLIT: f64 = 8.0;
 const SAMPLE_DECAY: f64 = 0.8;
 /// The connections close after this time without a backlog.
 const IDLE_TIME: Duration = Duration::from_secs(3);
+/// A reader may wait behind the page splits of a lane. Only further timeouts suggest that its queries scan.
+const TOLERATED_TIMEOUTS: u32 = 2;
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(60);
 /// A query that misses its index must not scan a table, or delay DDL.
 const TIME_LIMIT_SQL: &str =
@@ -204,6 +206,7 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
         Link::open_with_queries(&shared.spec, ConnectionRole::ReadAhead, &[TIME_LIMIT_SQL.to_owned()])
             .await?;
     let mut link = opened.0.tolerating_errors();
+    let mut timeouts = 0;
     while let Some(next) = warm
         .run_until_cancelled(timeout(limits.ping, shared.read_ahead.wait_for(ReadQueue::take_query)))
         .await
@@ -216,6 +219,10 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
             // The index may be invisible, or the account may not read a child table. The message could quote a value.
             Err(TargetError::Sql { code, .. }) if !dm_dial::is_statement_timeout(code) => {
                 tracing::debug!(code, "the target has rejected a query of the read-ahead")
+            }
+            Err(TargetError::Sql { code, .. }) if timeouts < TOLERATED_TIMEOUTS => {
+                timeouts += 1;
+                tracing::debug!(code, "a query for pages has timed out")
             }
             executed => _ = executed?,
         }
