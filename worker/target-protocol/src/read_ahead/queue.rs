@@ -14,7 +14,7 @@ const MIN_WINDOW_ROWS: u64 = 256;
 /// A lane applies a row faster than this if all pages are in memory, even if it splits one.
 const MAX_CACHED_ROW_TIME: Duration = Duration::from_micros(400);
 
-/// What the target's status variables say about its disk.
+/// The state of the target's disk, according to its status variables.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum DiskState {
     /// The target waits for its disk, or has not been sampled yet.
