@@ -418,8 +418,10 @@ async fn a_statement_is_injected_during_the_load() -> Result<()> {
 async fn an_interrupted_load_resumes_without_full_row_images() -> Result<()> {
     let mut fixture = load_fixture(Flavor::MariaDb, true, 33000, 2000).await?;
     fixture.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
-    let writer = Writer::start(&fixture);
+    // Partial images in its windows could narrow the first round to one reader, which the blocked chunk would occupy.
     interrupt_load(&mut fixture).await?;
+    let writer = Writer::start(&fixture);
+    fixture.source.wait_for_row("SELECT 1 FROM shop.k WHERE id > 1000000").await?;
     fixture.start_worker()?;
     let leader = assign_task(&fixture, 2).await?;
     wait_for_sync_unit(&leader).await?;
