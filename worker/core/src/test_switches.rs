@@ -134,6 +134,8 @@ fn parse_switches(names: &str) -> anyhow::Result<Broken> {
             "no_kill" => &mut broken.no_kill,
             "no_ddl_kill" => &mut broken.no_ddl_kill,
             "no_ddl_wait" => &mut broken.no_ddl_wait,
+            "unfenced_build" => &mut broken.unfenced_build,
+            "reads_in_transaction" => &mut broken.reads_in_transaction,
             "ddl_overtakes" => &mut broken.ddl_overtakes,
             "position_first" => &mut broken.position_first,
             "ddl_missing" => &mut broken.ddl_missing,

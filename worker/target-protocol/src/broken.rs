@@ -18,6 +18,8 @@ pub struct Broken {
     pub no_ddl_wait: bool,
     /// The connection of an index build does not check who owns the source.
     pub unfenced_build: bool,
+    /// The queries of the read-ahead run in a transaction, which keeps their metadata locks.
+    pub reads_in_transaction: bool,
     /// A concurrent DDL and the rows of its tables do not wait for each other.
     pub ddl_overtakes: bool,
     /// A batch is recorded as applied in a separate request, before its rows are written.

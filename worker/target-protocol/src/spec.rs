@@ -170,6 +170,10 @@ impl TargetSpec {
         self.switches().unfenced_build
     }
 
+    pub(crate) fn breaks_read_autocommit(&self) -> bool {
+        self.switches().reads_in_transaction
+    }
+
     pub(crate) fn breaks_done(&self) -> bool {
         self.switches().done_forgotten
     }

@@ -1,10 +1,11 @@
-//! A stream that foreign keys confine to one lane keeps several page reads in progress.
+//! A stream that cascades and unique keys confine to one lane keeps several page reads in progress.
 use std::time::Duration;
 
 use anyhow::Result;
-use dm_tests::{DatabaseOptions, Server, wait_until};
+use dm_tests::{DatabaseOptions, Server, wait_until, wait_until_value};
 
 use super::{Shop, TIMEOUT, global_status, table};
+use crate::migrate::user::value;
 
 async fn check_read_ahead(target: Server) -> Result<()> {
     let children =
@@ -56,6 +57,35 @@ async fn mariadb_reads_pages_concurrently() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_reads_pages_concurrently() -> Result<()> {
     check_read_ahead(Server::MySql84).await
+}
+
+/// The server reports whether a query is autocommitted and takes no row locks. A reader's transaction would hold a
+/// metadata lock between its queries, and so block DDL.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_read_that_keeps_its_locks_is_detected() -> Result<()> {
+    const ARE_READS_NON_LOCKING: &str = "SELECT MIN(trx_autocommit_non_locking) \
+        FROM information_schema.INNODB_TRX WHERE trx_query LIKE '(SELECT 1 FROM %'";
+    let target = (Server::MariaDb, DatabaseOptions::default().with_slow_disk());
+    let mut shop = Shop::create(target, &[&table("items", ", PRIMARY KEY (id)", 90_000)]).await?;
+    shop.start().await?;
+    shop.wait_equal().await?;
+    for (switch, expected) in [("", true), ("reads_in_transaction", false)] {
+        let worker = shop.fixture.cluster.member_mut("w1")?;
+        worker.set_env("RAFT_DM_BROKEN", switch);
+        worker.restart()?;
+        shop.pass_mark(expected.into()).await?;
+        let target = &shop.fixture.target;
+        target.delay_page_reads(Duration::from_millis(100))?;
+        shop.write(&["UPDATE items SET k = k + 1 WHERE id % 31 = 1"]).await?;
+        let is_non_locking = wait_until_value(TIMEOUT, "a read", async || {
+            value::<Option<bool>>(target, ARE_READS_NON_LOCKING).await
+        })
+        .await?;
+        assert_eq!(is_non_locking, expected, "{switch}");
+        target.delay_page_reads(Duration::ZERO)?;
+        shop.fixture.wait_synced(TIMEOUT, "t", "s").await?;
+    }
+    Ok(())
 }
 
 mod extended {

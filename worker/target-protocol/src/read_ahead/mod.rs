@@ -206,6 +206,9 @@ async fn read_pages(shared: &Shared, warm: &CancellationToken) -> Result<(), Tar
         Link::open_with_queries(&shared.spec, ConnectionRole::ReadAhead, &[TIME_LIMIT_SQL.to_owned()])
             .await?;
     let mut link = opened.0.tolerating_errors();
+    if shared.spec.breaks_read_autocommit() {
+        link.execute(b"BEGIN", limits.statement).await?;
+    }
     let mut timeouts = 0;
     while let Some(next) = warm
         .run_until_cancelled(timeout(limits.ping, shared.read_ahead.wait_for(ReadQueue::take_query)))
