@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use dm_proto::error::Scope;
 use dm_schema::TableName;
 use dm_worker_db::{
-    catalog::{definition_from_result, list_user_tables, show_create_table_sql},
+    catalog::{
+        Databases, TableSize, definition_from_result, list_table_sizes, list_user_tables,
+        show_create_table_sql,
+    },
     connection::BatchQuery as _,
     failure::{Failure, from_mysql},
 };
@@ -24,6 +27,22 @@ impl CatalogCache {
         listed
             .cloned()
             .map_err(|error| from_mysql(&error, Scope::Upstream, "cannot list the source's tables"))
+    }
+
+    /// Reads the sizes of the selected tables, from only their databases.
+    pub async fn read_sizes(
+        &self,
+        source: &mut Conn,
+        is_selected: impl Fn(&TableName) -> bool,
+    ) -> Result<Vec<TableSize>, Failure> {
+        let names = self.list_tables(source).await?;
+        let schemas =
+            names.iter().filter(|name| is_selected(name)).map(|name| name.schema.as_str()).collect();
+        let mut tables = list_table_sizes(source, Databases::Only(&schemas)).await.map_err(|error| {
+            from_mysql(&error, Scope::Upstream, "cannot read the sizes of the source's tables")
+        })?;
+        tables.retain(|table| is_selected(&table.name));
+        Ok(tables)
     }
 
     pub fn insert_definition(&mut self, name: &TableName, create: &str) {

@@ -1,11 +1,7 @@
 //! Estimates the size of a migration, its duration and the binlog retention that it needs.
-use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_proto::config::SubtaskConfig;
 use dm_worker_core::rules::Rules;
-use dm_worker_db::{
-    catalog::{self, TableSize},
-    failure::{Failure, from_mysql},
-    server::ServerInfo,
-};
+use dm_worker_db::{catalog::TableSize, failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
 use crate::{
@@ -50,13 +46,7 @@ pub async fn estimate_migration(
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
-    let names = cache.list_tables(source).await?;
-    let schemas = names.iter().filter(|name| rules.migrates(name)).map(|name| name.schema.as_str()).collect();
-    let listed = catalog::list_table_sizes(source, catalog::Databases::Only(&schemas)).await;
-    let mut tables = listed.map_err(|error| {
-        from_mysql(&error, Scope::Upstream, "cannot read the sizes of the source's tables")
-    })?;
-    tables.retain(|table| rules.migrates(&table.name));
+    let tables = cache.read_sizes(source, |name| rules.migrates(name)).await?;
 
     let size = match total_bytes(&tables) {
         bytes @ GIB.. => format!("{:.1} GiB", bytes as f64 / GIB as f64),

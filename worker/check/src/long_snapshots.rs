@@ -11,7 +11,7 @@ use dm_worker_core::{
     scan::{SHORT_SNAPSHOT_BYTES, TableGraph, parse_definition, single_snapshot_reason},
 };
 use dm_worker_db::{
-    catalog::{self, TableSize},
+    catalog::TableSize,
     failure::{Failure, from_mysql},
     server::ServerInfo,
 };
@@ -37,11 +37,7 @@ pub async fn check_long_snapshots(
     let failed = |error| from_mysql(&error, Scope::Upstream, "cannot read the keys of the source's tables");
     let rules = Rules::new(subtask)?;
     let is_loaded = |name: &TableName| rules.load_target_of(name).is_ok_and(|target| target.is_some());
-    let names = cache.list_tables(source).await?;
-    let schemas = names.iter().filter(|name| is_loaded(name)).map(|name| name.schema.as_str()).collect();
-    let mut tables =
-        catalog::list_table_sizes(source, catalog::Databases::Only(&schemas)).await.map_err(failed)?;
-    tables.retain(|table| is_loaded(&table.name));
+    let tables = cache.read_sizes(source, is_loaded).await?;
     let definitions = cache
         .read_definitions(source, &Vec::from_iter(tables.iter().map(|table| &table.name)))
         .await
