@@ -35,18 +35,33 @@ pub struct StatementGroup {
     /// The indexes of the group's first and last transaction in the batch.
     pub txns: (usize, usize),
     first: EncodedChange,
+    /// Whether the table has one token, and no change with that token may pass this group.
+    is_barrier: bool,
     /// Indices into [`Merger::changes`].
     changes: Vec<usize>,
     bytes: usize,
 }
 
 impl StatementGroup {
+    fn table_token(&self) -> Option<u64> {
+        match self.table.writer.token_mode() {
+            TokenMode::Table { token, .. } => Some(*token),
+            TokenMode::Keys => None,
+        }
+    }
+
     fn has_room_for(&self, change: &EncodedChange) -> bool {
         let writer = &self.table.writer;
         let max_rows = if self.cascades { MAX_CASCADING_ROWS } else { writer.max_rows_per_statement(change) };
         let is_scan = writer.is_keyless() && change.kind != RowKind::Insert;
         self.changes.len() < max_rows && (is_scan || self.bytes + change.bytes() <= MAX_STATEMENT_BYTES)
     }
+}
+
+/// Returns the token of the batches that have a barrier for the tables of `table_token`, such as a cascading change.
+/// All batches of those tables commit in order, but only a barrier keeps the later ones from starting early.
+fn barrier_token(table_token: u64) -> u64 {
+    !table_token
 }
 
 struct MergedChange {
@@ -78,7 +93,7 @@ pub struct Merger {
     /// address, which its groups keep valid.
     open_groups: BTreeMap<(usize, RowKind), Vec<usize>>,
     /// Whether [`Self::find_independent_changes`] has found enough of them.
-    starts_early: bool,
+    pub(super) starts_early: bool,
     bytes: usize,
     rows: u64,
 }
@@ -95,9 +110,10 @@ impl Merger {
         self.rows
     }
 
-    /// Returns the conflict tokens of the changed rows.
+    /// Returns the conflict tokens of the changed rows, and of the barriers that they must not pass.
     pub fn tokens(&self) -> impl Iterator<Item = u64> {
-        self.last_use.keys().copied()
+        let barriers = self.groups.iter().filter_map(StatementGroup::table_token).map(barrier_token);
+        self.last_use.keys().copied().chain(barriers)
     }
 
     /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the batch.
@@ -140,6 +156,8 @@ impl Merger {
             if let OrderRule::Mark(mark) = rule {
                 let last = self.marks.entry(*mark).or_default();
                 *last = group.max(*last);
+                let group = &mut self.groups[group];
+                group.is_barrier |= group.table_token() == Some(*mark);
             }
         }
     }
@@ -231,6 +249,7 @@ impl Merger {
             cascades: *cascades,
             txns: (usize::MAX, 0),
             first: *change,
+            is_barrier: false,
             changes: Vec::new(),
             bytes: 0,
         });
@@ -249,9 +268,15 @@ impl Merger {
         let queue_tables = self.queue_tables(&blocked);
         let mut count = 0;
         for group in &self.groups {
-            if *group.table.writer.token_mode() != TokenMode::Keys {
+            if let Some(barrier) = group.table_token().map(barrier_token) {
                 has_to_wait = true;
-                continue;
+                if group.is_barrier {
+                    blocked.insert(barrier);
+                }
+                // The rows of a table without a key have no tokens.
+                if blocked.contains(&barrier) || group.table.writer.is_keyless() {
+                    continue;
+                }
             }
             let is_queue = queue_tables.contains(&Arc::as_ptr(&group.table));
             for &number in &group.changes {
@@ -319,7 +344,9 @@ impl Merger {
         let default_checks = self.groups.first().is_some_and(|group| group.table.foreign_key_checks);
         let mut writer = StatementWriter::new(batch, &self.fragments, strict, default_checks);
         if self.starts_early {
+            writer.is_early = true;
             self.write_groups(&mut writer, |change| change.is_independent);
+            writer.is_early = false;
             writer.batch.independent_statements = Some(writer.batch.statement_count());
         }
         self.write_groups(&mut writer, |change| !(self.starts_early && change.is_independent));
@@ -334,18 +361,17 @@ impl Merger {
             self.write_groups(&mut writer, |_| true);
             writer.finish();
         }
-        batch.tokens.append(&mut self.batch_tokens);
+        batch.tokens.extend(self.batch_tokens.iter().flat_map(|&token| [token, barrier_token(token)]));
+        let barriers = self.groups.iter().filter(|group| group.is_barrier);
+        let barriers = IntSet::from_iter(barriers.filter_map(StatementGroup::table_token));
         for group in &self.groups {
-            match group.table.writer.token_mode() {
-                TokenMode::Table { token, .. } => batch.tokens.push(*token),
-                TokenMode::Keys => {
-                    batch.tokens.extend(
-                        group
-                            .changes
-                            .iter()
-                            .flat_map(|&n| &self.change_tokens[self.changes[n].tokens.clone()]),
-                    );
-                }
+            batch.tokens.extend(group.table_token());
+            match group.table_token().filter(|token| barriers.contains(token)) {
+                // The barrier blocks all rows, so their own tokens would only cost time.
+                Some(token) => batch.tokens.push(barrier_token(token)),
+                None => batch.tokens.extend(
+                    group.changes.iter().flat_map(|&n| &self.change_tokens[self.changes[n].tokens.clone()]),
+                ),
             }
         }
         batch.rows += self.rows;

@@ -2,7 +2,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_binlog::Value;
-use dm_schema::{RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel};
+use dm_schema::{
+    RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel, TableTokenReason,
+};
 use dm_target::Batch;
 use dm_worker_core::tables::table::ReplicatedTable;
 use proptest::prelude::*;
@@ -15,16 +17,25 @@ type Row = (i64, Option<i64>, i64);
 type Rows = BTreeMap<i64, (Option<i64>, i64)>;
 
 fn tables() -> Vec<Arc<ReplicatedTable>> {
+    tables_with_token(None)
+}
+
+/// With a `shared` token, the tables are ordered as if a cascading foreign key connected them.
+fn tables_with_token(shared: Option<u64>) -> Vec<Arc<ReplicatedTable>> {
     let table = |name: &str, merged| {
         let sql = format!("CREATE TABLE {name} (id INT PRIMARY KEY, u INT, v INT, UNIQUE KEY u (u))");
         let model =
             TableModel::parse_create(&sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+        let mut writer = RowWriter::new(&model, &model, RowWriterOptions { merged }).unwrap();
+        if shared.is_some() {
+            writer.use_table_token(TableTokenReason::ForeignKeys, shared);
+        }
         Arc::new(ReplicatedTable {
             miss_observer: None,
             has_unchecked_columns: false,
             source: model.name.clone(),
             hints: Vec::new(),
-            writer: RowWriter::new(&model, &model, RowWriterOptions { merged }).unwrap(),
+            writer,
             cascades: false,
             referenced: None,
             foreign_key_checks: false,
@@ -219,6 +230,36 @@ proptest! {
                 prop_assert!(done.is_ok(), "{:?}\n{:#?}", done, statements(&batch));
                 prop_assert!(done.unwrap() > 0, "no row: {} in\n{:#?}", sql, statements(&batch));
             }
+        }
+        prop_assert_eq!(target, end);
+    }
+
+    /// The early statements of a batch may run before all statements of the batch in flight.
+    #[test]
+    fn early_statements_produce_the_source_rows(
+        plans in prop::collection::vec((0_usize..2, prop_oneof![0_u8..4, Just(3)], 0_i64..4, 0_i64..40), 12..40),
+        sizes in (1_usize..4, 1_usize..8),
+        shared in prop::option::of(Just(7)),
+    ) {
+        let tables = tables_with_token(shared);
+        let (steps, end) = generate_history(&plans);
+        let (earlier, last) = steps.split_at(steps.len().saturating_sub(sizes.1));
+        let (committed, in_flight) = earlier.split_at(earlier.len().saturating_sub(sizes.0));
+        let in_flight = merge_into_batch(&tables, &[in_flight]);
+        let mut merger = Merger::default();
+        merger.add_changes(&mut encode_changes(&tables, last), 0);
+        let held = Vec::from_iter(merger.tokens().filter(|token| in_flight.tokens.contains(token)));
+        merger.find_independent_changes(held, true);
+        // These batches are too small to be worth a second request.
+        merger.starts_early = true;
+        let mut batch = Batch::new();
+        merger.move_into(&mut batch, false);
+        let texts = statements(&batch);
+        let (early, late) = texts.split_at(batch.independent_statements.unwrap());
+        let order = [&statements(&merge_into_batch(&tables, &[committed])), early, &statements(&in_flight), late];
+        let mut target = vec![Rows::new(), Rows::new()];
+        for sql in order.concat() {
+            prop_assert!(execute(&mut target, &sql).is_ok_and(|rows| rows > 0), "{} in {:#?}", sql, order);
         }
         prop_assert_eq!(target, end);
     }

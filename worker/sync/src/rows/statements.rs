@@ -17,6 +17,8 @@ pub struct StatementWriter<'a> {
     strict: bool,
     /// Whether the changes of a table without a key may share a scan.
     pub allows_scans: bool,
+    /// Whether the next statements run concurrently with earlier batches.
+    pub is_early: bool,
     has_scans: bool,
     /// The session's usual `foreign_key_checks`, and the current value.
     default_checks: bool,
@@ -37,6 +39,7 @@ impl<'a> StatementWriter<'a> {
             fragments,
             strict,
             allows_scans: true,
+            is_early: false,
             has_scans: false,
             default_checks,
             checks: default_checks,
@@ -52,7 +55,10 @@ impl<'a> StatementWriter<'a> {
         if !self.batch.tables.contains(&group.table.number) {
             self.batch.tables.push(group.table.number);
         }
-        self.batch.charge_to(TableCost { table: writer.shared_name(), reason: cost_reason(group, first) });
+        self.batch.charge_to(TableCost {
+            table: writer.shared_name(),
+            reason: cost_reason(group, first, self.is_early),
+        });
         self.set_offset(writer.offset());
         for sql in changes.iter().flat_map(|change| writer.preparations(fragments, change, group.cascades)) {
             self.set_checks(false);
@@ -129,9 +135,10 @@ impl<'a> StatementWriter<'a> {
 }
 
 /// Returns why a change is slower to apply than others, for the status of a lagging task.
-fn cost_reason(group: &StatementGroup, change: &EncodedChange) -> &'static str {
+fn cost_reason(group: &StatementGroup, change: &EncodedChange, is_early: bool) -> &'static str {
     let table = &group.table;
-    match table.writer.token_mode() {
+    let ordering = if is_early { &TokenMode::Keys } else { table.writer.token_mode() };
+    match ordering {
         _ if table.writer.is_keyless() && change.kind != RowKind::Insert => {
             "no primary key, so UPDATE and DELETE search the table"
         }

@@ -55,6 +55,39 @@ async fn a_waiting_batch_releases_its_locks_when_another_is_blocked() -> Result<
     assert_applied_at_once(&fixture, "shop").await
 }
 
+/// `shop.t` has no foreign key. Its rows come last, so they show when the early statements have run.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_cascading_change_keeps_connected_tables_from_starting_early() -> Result<()> {
+    let (fixture, _leader) = start_strict(pairs::MYSQL_80_TO_84).await?;
+    let setup = [
+        TABLE,
+        "CREATE TABLE shop.parent (id INT PRIMARY KEY)",
+        "CREATE TABLE shop.child (id INT PRIMARY KEY, v INT, FOREIGN KEY (id) REFERENCES shop.parent (id) ON DELETE CASCADE)",
+        "INSERT INTO shop.parent SELECT i FROM tools.digits",
+        "INSERT INTO shop.child SELECT i, 0 FROM tools.digits",
+    ];
+    fixture.source.run(&setup).await?;
+    let mut reader = fixture.target.conn().await?;
+    reader.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ UNCOMMITTED").await?;
+    let cases =
+        [("UPDATE shop.child SET v = -1 WHERE id = 0", 199), ("DELETE FROM shop.parent WHERE id = 0", 0)];
+    for (round, (in_flight, early_children)) in (1..).zip(cases) {
+        fixture.wait_caught_up().await?;
+        fixture.hold_task("before_send")?;
+        fixture.source.run(&[in_flight]).await?;
+        fixture.wait_until_held("before_send").await?;
+        let children = format!("UPDATE shop.child SET v = {round}");
+        let others = format!("INSERT INTO shop.t SELECT i + 200 * {round}, 1, '' FROM tools.digits");
+        fixture.source.run(&["BEGIN", &children, &others, "COMMIT"]).await?;
+        wait_for_changed_rows(&fixture, 200 * round).await?;
+        let changed =
+            reader.query_first(format!("SELECT COUNT(*) FROM shop.child WHERE v = {round}")).await?;
+        assert_eq!(changed, Some(early_children), "{in_flight}");
+        fixture.release("before_send")?;
+    }
+    assert_applied_at_once(&fixture, "shop").await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn overlapping_parts_resume_after_the_last_committed_part() -> Result<()> {
     let (mut fixture, leader) = start_strict(pairs::MYSQL_80_TO_84).await?;
