@@ -13,6 +13,7 @@ mod decoder;
 mod error;
 mod event;
 mod event_gtid;
+mod event_hash;
 mod event_maria;
 mod event_payload;
 mod event_query;
@@ -52,6 +53,7 @@ pub use event::{
     Event, FormatDescription, IncidentEvent, IntVar, PayloadEvent, RandEvent, RotateEvent, UserVar, XaPrepare,
 };
 pub use event_gtid::MySqlGtidEvent;
+pub use event_hash::{EventHasher, hash_event};
 pub use event_maria::{MariaGtidEvent, MariaGtidList, MariaXid, maria_flags};
 pub use event_payload::{PayloadItem, PayloadReader};
 pub use event_query::{QueryEvent, StatusVars};

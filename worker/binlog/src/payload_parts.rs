@@ -5,6 +5,7 @@ use std::ops::Range;
 use crate::checksum::ChecksumAlgorithm;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::event::PayloadEvent;
+use crate::event_hash::EventHasher;
 use crate::header::{EventHeader, HEADER_LEN, type_code};
 use crate::reader::Reader;
 
@@ -20,6 +21,7 @@ pub struct PayloadParts {
     received: u64,
     crc: crc32fast::Hasher,
     stored_crc: Vec<u8>,
+    hasher: EventHasher,
 }
 
 impl PayloadParts {
@@ -50,6 +52,7 @@ impl PayloadParts {
             received: 0,
             crc: crc32fast::Hasher::new(),
             stored_crc: Vec::new(),
+            hasher: EventHasher::new(&header, checksum),
         }))
     }
 
@@ -65,6 +68,7 @@ impl PayloadParts {
         if self.received > u64::from(self.header.event_size) {
             return Err(DecodeError::invalid(9, "size of a compressed transaction"));
         }
+        self.hasher.update(part);
         self.crc.update(checked);
         self.stored_crc.extend_from_slice(trailer);
         if let Ok(stored) = self.stored_crc.as_slice().try_into().map(u32::from_le_bytes) {
@@ -82,6 +86,11 @@ impl PayloadParts {
     /// Returns whether all parts have been consumed.
     pub fn is_complete(&self) -> bool {
         self.received == u64::from(self.header.event_size)
+    }
+
+    /// Returns the [`crate::hash_event`] of the complete event.
+    pub fn hash(&self) -> u64 {
+        self.hasher.finish()
     }
 
     /// Returns the size of the compressed data.

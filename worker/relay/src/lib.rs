@@ -22,6 +22,7 @@ mod reader;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod verifier;
 mod writer;
 
 pub use abandoned::remove_abandoned;

@@ -1,8 +1,9 @@
 //! The state of one source's relay log, shared by the writer, the readers and purging.
 use std::{path::Path, sync::Arc};
 
-use bytes::Bytes;
-use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, GtidSet};
+use dm_binlog::{
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHasher, EventHeader, Flavor, GtidSet, hash_event,
+};
 use dm_replication::StartAt;
 use tokio::sync::watch;
 use tracing::Span;
@@ -44,10 +45,17 @@ pub struct RelayHead {
 pub struct StoredEvent {
     /// The time at which the source created the file, in Unix seconds.
     pub created: u32,
-    /// The checksum algorithm of the file.
-    pub checksum: Option<ChecksumAlgorithm>,
-    /// The event as the source sent it.
-    pub event: Bytes,
+    /// The offset at which the event ends.
+    pub end: u64,
+    /// The result of [`hash_event`].
+    pub hash: u64,
+    checksum: Option<ChecksumAlgorithm>,
+}
+
+impl StoredEvent {
+    pub(crate) fn matches(&self, event: &[u8]) -> bool {
+        EventHeader::parse(event).is_ok_and(|header| hash_event(&header, event, self.checksum) == self.hash)
+    }
 }
 
 /// One source's relay log.
@@ -120,20 +128,29 @@ impl RelayLog {
         }
         let BinlogPosition { file, pos } = at;
         let path = self.dir.path().join(&head.subdir).join(file);
-        let Some(format) =
-            BinlogFileReader::open(&path, FIRST_EVENT_POS)?.next_event(self.durable_size(head, file)?)?
-        else {
+        let size = self.durable_size(head, file)?;
+        let Some(format) = BinlogFileReader::open(&path, FIRST_EVENT_POS)?.next_event(size)? else {
             return Ok(None);
         };
         let created =
             EventHeader::parse(&format).map_err(RelayError::corrupt_event(file, FIRST_EVENT_POS))?.timestamp;
         let mut decoder = Decoder::new(self.flavor);
         decoder.observe_format_description(&format);
-        let event = BinlogFileReader::open(&path, *pos)?.next_event(self.durable_size(head, file)?)?;
+        let mut events = BinlogFileReader::open(&path, *pos)?;
+        let Some(first) = events.next_event(size)? else { return Ok(None) };
+        let header = EventHeader::parse(&first).map_err(RelayError::corrupt_event(file, *pos))?;
         // Bytes in the middle of an event can look like a header, so verify the end position.
-        let end = |event: &Bytes| (*pos as u32).wrapping_add(event.len() as u32);
-        let event = event.filter(|e| EventHeader::parse(e).is_ok_and(|h| h.log_pos == end(e)));
-        Ok(event.map(|event| StoredEvent { created, checksum: decoder.checksum(), event }))
+        if header.log_pos != (*pos as u32).wrapping_add(header.event_size) {
+            return Ok(None);
+        }
+        let checksum = decoder.checksum();
+        let mut hasher = EventHasher::new(&header, checksum);
+        hasher.update(&first);
+        while events.is_inside_event() {
+            let Some(part) = events.next_event(size)? else { return Ok(None) };
+            hasher.update(&part);
+        }
+        Ok(Some(StoredEvent { created, end: events.pos(), hash: hasher.finish(), checksum }))
     }
 
     /// Returns whether position `at` is within the durable part of a file in the current subdirectory,

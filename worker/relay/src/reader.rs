@@ -80,7 +80,7 @@ impl RelayLog {
         run_blocking(move || match log.read_event(&head, &begin)? {
             // An event has only the lower 32 bits of its position, which are ambiguous in a larger file.
             Some(kept)
-                if kept.event == event && log.durable_size(&head, &end.file)? <= u64::from(u32::MAX) =>
+                if kept.matches(&event) && log.durable_size(&head, &end.file)? <= u64::from(u32::MAX) =>
             {
                 RelayReader::open_without_preamble(log, head, &end).map(Some)
             }
@@ -153,7 +153,7 @@ impl RelayReader {
         Ok(format)
     }
 
-    /// Returns the next event, or a heartbeat after one idle second. This method is not cancel-safe: do not
+    /// Returns the next event or part, or a heartbeat after one idle second. This method is not cancel-safe: do not
     /// call it again after a cancelled call.
     ///
     /// # Errors
@@ -171,8 +171,12 @@ impl RelayReader {
                 .events
                 .take()
                 .ok_or(RelayError::Unavailable("an earlier read was cancelled or failed"))?;
+            let continues_event = events.is_inside_event();
             if let Some(event) = events.take_buffered()? {
                 self.events = Some(events);
+                if continues_event {
+                    return Ok(event);
+                }
                 let header = EventHeader::parse(&event)
                     .map_err(RelayError::corrupt_event(&self.file, FIRST_EVENT_POS))?;
                 if artificial::is_filler(&header) {

@@ -1,8 +1,7 @@
 //! Recovers the end of the relay log after a shutdown or a crash.
 use std::{fs::OpenOptions, path::Path};
 
-use bytes::Bytes;
-use dm_binlog::{Decoder, Event, Flavor};
+use dm_binlog::{Decoder, Flavor, type_code};
 use tracing::warn;
 
 use crate::{
@@ -12,6 +11,7 @@ use crate::{
     error::RelayError,
     file_reader::{BinlogFileReader, FIRST_EVENT_POS},
     gtids::GtidTracker,
+    verifier::EventVerifier,
 };
 
 /// The last stored event. After a reconnection, the source must send it again before anything is appended.
@@ -24,7 +24,8 @@ pub(crate) struct Tail {
     pub start: u64,
     /// The offset at which the event ends.
     pub end: u64,
-    pub event: Bytes,
+    /// The result of [`dm_binlog::hash_event`].
+    pub hash: u64,
 }
 
 /// Truncates the newest binlog file in `dir` after its last valid event, and returns that event and the GTIDs
@@ -63,14 +64,18 @@ fn scan_valid_events(
     let mut gtids = GtidTracker::new(flavor);
     let mut tail: Option<Tail> = None;
     let end = events.file_size()?;
-    loop {
-        let start = events.pos();
-        // An error marks the end of the valid part of the file.
-        let Ok(Some(event)) = events.next_event(end) else { break };
-        let Ok(header) = decoder.verify(&event) else { break };
-        let created = match (&tail, decoder.observe_format_description(&event)) {
-            (None, Some(Event::Format(_))) => header.timestamp,
-            (Some(tail), None) => tail.created,
+    let mut verifier = EventVerifier::default();
+    // An error marks the end of the valid part of the file.
+    while let Ok(Some(event)) = events.next_event(end)
+        && let Ok((header, hash)) = verifier.push(&decoder, &event)
+    {
+        let Some(hash) = hash else { continue };
+        let start = events.pos() - u64::from(header.event_size);
+        let is_format = header.type_code == type_code::FORMAT_DESCRIPTION
+            && decoder.observe_format_description(&event).is_some();
+        let created = match (&tail, is_format) {
+            (None, true) => header.timestamp,
+            (Some(tail), false) => tail.created,
             _ => break,
         };
         if is_filler(&header) {
@@ -80,7 +85,7 @@ fn scan_valid_events(
             break;
         }
         gtids.observe(&mut decoder, &header, &event);
-        tail = Some(Tail { file: name.to_owned(), created, start, end: events.pos(), event });
+        tail = Some(Tail { file: name.to_owned(), created, start, end: events.pos(), hash });
     }
     Ok((tail, gtids))
 }

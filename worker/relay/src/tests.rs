@@ -44,7 +44,7 @@ fn stream(name: &str, file: &[u8], from: u64) -> Vec<Bytes> {
 }
 
 fn write(writer: &mut RelayWriter, events: &[Bytes]) -> Result<(), RelayError> {
-    events.iter().try_for_each(|event| writer.append(event))?;
+    events.iter().try_for_each(|event| writer.append(event).map(drop))?;
     writer.flush()
 }
 
@@ -191,7 +191,7 @@ async fn diverged_binlog_is_not_appended() {
         let mut other = file.clone();
         other[4] ^= 1;
         let mut events = stream("b.000001", &other, pos);
-        let again = writer.append(&events[0]).and_then(|()| writer.append(&events[1]));
+        let again = writer.append(&events[0]).and_then(|_| writer.append(&events[1]));
         assert!(matches!(again, Err(RelayError::Diverged(_))), "{again:?}");
         // The creation time matches, but the last event differs.
         writer.restart_in_new_subdir();
@@ -214,6 +214,68 @@ async fn diverged_binlog_is_not_appended() {
         };
         assert!(matches!(ended, RelayError::Unavailable(_)));
     }
+}
+
+/// Returns a payload event of 17 MiB that starts at `begin`. Each of its parts starts like an event of type `filling`.
+fn large_payload(begin: usize, filling: u8) -> Vec<u8> {
+    let data = vec![filling; 17 << 20];
+    let mut event = [&[0; 19][..], &[1, 9, 0xFE], &(data.len() as u64).to_le_bytes(), &[0], &data].concat();
+    let size = event.len() as u32 + 4;
+    event[4] = type_code::TRANSACTION_PAYLOAD;
+    event[9..13].copy_from_slice(&size.to_le_bytes());
+    event[13..17].copy_from_slice(&(begin as u32 + size).to_le_bytes());
+    event.extend(crc32fast::hash(&event).to_le_bytes());
+    event
+}
+
+/// Returns the stream of `b.000001` that a writer requests next, with large events in parts.
+fn resumed_stream(writer: &mut RelayWriter, file: &[u8]) -> Vec<Bytes> {
+    let from = match writer.resume() {
+        Some(StartAt::Position(at)) => at.pos,
+        _ => 4,
+    };
+    stream("b.000001", file, from)
+        .iter()
+        .flat_map(|event| event.chunks(1 << 20).map(|part| event.slice_ref(part)))
+        .collect()
+}
+
+#[tokio::test]
+async fn an_event_in_parts_is_visible_only_when_it_is_complete() {
+    let dir = tempfile::tempdir().unwrap();
+    let payload = large_payload(MYSQL.len(), type_code::HEARTBEAT);
+    let file = [closed(MYSQL).as_slice(), &payload].concat();
+    let (log, mut writer) = open(dir.path(), Flavor::MySql);
+    let reopen = || RelayWriter::open(Arc::clone(&log), SERVER, "uuid").unwrap();
+    let mut parts = resumed_stream(&mut writer, &file);
+    parts.pop();
+    write(&mut writer, &parts).unwrap();
+    assert_eq!(log.head().end.pos, MYSQL.len() as u64);
+    assert!(!writer.end_stream(), "the file ends with a part of an event");
+    // The first stream completes the event, and the second only repeats it.
+    for _ in 0..2 {
+        writer = reopen();
+        let parts = resumed_stream(&mut writer, &file);
+        write(&mut writer, &parts).unwrap();
+        assert!(writer.is_verified() && writer.end_stream());
+        assert!(std::fs::read(dir.path().join("uuid.000001/b.000001")).unwrap() == file);
+    }
+    let at = BinlogPosition::new("b.000001", MYSQL.len() as u64);
+    let stored = log.event_at(SERVER, &at).await.unwrap().unwrap();
+    assert!(stored.matches(&payload) && stored.end == file.len() as u64);
+    let mut reader = log.open_reader(SERVER, &StartAt::Position(at)).await.unwrap().unwrap();
+    log.set_availability(RelayAvailability::Inactive);
+    let mut read = Vec::new();
+    while let Ok(part) = reader.next().await {
+        assert!(part.len() < 1 << 20);
+        read.push(part);
+    }
+    // A ROTATE event and the format description come first.
+    assert!(read[2..].concat() == payload);
+
+    let other = [closed(MYSQL), large_payload(MYSQL.len(), 0)].concat();
+    let parts = resumed_stream(&mut writer, &other);
+    assert!(matches!(write(&mut writer, &parts), Err(RelayError::Diverged(_))));
 }
 
 #[tokio::test]

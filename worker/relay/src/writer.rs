@@ -11,7 +11,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, GtidSet, type_code as code};
+use dm_binlog::{
+    BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, GtidSet, hash_event, type_code as code,
+};
 use dm_failpoints::{Failpoint, hold};
 use dm_replication::StartAt;
 use tracing::info;
@@ -26,6 +28,7 @@ use crate::{
     meta::RelayMeta,
     name,
     tail::{Tail, recover_tail},
+    verifier::EventVerifier,
 };
 
 const MAGIC: &[u8] = b"\xFEbin";
@@ -51,6 +54,9 @@ pub struct RelayWriter {
     meta_written: Instant,
     // The remaining fields describe the current stream.
     decoder: Decoder,
+    verifier: EventVerifier,
+    /// The offset of the event whose parts are arriving. It is `None` if nothing remains to be done for that event.
+    event_start: Option<u64>,
     /// The file that the source is sending.
     stream_file: String,
     /// The offset of the next event in `stream_file`.
@@ -86,6 +92,8 @@ impl RelayWriter {
             buffer: Vec::new(),
             meta_written: Instant::now(),
             decoder: Decoder::new(flavor),
+            verifier: EventVerifier::default(),
+            event_start: None,
             stream_file: String::new(),
             stream_pos: FIRST_EVENT_POS,
             verified: tail.is_none(),
@@ -95,9 +103,11 @@ impl RelayWriter {
         })
     }
 
-    /// Returns whether an error has made the writer unusable, so that it must be reopened.
-    pub fn has_failed(&self) -> bool {
-        self.failed
+    /// Ends the current stream, and returns whether the writer can take another. After an error, or in the middle of an
+    /// event, the writer must be reopened, which truncates the file.
+    pub fn end_stream(&mut self) -> bool {
+        self.failed |= std::mem::take(&mut self.verifier).is_inside_event();
+        !self.failed
     }
 
     /// Returns the identity of the server whose binlog is written.
@@ -108,7 +118,9 @@ impl RelayWriter {
     /// Prepares for a new stream from the source, and returns the position to request so that the last stored
     /// event is sent again. Returns `None` if no event is stored.
     pub fn resume(&mut self) -> Option<StartAt> {
+        self.end_stream();
         self.decoder = Decoder::new(self.log.flavor);
+        self.event_start = None;
         self.stream_file.clear();
         self.verified = self.tail.is_none();
         let tail = self.tail.as_ref()?;
@@ -123,8 +135,8 @@ impl RelayWriter {
         self.gtids = GtidTracker::new(self.log.flavor);
         self.file = None;
         self.buffer.clear();
-        self.failed = false;
         self.resume();
+        self.failed = false;
     }
 
     /// Returns whether the relay log has events and the source's binlog is verified to continue from them.
@@ -137,45 +149,76 @@ impl RelayWriter {
         &self.gtids.set
     }
 
-    /// Buffers the next event of the source's stream, unless it is a heartbeat, is artificial or is already
-    /// stored. Blocks only at the start of a file, to flush the previous file.
+    /// Buffers the next event or part of the source's stream, unless it is a heartbeat, is artificial or is already
+    /// stored. Returns the event's header once the event is complete. Blocks only at the start of a file, to flush the
+    /// previous file.
     ///
     /// # Errors
     /// Fails on an I/O error, a corrupt event or a diverged binlog. The writer is unusable afterwards.
-    pub fn append(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let result = self.process_event(event);
+    pub fn append(&mut self, part: &Bytes) -> Result<Option<EventHeader>, RelayError> {
+        let result = self.process_part(part);
         self.failed |= result.is_err();
         result
     }
 
-    /// Verifies an event and buffers it, unless it is artificial or already stored. Pads any gap before the
-    /// event with a filler event.
-    fn process_event(&mut self, event: &Bytes) -> Result<(), RelayError> {
-        let header = self
-            .decoder
-            .verify(event)
-            .map_err(RelayError::corrupt_event(&self.stream_file, self.stream_pos))?;
+    /// The parts of an event may reach the file, but readers see only the events up to `tail`, which are verified.
+    fn process_part(&mut self, part: &Bytes) -> Result<Option<EventHeader>, RelayError> {
+        let is_first = !self.verifier.is_inside_event();
+        let (header, hash) = self.verifier.push(&self.decoder, part).map_err(RelayError::corrupt_event(
+            &self.stream_file,
+            self.event_start.unwrap_or(self.stream_pos),
+        ))?;
+        if is_first {
+            self.event_start = self.begin_event(&header, part)?;
+        }
+        if self.event_start.zip(self.tail.as_ref()).is_some_and(|(begin, tail)| begin >= tail.end) {
+            self.buffer.extend_from_slice(part);
+        }
+        let Some(hash) = hash else { return Ok(None) };
+        let Some((begin, tail)) = self.event_start.take().zip(self.tail.as_mut()) else {
+            return Ok(Some(header));
+        };
+        if begin >= tail.end {
+            (tail.start, tail.end, tail.hash) = (begin, self.stream_pos, hash);
+            self.gtids.observe(&mut self.decoder, &header, part);
+        } else if begin == tail.start && !self.verified {
+            if tail.hash != hash {
+                return Err(diverged_error(tail, "the source has a different event at that position"));
+            }
+            self.verified = true;
+        }
+        Ok(Some(header))
+    }
+
+    /// Returns the offset of an event in its file, or `None` if the event is artificial or starts a file. Pads any gap
+    /// before a new event with a filler event.
+    fn begin_event(&mut self, header: &EventHeader, event: &Bytes) -> Result<Option<u64>, RelayError> {
         match header.type_code {
-            code::HEARTBEAT | code::HEARTBEAT_V2 => return Ok(()),
-            code::ROTATE if header.next_position().is_none() => return self.handle_rotate(event),
-            code::FORMAT_DESCRIPTION => return self.handle_format_description(&header, event),
-            _ if header.is_artificial() => return Ok(()),
+            code::HEARTBEAT | code::HEARTBEAT_V2 => return Ok(None),
+            code::ROTATE if header.next_position().is_none() => {
+                return self.handle_rotate(event).map(|()| None);
+            }
+            code::FORMAT_DESCRIPTION => return self.handle_format_description(header, event).map(|()| None),
+            _ if header.is_artificial() => return Ok(None),
             _ => {}
         }
-        let Some(end) = header.end_position_low_bits(self.stream_pos) else { return Ok(()) };
+        let Some(end) = header.end_position_low_bits(self.stream_pos) else { return Ok(None) };
         let size = u64::from(header.event_size);
         let gap = end.wrapping_sub(header.event_size).wrapping_sub(self.stream_pos as u32);
         let begin = self.stream_pos + u64::from(gap);
         self.stream_pos = begin + size;
-        if self.check_already_stored(begin, event)? {
-            return Ok(());
-        }
-        let Some(tail) = &mut self.tail else {
+        let Some(tail) = &self.tail else {
             return Err(RelayError::Corrupt(format!(
                 "binlog file {} does not begin with a format description event",
                 self.stream_file
             )));
         };
+        if begin < tail.end {
+            return Ok(Some(begin));
+        }
+        if !self.verified {
+            return Err(diverged_error(tail, "the source has no event at that position"));
+        }
         if gap > 0 {
             let checksum = self.decoder.checksum().unwrap_or(ChecksumAlgorithm::None);
             let filler = artificial::filler_event(u64::from(gap), begin, checksum);
@@ -187,11 +230,7 @@ impl RelayWriter {
             };
             self.buffer.extend_from_slice(&filler.filter(|_| gap < 1 << 30).ok_or_else(out_of_order)?);
         }
-        (tail.start, tail.end) = (begin, self.stream_pos);
-        tail.event.clone_from(event);
-        self.buffer.extend_from_slice(event);
-        self.gtids.observe(&mut self.decoder, &header, event);
-        Ok(())
+        Ok(Some(begin))
     }
 
     /// Sets the file and offset of the stream from an artificial ROTATE event.
@@ -242,22 +281,6 @@ impl RelayWriter {
         self.begin_file(header, event)
     }
 
-    /// Returns whether the event at offset `begin` is already stored. Marks the stream as verified when the
-    /// source repeats the last stored event, and fails if that event differs or is missing.
-    fn check_already_stored(&mut self, begin: u64, event: &Bytes) -> Result<bool, RelayError> {
-        let Some(tail) = &self.tail else { return Ok(false) };
-        if begin == tail.start && !self.verified {
-            if tail.event != *event {
-                return Err(diverged_error(tail, "the source has a different event at that position"));
-            }
-            self.verified = true;
-        }
-        if begin >= tail.end && !self.verified {
-            return Err(diverged_error(tail, "the source has no event at that position"));
-        }
-        Ok(begin < tail.end)
-    }
-
     /// Flushes the current file and creates the next one, starting with the format description `event`.
     /// Starts a new subdirectory if the file names are not consecutive.
     fn begin_file(&mut self, header: &EventHeader, event: &Bytes) -> Result<(), RelayError> {
@@ -278,7 +301,7 @@ impl RelayWriter {
             created: header.timestamp,
             start: FIRST_EVENT_POS,
             end: self.stream_pos,
-            event: event.clone(),
+            hash: hash_event(header, event, self.decoder.checksum()),
         });
         self.write_meta()?;
         fsync_path(&self.subdir_path())

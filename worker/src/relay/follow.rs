@@ -1,7 +1,7 @@
 //! Streams the source's binlog into the relay log.
 use std::{sync::Arc, time::Instant};
 
-use dm_binlog::{EventHeader, Flavor, type_code};
+use dm_binlog::Flavor;
 use dm_proto::{config::SourceConfig, worker::Stage};
 use dm_relay::{RelayAvailability, RelayLog, RelayWriter};
 use dm_replication::{BinlogClient, ReplicationErrorKind};
@@ -91,7 +91,7 @@ impl RelayActor {
         let server = identity.unique_id();
         if let Some(writer) = &self.writer {
             let expected = server.clone();
-            if writer.with(move |writer| writer.server() == expected && !writer.has_failed()).await? {
+            if writer.with(move |writer| writer.end_stream() && writer.server() == expected).await? {
                 return Ok(writer.clone());
             }
             self.writer = None;
@@ -129,7 +129,7 @@ impl RelayActor {
         client: BinlogClient,
         metrics: &SourceRelayMetrics,
     ) -> Result<std::convert::Infallible, Interruption> {
-        let mut reader = BinlogReader::start(BinlogFeed::of_whole_events(client));
+        let mut reader = BinlogReader::start(BinlogFeed::from_client(client));
         let mut last_report = Instant::now();
         loop {
             let waiting = Instant::now();
@@ -140,9 +140,6 @@ impl RelayActor {
             while let Some(event) = next {
                 match event {
                     Ok(event) => {
-                        if is_heartbeat(&event) {
-                            self.status.count_heartbeat();
-                        }
                         bytes += event.len();
                         events.push(event);
                     }
@@ -150,7 +147,9 @@ impl RelayActor {
                 }
                 next = if bytes < MAX_BATCH_BYTES && lost.is_none() { reader.try_next() } else { None };
             }
-            writer.write(events).await?;
+            for _ in 0..writer.write(events).await?.heartbeats {
+                self.status.count_heartbeat();
+            }
             if let Some(failure) = lost {
                 metrics.read_errors.inc();
                 return Err(failure.into());
@@ -163,11 +162,6 @@ impl RelayActor {
     }
 }
 
-fn is_heartbeat(event: &[u8]) -> bool {
-    let kind = EventHeader::parse(event).map_or(0, |header| header.type_code);
-    matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)
-}
-
 /// Feeds events to the writer until the source has repeated the last stored event or started a new file. When
 /// `resuming`, a missing event means that the binlog has diverged.
 async fn verify_continuity(
@@ -176,7 +170,7 @@ async fn verify_continuity(
     resuming: bool,
 ) -> Result<BinlogClient, Interruption> {
     loop {
-        let event = match client.next().await {
+        let event = match client.next_part().await {
             Ok(event) => event,
             // The position was purged or never existed on this server.
             Err(error)
@@ -188,12 +182,13 @@ async fn verify_continuity(
             }
             Err(error) => return Err(binlog_failure(&error).into()),
         };
-        if resuming && is_heartbeat(&event) {
+        let written = writer.write(vec![event]).await?;
+        if resuming && written.heartbeats > 0 {
             return Err(Interruption::diverged(
                 "the source has no event at the position of the last stored event",
             ));
         }
-        if writer.write(vec![event]).await? {
+        if written.is_verified {
             return Ok(client);
         }
     }

@@ -2,6 +2,7 @@
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
+use dm_binlog::type_code;
 use dm_relay::{RelayError, RelayLog, RelayWriter};
 use dm_worker_core::metrics::SourceRelayMetrics;
 use dm_worker_db::failure::Failure;
@@ -17,6 +18,13 @@ pub struct SharedWriter {
     /// `None` after [`Self::close`].
     writer: Arc<Mutex<Option<RelayWriter>>>,
     metrics: Arc<SourceRelayMetrics>,
+}
+
+/// The result of [`SharedWriter::write`].
+pub struct WrittenEvents {
+    /// Whether the stream is confirmed to continue the stored events.
+    pub is_verified: bool,
+    pub heartbeats: usize,
 }
 
 impl SharedWriter {
@@ -53,18 +61,21 @@ impl SharedWriter {
         written.map_err(|e| Interruption::from_relay_error(&e, &self.metrics))
     }
 
-    /// Writes `events` durably. Returns whether the stream is confirmed to continue the stored events.
-    pub async fn write(&self, events: Vec<Bytes>) -> Result<bool, Interruption> {
+    /// Writes events, or parts of them, durably.
+    pub async fn write(&self, parts: Vec<Bytes>) -> Result<WrittenEvents, Interruption> {
         let metrics = Arc::clone(&self.metrics);
         let written = self.with(move |writer| {
             let began = Instant::now();
-            for event in &events {
-                writer.append(event)?;
-                metrics.write_size.observe(event.len() as f64);
+            let mut heartbeats = 0;
+            for part in &parts {
+                let Some(header) = writer.append(part)? else { continue };
+                metrics.write_size.observe(header.event_size.into());
+                heartbeats +=
+                    usize::from(matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2));
             }
             writer.flush()?;
             metrics.write_duration.observe(began.elapsed().as_secs_f64());
-            Ok::<_, RelayError>(writer.is_verified())
+            Ok::<_, RelayError>(WrittenEvents { is_verified: writer.is_verified(), heartbeats })
         });
         written.await?.map_err(|e| Interruption::from_relay_error(&e, &self.metrics))
     }

@@ -4,8 +4,9 @@ use std::{env, io, os::unix::process::CommandExt, process::Command};
 /// The driver pools 128 packet buffers, each of which keeps up to 4 MiB. This environment variable, read
 /// once, is the only way to lower that size.
 const BUFFER_CAP_VARIABLE: &str = "MYSQL_ASYNC_BUFFER_SIZE_CAP";
-/// Enough for ordinary rows and responses. A larger packet costs an allocation.
-const BUFFER_CAP_BYTES: &str = "65536";
+/// The driver shrinks a used buffer in place. With any other size, each pooled buffer would keep the start of its
+/// allocation, the rest would be too small for the next request, and the heap would grow by up to 128 requests.
+const BUFFER_CAP_BYTES: &str = "0";
 
 /// Re-executes the program with the driver's buffer limit in its environment, unless the limit is already
 /// set. A running process cannot change its environment safely. The process id and the arguments stay the

@@ -6,7 +6,10 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::fixture::{TASK, WorkerFixture, assert_same_rows};
+use crate::{
+    fixture::{TASK, WorkerFixture, assert_same_rows},
+    relay::{RELAY, wait_for_relay_caught_up, wait_for_relayed_streams},
+};
 
 /// An expression that returns a different 8 KiB value for each row.
 const ROW_VALUE: &str = "CONCAT(@n := @n + 1, REPEAT(SHA2(@n, 512), 63))";
@@ -76,7 +79,8 @@ pub const TABLE: &str =
 const SUMS: &str = "SELECT COUNT(*), SUM(id), SUM(CRC32(v)), SUM(LENGTH(v)) FROM shop.b";
 
 async fn killed_in_the_middle(source: Flavor, compressed: bool) -> Result<()> {
-    let mb = large_mb();
+    // A fragmented heap exceeds the limit only after hundreds of requests.
+    let mb = if compressed { large_mb().max(1024) } else { large_mb() };
     let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
     let mut fixture = WorkerFixture::start_with(source, options, Flavor::MariaDb).await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
@@ -136,14 +140,29 @@ async fn mysql_large_transaction_killed_in_the_middle() -> Result<()> {
     killed_in_the_middle(Flavor::MySql, false).await
 }
 
-/// Random bytes cannot be compressed, so the one event of this transaction is as large as its rows.
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_does_not_grow_with_the_compressed_size_of_a_transaction() -> Result<()> {
+    apply_incompressible_transaction(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn memory_does_not_grow_with_the_compressed_size_in_a_relay_log() -> Result<()> {
+    apply_incompressible_transaction(true).await
+}
+
+/// Random bytes cannot be compressed, so the one event of this transaction is as large as its rows.
+async fn apply_incompressible_transaction(is_relayed: bool) -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, false).await?;
+    if is_relayed {
+        fixture.source_lines = RELAY;
+    }
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     let table = "CREATE TABLE shop.b (id INT PRIMARY KEY AUTO_INCREMENT, v VARBINARY(1024))";
     fixture.source.run(&["CREATE DATABASE shop", table]).await?;
     fixture.wait_caught_up().await?;
+    if is_relayed {
+        wait_for_relayed_streams(&fixture.log_path(), 1).await?;
+    }
     let idle = peak_memory(&mut fixture)?;
     let numbers = "WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 1000)";
     let one_mb = format!("INSERT INTO shop.b (v) {numbers} SELECT RANDOM_BYTES(1024) FROM n");
@@ -162,9 +181,17 @@ async fn memory_does_not_grow_with_the_compressed_size_of_a_transaction() -> Res
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
-    let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    let leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
     fixture.source.run(&["INSERT INTO shop.b (v) VALUES ('last')"]).await?;
     fixture.wait_caught_up().await?;
+    if is_relayed {
+        wait_for_relay_caught_up(&fixture, &leader).await?;
+        let log = std::fs::read_to_string(fixture.log_path())?;
+        assert!(
+            !log.contains("restarting the relay log") && !log.contains("cannot read the relay log"),
+            "{log}"
+        );
+    }
     let again = peak_memory(&mut fixture)?.saturating_sub(idle);
     println!(
         "{} MB compressed: {} MiB more, and {} MiB after a restart",

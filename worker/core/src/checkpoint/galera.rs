@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use dm_binlog::{Decoder, Event, Flavor, Gtid};
+use dm_binlog::{Decoder, Event, Flavor, Gtid, hash_event};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 use dm_target::ExecutedSet;
@@ -13,8 +13,7 @@ use dm_worker_db::{
     connection::QueryTimeout,
     failure::Failure,
     source::{
-        AppliedEvent, SourceFingerprint, SourceGtids, connect_binlog, corrupt_event_failure, hash_event,
-        next_event,
+        AppliedEvent, SourceFingerprint, SourceGtids, connect_binlog, corrupt_event_failure, next_event,
     },
 };
 

@@ -4,15 +4,13 @@
 //! silently skips a binlog file that has unapplied transactions.
 use std::sync::Arc;
 
-use dm_binlog::{
-    BinlogLocation, BinlogPosition, Decoder, Event, Flavor, Gtid, LAST_32_BIT_POSITION, MariaDbGtidPos,
-};
+use dm_binlog::{BinlogLocation, BinlogPosition, Event, Gtid, LAST_32_BIT_POSITION, MariaDbGtidPos};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 use dm_target::{ExecutedSet, StartPoint};
 use dm_worker_db::{
     failure::Failure,
-    source::{SourceCatalog, SourceFingerprint, connect_binlog, corrupt_event_failure, gtids_at, next_event},
+    source::{BinlogScan, SourceCatalog, SourceFingerprint, gtids_at},
 };
 
 use super::verify_source::read_from_relay_log;
@@ -71,12 +69,10 @@ impl ResumeLocation {
         }
         let end = SourceCatalog::new(Arc::clone(&context.source)).binlog_end().await?.position;
         let mut at = self.position.clone();
-        let mut client =
-            connect_binlog(&context.source, &context.identity, StartAt::Position(at.clone())).await?;
-        let mut decoder = Decoder::new(Flavor::MariaDb);
+        let mut scan =
+            BinlogScan::open(&context.source, &context.identity, StartAt::Position(at.clone())).await?;
         while !wanted.is_empty() && at < end {
-            let bytes = next_event(&mut client).await?;
-            let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
+            let (header, event) = scan.next(|| at.text()).await?;
             at.pos = header.next_position().map_or(at.pos, u64::from);
             match event {
                 Event::MariaGtid(found) => wanted.retain(|gtid| *gtid != found.gtid),
@@ -87,7 +83,7 @@ impl ResumeLocation {
                 _ => {}
             }
         }
-        client.close().await;
+        scan.close().await;
         Ok(wanted.is_empty())
     }
 }

@@ -1,14 +1,10 @@
 //! Scans the binlog after a checkpoint for DDL statements, ignoring row events.
-use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, position_after};
+use dm_binlog::{BinlogPosition, Event, Gtid, position_after};
 use dm_proto::config::SourceConfig;
 use dm_replication::StartAt;
 use dm_schema::ddl::DdlStatement;
 use dm_target::{ExecutedSet, ResumePoint, TxnId};
-use dm_worker_db::{
-    failure::Failure,
-    server::ServerInfo,
-    source::{connect_binlog, corrupt_event_failure, next_event},
-};
+use dm_worker_db::{failure::Failure, server::ServerInfo, source::BinlogScan};
 
 use crate::transaction::{
     statement::{SourceSyntax, parse_statement},
@@ -38,12 +34,10 @@ pub async fn scan_unapplied_ddl(
         lower_case: identity.stores_lower_case_names(),
         collations: std::sync::Arc::default(),
     };
-    let mut client = connect_binlog(source, identity, start).await?;
-    let mut decoder = Decoder::new(identity.flavor);
+    let mut scan = BinlogScan::open(source, identity, start).await?;
     let (mut at, mut gtid): (BinlogPosition, Option<Gtid>) = Default::default();
     while at.file.is_empty() || at < *until {
-        let bytes = next_event(&mut client).await?;
-        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
+        let (header, event) = scan.next(|| at.text()).await?;
         if let Event::Rotate(rotate) = &event {
             at = BinlogPosition {
                 file: String::from_utf8_lossy(rotate.file).into_owned(),
@@ -98,6 +92,6 @@ pub async fn scan_unapplied_ddl(
             _ => {}
         }
     }
-    client.close().await;
+    scan.close().await;
     Ok(())
 }

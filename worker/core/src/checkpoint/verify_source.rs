@@ -6,16 +6,15 @@
 //! replicas preserve is compared.
 use std::time::Duration;
 
-use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, GtidSet};
 use dm_proto::error::Code;
 use dm_replication::{ReplicationError, ReplicationErrorKind, StartAt};
 use dm_worker_db::{
     connection::QueryTimeout,
     failure::Failure,
     source::{
-        AppliedEvent, BinlogStart, ServerLocation, SourceFingerprint, SourceGtids, binlog_failure,
-        connect_binlog, corrupt_event_failure, gtid_domain, hash_event, next_event, open_binlog,
-        read_stream_start,
+        AppliedEvent, BinlogScan, BinlogStart, ServerLocation, SourceFingerprint, SourceGtids,
+        binlog_failure, corrupt_event_failure, gtid_domain, open_binlog, read_stream_start,
     },
 };
 use tracing::{info, warn};
@@ -173,9 +172,7 @@ pub(super) async fn read_from_relay_log(
 ) -> Option<BinlogStart> {
     let log = context.process.statuses.relay(&context.source_id)?.log()?;
     let kept = log.event_at(&context.identity.unique_id(), &BinlogPosition::new(file, pos)).await.ok()??;
-    let header = EventHeader::parse(&kept.event).ok()?;
-    let event = (pos + kept.event.len() as u64, hash_event(&header, &kept.event, kept.checksum));
-    Some(BinlogStart { created: kept.created, event: Some(event) })
+    Some(BinlogStart { created: kept.created, event: Some((kept.end, kept.hash)) })
 }
 
 /// Fails if the file's creation time or the last applied event differs from the fingerprint.
@@ -229,16 +226,13 @@ async fn check_purged_not_reset(
 async fn is_purged_on_mariadb(context: &SubtaskContext, gtid: &Gtid) -> Result<bool, Failure> {
     let search = async {
         // An empty name requests the oldest file.
-        let mut client =
-            connect_binlog(&context.source, &context.identity, StartAt::beginning_of_file("")).await?;
-        let mut decoder = Decoder::new(context.identity.flavor);
+        let mut scan =
+            BinlogScan::open(&context.source, &context.identity, StartAt::beginning_of_file("")).await?;
         loop {
-            let bytes = next_event(&mut client).await?;
-            let (_, event) =
-                decoder.decode(&bytes).map_err(|e| corrupt_event_failure("in the oldest binlog file", e))?;
+            let (_, event) = scan.next(|| "in the oldest binlog file").await?;
             match event {
                 Event::MariaGtidList(list) => {
-                    client.close().await;
+                    scan.close().await;
                     let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(false) };
                     return Ok(list.position().contains(*domain, *seq));
                 }

@@ -11,7 +11,7 @@ use dm_relay::RelayError;
 use dm_replication::{BinlogClient, ReplicationError, StartAt};
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
-    source::{next_event, next_event_part, open_binlog},
+    source::{next_event_part, open_binlog},
 };
 use tracing::{info, warn};
 
@@ -22,8 +22,6 @@ const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 enum FeedInput {
     Source(BinlogClient),
-    /// A source connection for a consumer that has no assembler, and therefore cannot take an event in parts.
-    WholeEvents(BinlogClient),
     Relay(Box<dm_relay::RelayReader>),
 }
 
@@ -53,11 +51,6 @@ impl BinlogFeed {
     /// Creates a feed that reads from an open source connection and never switches to the relay log.
     pub fn from_client(client: BinlogClient) -> Self {
         Self { input: FeedInput::Source(client), relay_switch: None }
-    }
-
-    /// Works like [`Self::from_client`], but never returns an event in parts.
-    pub fn of_whole_events(client: BinlogClient) -> Self {
-        Self { input: FeedInput::WholeEvents(client), relay_switch: None }
     }
 
     /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
@@ -95,7 +88,6 @@ impl BinlogFeed {
         }
         match &mut self.input {
             FeedInput::Relay(reader) => reader.next().await.map_err(relay_failure),
-            FeedInput::WholeEvents(client) => next_event(client).await,
             FeedInput::Source(client) => {
                 let was_inside_event = client.is_inside_event();
                 let event = next_event_part(client).await?;
@@ -122,7 +114,7 @@ impl BinlogFeed {
 
 impl FeedInput {
     async fn close(self) {
-        if let Self::Source(client) | Self::WholeEvents(client) = self {
+        if let Self::Source(client) = self {
             client.close().await;
         }
     }

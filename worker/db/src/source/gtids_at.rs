@@ -1,7 +1,7 @@
 //! Converts a binlog position into a GTID set.
 use std::collections::BTreeMap;
 
-use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Event, Flavor, Gtid, GtidSet};
 use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
@@ -10,10 +10,7 @@ use dm_proto::{
 use dm_replication::StartAt;
 use mysql_async::Conn;
 
-use super::{
-    binlog::{connect_binlog, corrupt_event_failure, next_event},
-    connect, list_binlog_files,
-};
+use super::{BinlogScan, connect, list_binlog_files};
 use crate::{
     failure::{Failure, from_mysql},
     server::ServerInfo,
@@ -68,8 +65,7 @@ pub async fn scan_gtids_up_to(
     identity: &ServerInfo,
     position: &BinlogPosition,
 ) -> Result<String, Failure> {
-    let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(&position.file)).await?;
-    let mut decoder = Decoder::new(identity.flavor);
+    let mut scan = BinlogScan::open(source, identity, StartAt::beginning_of_file(&position.file)).await?;
     let mut set = GtidSet::new(identity.flavor);
     // Without `gtid_strict_mode`, the last GTID of a domain need not be its highest.
     let mut last_gtids = BTreeMap::new();
@@ -79,8 +75,7 @@ pub async fn scan_gtids_up_to(
     };
     let mut at = BinlogPosition::new(&position.file, 4);
     while at < *position {
-        let bytes = next_event(&mut client).await?;
-        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
+        let (header, event) = scan.next(|| at.text()).await?;
         match &event {
             Event::PreviousGtids(before) => set.union(&GtidSet::MySql(before.clone())),
             Event::Gtid(gtid) => {
@@ -95,7 +90,7 @@ pub async fn scan_gtids_up_to(
         }
         at.pos = header.next_position().map_or(at.pos, u64::from);
     }
-    client.close().await;
+    scan.close().await;
     if at != *position {
         let message = format!(
             "position {} is not an event boundary in the binlog of the source; the next boundary is at \

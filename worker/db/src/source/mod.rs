@@ -1,5 +1,6 @@
 //! Access to the source database: SQL connections, replication connections, and queries about its binlog.
 mod binlog;
+mod binlog_scan;
 mod binlog_status;
 mod connect;
 mod end_reader;
@@ -17,6 +18,7 @@ pub use binlog::{
     binlog_failure, check_replication_login, connect_binlog, corrupt_event_failure, next_event,
     next_event_part, open_binlog, pin_binlog_file,
 };
+pub use binlog_scan::BinlogScan;
 pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
@@ -24,9 +26,7 @@ pub use exact_definition::{ExactDefinition, exact_definition};
 pub use gtids_at::{gtids_at, query_mariadb_gtids, scan_gtids_up_to};
 pub use location::ServerLocation;
 pub use source_catalog::{SourceCatalog, SourceDefinition};
-pub use source_fingerprint::{
-    AppliedEvent, BinlogStart, EventHasher, ReachedFile, SourceFingerprint, hash_event, read_stream_start,
-};
+pub use source_fingerprint::{AppliedEvent, BinlogStart, ReachedFile, SourceFingerprint, read_stream_start};
 pub use source_gtids::{SourceGtids, gtid_domain};
 pub use start_position::{check_binlog_available, effective_start};
 pub use start_time::{

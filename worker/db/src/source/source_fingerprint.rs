@@ -1,12 +1,11 @@
 //! The source fingerprint, which detects that a source no longer has the binlog that the task has read.
 use std::time::Duration;
 
-use dm_binlog::{BinlogLocation, ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
+use dm_binlog::{BinlogLocation, Decoder, Event, EventHasher, EventHeader, type_code};
 use dm_proto::{config::SourceConfig, error::Code};
 use dm_replication::{ReplicationError, StartAt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use super::binlog::{binlog_failure, corrupt_event_failure, open_binlog};
 use crate::{connection::QueryTimeout, failure::Failure, server::ServerInfo};
@@ -18,7 +17,6 @@ const GTID_SEARCH_TIMEOUT: QueryTimeout =
 /// Limits the events that are read at the start of a stream. Rotate, format description and GTID list events
 /// come first.
 const MAX_LEADING_EVENTS: usize = 8;
-const CHECKSUM_BYTES: usize = 4;
 
 /// Facts about a server's binlog that change if the binlog is reset or replaced. The field names are part of
 /// the checkpoint format.
@@ -59,7 +57,7 @@ pub struct AppliedEvent {
     pub before: String,
     pub begin: u64,
     pub end: u64,
-    /// The result of [`hash_event`].
+    /// The result of [`dm_binlog::hash_event`].
     pub hash: u64,
     /// A time that replicas preserve, or 0 if it is unknown. On MySQL it is the original commit time in microseconds.
     /// On MariaDB it is the time of the last statement in seconds; releases up to 0.3.0 stored that of the commit.
@@ -76,46 +74,6 @@ pub struct BinlogStart {
     pub created: u32,
     /// The end position and the hash of the event at the requested position.
     pub event: Option<(u64, u64)>,
-}
-
-/// Hashes a binlog event. The result does not depend on the event's position, or on whether it is sent with a
-/// checksum.
-pub fn hash_event(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumAlgorithm>) -> u64 {
-    let end = match checksum {
-        Some(ChecksumAlgorithm::Crc32) => bytes.len().saturating_sub(CHECKSUM_BYTES),
-        Some(ChecksumAlgorithm::None) | None => bytes.len(),
-    };
-    xxh3_64_with_seed(bytes.get(HEADER_LEN..end).unwrap_or_default(), hash_seed(header))
-}
-
-fn hash_seed(header: &EventHeader) -> u64 {
-    (u64::from(header.timestamp) << 32 | u64::from(header.server_id)) ^ u64::from(header.type_code) << 24
-}
-
-/// Computes [`hash_event`] for an event that arrives in parts.
-pub struct EventHasher {
-    hasher: Box<Xxh3>,
-    received: usize,
-    body_end: usize,
-}
-
-impl EventHasher {
-    pub fn new(header: &EventHeader, checksum: Option<ChecksumAlgorithm>) -> Self {
-        let body_end =
-            (header.event_size as usize).saturating_sub(checksum.map_or(0, ChecksumAlgorithm::size));
-        Self { hasher: Box::new(Xxh3::with_seed(hash_seed(header))), received: 0, body_end }
-    }
-
-    /// Adds the next part. The first part starts with the header.
-    pub fn update(&mut self, part: &[u8]) {
-        let index_of = |offset: usize| offset.saturating_sub(self.received).min(part.len());
-        self.hasher.update(part.get(index_of(HEADER_LEN)..index_of(self.body_end)).unwrap_or_default());
-        self.received += part.len();
-    }
-
-    pub fn finish(&self) -> u64 {
-        self.hasher.digest()
-    }
 }
 
 impl SourceFingerprint {
@@ -277,40 +235,6 @@ mod tests {
         assert_eq!(SourceFingerprint::parse(&fingerprint.to_text()).unwrap().unwrap(), fingerprint);
         for broken in ["x", "binlog.000001 x", "{\"file\":1}"] {
             assert!(SourceFingerprint::parse(broken).is_err(), "{broken}");
-        }
-    }
-
-    #[test]
-    fn event_hash_ignores_only_position_and_checksum() {
-        let event = |log_pos: u8, body: u8, tail: &[u8]| {
-            let mut bytes = vec![7, 0, 0, 0, 16, 1, 0, 0, 0, 0, 0, 0, 0, log_pos, 0, 0, 0, 0, 0, body, 2, 3];
-            bytes.extend_from_slice(tail);
-            bytes
-        };
-        let of =
-            |bytes: &[u8], checksum| hash_event(&EventHeader::parse(bytes).unwrap(), bytes, Some(checksum));
-        use ChecksumAlgorithm::{Crc32, None};
-        let plain = of(&event(9, 1, &[]), None);
-        assert_eq!(plain, of(&event(8, 1, &[1, 2, 3, 4]), Crc32));
-        assert_ne!(plain, of(&event(9, 2, &[]), None));
-        let mut later = event(9, 1, &[]);
-        later[0] = 8;
-        assert_ne!(plain, of(&later, None));
-    }
-
-    #[test]
-    fn an_event_has_the_same_hash_in_parts() {
-        for size in [23_u32, 60, 300, 5000] {
-            let mut event = Vec::from_iter((0..size).map(|i| (i * 7) as u8));
-            event[9..13].copy_from_slice(&size.to_le_bytes());
-            let header = EventHeader::parse(&event).unwrap();
-            for checksum in [None, Some(ChecksumAlgorithm::Crc32)] {
-                for part_bytes in [1, 21, 6000] {
-                    let mut hasher = EventHasher::new(&header, checksum);
-                    event.chunks(part_bytes).for_each(|part| hasher.update(part));
-                    assert_eq!(hasher.finish(), hash_event(&header, &event, checksum));
-                }
-            }
         }
     }
 }

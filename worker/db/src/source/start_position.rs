@@ -1,12 +1,12 @@
 //! Resolves and checks a configured start position.
-use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, Event, Flavor, GtidSet};
 use dm_proto::{
     config::{SourceConfig, StartPosition},
     error::Code,
 };
 use dm_replication::StartAt;
 
-use super::binlog::{connect_binlog, corrupt_event_failure, next_event};
+use super::BinlogScan;
 use crate::{failure::Failure, server::ServerInfo};
 
 /// Reduces a start position to either its GTID set or its file and offset.
@@ -61,18 +61,15 @@ pub async fn check_binlog_available(
         })?),
         None => StartAt::at_or_before(BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4))),
     };
-    let mut client = connect_binlog(source, identity, at).await?;
-    let mut decoder = Decoder::new(identity.flavor);
+    let mut scan = BinlogScan::open(source, identity, at).await?;
     loop {
-        let bytes = next_event(&mut client).await?;
-        let (_, event) =
-            decoder.decode(&bytes).map_err(|e| corrupt_event_failure("at the start position", e))?;
+        let (_, event) = scan.next(|| "at the start position").await?;
         // The server sends these events before it has checked the position. The ignorable event belongs to an
         // encrypted binlog.
         if !matches!(event, Event::Rotate(_) | Event::Format(_) | Event::Unknown { ignorable: true, .. }) {
             break;
         }
     }
-    client.close().await;
+    scan.close().await;
     Ok(())
 }

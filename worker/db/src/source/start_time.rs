@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
-use dm_binlog::{BinlogPosition, Decoder, Event};
+use dm_binlog::{BinlogPosition, Event};
 use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, TaskMode},
@@ -12,10 +12,7 @@ use dm_replication::StartAt;
 use dm_schema::quote_string;
 use tracing::info;
 
-use super::{
-    binlog::{connect_binlog, corrupt_event_failure, next_event},
-    connect,
-};
+use super::{BinlogScan, connect};
 use crate::{
     connection::QueryTimeout,
     failure::{Failure, from_mysql},
@@ -155,13 +152,11 @@ pub async fn binlog_file_create_time(
     file: &str,
 ) -> Result<u64, Failure> {
     let reading = async {
-        let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(file)).await?;
-        let mut decoder = Decoder::new(identity.flavor);
+        let mut scan = BinlogScan::open(source, identity, StartAt::beginning_of_file(file)).await?;
         loop {
-            let bytes = next_event(&mut client).await?;
-            let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(file, e))?;
+            let (header, event) = scan.next(|| file).await?;
             if matches!(event, Event::Format(_)) {
-                client.close().await;
+                scan.close().await;
                 return Ok::<_, Failure>(u64::from(header.timestamp));
             }
         }
@@ -179,12 +174,10 @@ async fn scan_to_time(
     file: &str,
     moment: u64,
 ) -> Result<BinlogPosition, Failure> {
-    let mut client = connect_binlog(source, identity, StartAt::beginning_of_file(file)).await?;
-    let mut decoder = Decoder::new(identity.flavor);
+    let mut scan = BinlogScan::open(source, identity, StartAt::beginning_of_file(file)).await?;
     let mut at = BinlogPosition { file: file.to_owned(), pos: 4 };
     loop {
-        let bytes = next_event(&mut client).await?;
-        let (header, event) = decoder.decode(&bytes).map_err(|e| corrupt_event_failure(at.text(), e))?;
+        let (header, event) = scan.next(|| at.text()).await?;
         match &event {
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_)
                 if u64::from(header.timestamp) >= moment =>
@@ -204,7 +197,7 @@ async fn scan_to_time(
         }
         at.pos = header.next_position().map_or(at.pos, u64::from);
     }
-    client.close().await;
+    scan.close().await;
     Ok(at)
 }
 

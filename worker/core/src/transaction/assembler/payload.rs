@@ -8,12 +8,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{Decoder, Event, EventHeader, PayloadEvent, PayloadParts};
+use dm_binlog::{Decoder, Event, EventHeader, PayloadEvent, PayloadParts, hash_event};
 use dm_proto::error::Code;
-use dm_worker_db::{
-    failure::Failure,
-    source::{EventHasher, corrupt_event_failure, hash_event},
-};
+use dm_worker_db::{failure::Failure, source::corrupt_event_failure};
 
 use super::{Assembler, MAX_EVENT_BYTES, Transaction};
 
@@ -22,7 +19,6 @@ const READ_BUFFER_BYTES: usize = 256 << 10;
 /// The parts of a compressed transaction that have arrived.
 pub(super) struct SpooledPayload {
     parts: PayloadParts,
-    hasher: EventHasher,
     /// The compressed data. Reading it takes the file, which frees its disk space before the rows are applied.
     file: Option<File>,
 }
@@ -39,14 +35,12 @@ impl Assembler {
         if self.payload.is_none()
             && let Some(parts) = PayloadParts::begin(raw, decoder.checksum()).map_err(corrupt)?
         {
-            let hasher = EventHasher::new(&parts.header, decoder.checksum());
             let file = Some(self.space.create_file()?);
-            self.payload = Some(Box::new(SpooledPayload { parts, hasher, file }));
+            self.payload = Some(Box::new(SpooledPayload { parts, file }));
         }
-        let Some(SpooledPayload { parts, hasher, file: Some(file) }) = self.payload.as_deref_mut() else {
+        let Some(SpooledPayload { parts, file: Some(file) }) = self.payload.as_deref_mut() else {
             return decoder.decode(raw).map(Some).map_err(corrupt);
         };
-        hasher.update(raw);
         file.write_all(parts.push(raw).map_err(corrupt)?).map_err(|error| self.space.io_failure(&error))?;
         Ok(parts.is_complete().then(|| (parts.header, Event::Payload(parts.event.clone()))))
     }
@@ -59,7 +53,7 @@ impl Assembler {
     /// Returns the fingerprint of the event that [`Self::decode`] has just returned for `raw`.
     pub fn hash_event(&self, decoder: &Decoder, header: &EventHeader, raw: &Bytes) -> u64 {
         match &self.payload {
-            Some(payload) => payload.hasher.finish(),
+            Some(payload) => payload.parts.hash(),
             None => hash_event(header, raw, decoder.checksum()),
         }
     }
