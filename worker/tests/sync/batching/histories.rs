@@ -1,13 +1,16 @@
 //! Random backlogs on tables whose changes may be reordered only in part.
 use anyhow::Result;
 use dm_tests::Pair;
-use mysql_async::{Error, prelude::Queryable};
+use mysql_async::{Conn, Error, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
-use super::{assert_applied_at_once, counter, on_pairs, start_strict};
+use super::{assert_applied_at_once, counter, on_pairs, overlap, start_strict};
+use crate::fixture::WorkerFixture;
 
-/// Groups of tables, each with its keys. All tables have the columns `id`, `p`, `u` and `v`.
-const GROUPS: &[&[(&str, &str)]] = &[
+/// Tables, each with its keys. All tables have the columns `id`, `p`, `u` and `v`.
+type Group = &'static [(&'static str, &'static str)];
+
+const GROUPS: &[Group] = &[
     &[
         ("a1", "PRIMARY KEY (id)"),
         (
@@ -46,8 +49,8 @@ fn random_statement(table: &str, ids: u32, rng: &mut StdRng) -> String {
     }
 }
 
-async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
-    let (fixture, leader) = start_strict(pair).await?;
+/// Creates the tables of all groups, and returns a connection to their database on the source.
+async fn create_tables(fixture: &WorkerFixture) -> Result<Conn> {
     let mut source = fixture.source.conn().await?;
     source.query_drop("USE shop").await?;
     for (table, keys) in GROUPS.concat() {
@@ -55,6 +58,20 @@ async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
             .query_drop(format!("CREATE TABLE {table} (id INT NOT NULL, p INT, u VARCHAR(9), v INT, {keys})"))
             .await?;
     }
+    Ok(source)
+}
+
+async fn change_group(source: &mut Conn, group: Group, ids: u32, rng: &mut StdRng) -> Result<()> {
+    let (table, _) = group.choose(rng).unwrap();
+    match source.query_drop(random_statement(table, ids, rng)).await {
+        Err(Error::Server(error)) if EXPECTED_ERRORS.contains(&error.code) => Ok(()),
+        outcome => Ok(outcome?),
+    }
+}
+
+async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
+    let (fixture, leader) = start_strict(pair).await?;
+    let mut source = create_tables(&fixture).await?;
     let mut rng = StdRng::seed_from_u64(7);
     for (ids, image) in [(10, "FULL"), (150, "FULL"), (40, "MINIMAL")] {
         fixture.pause(&leader).await?;
@@ -62,11 +79,7 @@ async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
         for group in GROUPS.iter().cycle().take(60 * GROUPS.len()) {
             source.query_drop("BEGIN").await?;
             for _ in 0..30 {
-                let (table, _) = group.choose(&mut rng).unwrap();
-                match source.query_drop(random_statement(table, ids, &mut rng)).await {
-                    Err(Error::Server(error)) if EXPECTED_ERRORS.contains(&error.code) => {}
-                    outcome => outcome?,
-                }
+                change_group(&mut source, group, ids, &mut rng).await?;
             }
             source.query_drop("COMMIT").await?;
         }
@@ -76,6 +89,34 @@ async fn random_backlogs_produce_the_source_rows(pair: Pair) -> Result<()> {
     Ok(())
 }
 on_pairs!(random_backlogs_produce_the_source_rows: into_84 = MYSQL_80_TO_84);
+
+/// Each round holds a transaction until the early statements of the next have run. The rows of `shop.t` come last, so
+/// they show when that has happened.
+async fn overlapping_transactions_produce_the_source_rows(pair: Pair) -> Result<()> {
+    let (fixture, _leader) = start_strict(pair).await?;
+    let mut source = create_tables(&fixture).await?;
+    source.query_drop(overlap::TABLE).await?;
+    let mut rng = StdRng::seed_from_u64(7);
+    let mut commit = async |statements_per_group: usize, last: String| {
+        source.query_drop("BEGIN").await?;
+        for group in GROUPS.iter().cycle().take(statements_per_group * GROUPS.len()) {
+            change_group(&mut source, group, 10, &mut rng).await?;
+        }
+        anyhow::Ok(source.query_drop(format!("{last}; COMMIT")).await?)
+    };
+    commit(100, "INSERT INTO t VALUES (0, 0, '')".to_owned()).await?;
+    for round in 1..=30 {
+        fixture.wait_caught_up().await?;
+        fixture.hold_task("before_send")?;
+        commit(4, format!("UPDATE t SET pad = '{round}' WHERE id = 0")).await?;
+        fixture.wait_until_held("before_send").await?;
+        commit(8, format!("INSERT INTO t SELECT i + 200 * {round}, 1, '' FROM tools.digits")).await?;
+        overlap::wait_for_changed_rows(&fixture, 200 * round).await?;
+        fixture.release("before_send")?;
+    }
+    assert_applied_at_once(&fixture, "shop").await
+}
+on_pairs!(overlapping_transactions_produce_the_source_rows: into_84 = MYSQL_80_TO_84);
 
 /// The child is created first, so that the task has read the foreign keys before the parent exists.
 async fn cascading_deletes_share_statements(pair: Pair) -> Result<()> {
@@ -102,6 +143,8 @@ mod extended {
     use super::*;
 
     on_pairs!(random_backlogs_produce_the_source_rows: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
+
+    on_pairs!(overlapping_transactions_produce_the_source_rows: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
 
     on_pairs!(cascading_deletes_share_statements: into_57 = MYSQL_80_TO_57, into_mariadb = MARIADB_TO_MARIADB);
 }
