@@ -51,6 +51,7 @@ mod load_deferred_indexes;
 mod load_dump_files;
 mod load_key_changes;
 mod load_limits;
+mod load_long_rows;
 mod load_many_tables;
 mod load_resume;
 mod load_resume_safety;

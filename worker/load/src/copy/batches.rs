@@ -1,4 +1,6 @@
 //! Converts the rows of one chunk into statements and batches for the target.
+use std::ops::Range;
+
 use bytes::Bytes;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{CheckedRow, LoadDataWriter, LoadWriter, StrictModeNeeds, WriteError};
@@ -9,10 +11,11 @@ use dm_worker_core::{
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 
+use super::insert_order::reorder_rows;
 use crate::plan::{Chunk, LoadTable, table_write_error};
 
 /// Larger statements run more slowly on the server, and smaller statements cost more parsing.
-const MAX_STATEMENT_ROWS: u64 = 500;
+const MAX_STATEMENT_ROWS: usize = 500;
 /// The check of stored generated columns compares each row with the keys of all rows of its statement.
 const MAX_CHECKED_ROWS: usize = 100;
 const MAX_STATEMENT_BYTES: usize = 256 << 10;
@@ -45,6 +48,8 @@ pub struct RowWriters {
     pub replacing: Option<LoadWriter>,
     /// The writer for `LOAD DATA`, if the table uses it.
     pub load_data: Option<LoadDataWriter>,
+    /// Whether the rows of each statement pass through [`reorder_rows`].
+    pub reorders_rows: bool,
 }
 
 /// Collects one chunk's rows into statements and batches.
@@ -56,6 +61,7 @@ pub struct BatchBuilder<'a> {
     replace: bool,
     /// If set, the rows are written as `LOAD DATA` lines instead of with `writer`.
     load_data: Option<&'a LoadDataWriter>,
+    reorders_rows: bool,
     insert_batch_bytes: usize,
     load_data_batch_bytes: usize,
     /// Whether the next batch keeps the base size.
@@ -64,7 +70,8 @@ pub struct BatchBuilder<'a> {
     batch_number: u32,
     batch: Batch,
     statement: Vec<u8>,
-    statement_rows: u64,
+    /// The text of each row in `statement`.
+    statement_rows: Vec<Range<usize>>,
     /// The offset from UTC, in minutes, in which the statement's rows are written.
     offset: i16,
     /// The rows of the statement whose stored generated columns are verified, and the bytes that this takes.
@@ -98,6 +105,7 @@ impl<'a> BatchBuilder<'a> {
                 .load_data
                 .as_ref()
                 .filter(|_| !replace && !writers.inserting.checks_generated_columns()),
+            reorders_rows: writers.reorders_rows,
             insert_batch_bytes: (INSERT_BATCH_BYTES
                 * growth.max(if table.has_long_rows() { LONG_ROW_GROWTH } else { 1 }))
             .min(max_packet / 4),
@@ -107,7 +115,7 @@ impl<'a> BatchBuilder<'a> {
             batch_number: chunk.committed_batches,
             batch: Batch::new(),
             statement: Vec::new(),
-            statement_rows: 0,
+            statement_rows: Vec::new(),
             offset: 0,
             checked: Vec::new(),
             checked_bytes: 0,
@@ -160,8 +168,9 @@ impl<'a> BatchBuilder<'a> {
             self.offset = offset;
         }
         let before = self.statement.len();
-        self.append_row(&values)?;
-        if !self.fits_in_request(check_bytes) && (self.statement_rows > 0 || self.batch.statement_count() > 0)
+        let mut text = self.append_row(&values)?;
+        if !self.fits_in_request(check_bytes)
+            && (!self.statement_rows.is_empty() || self.batch.statement_count() > 0)
         {
             // The row may fit into a batch of its own, so finish the current batch without it.
             self.statement.truncate(before);
@@ -169,7 +178,7 @@ impl<'a> BatchBuilder<'a> {
             self.bytes = bytes - row_bytes;
             full = Some(self.finish_batch(false));
             self.bytes = row_bytes;
-            self.append_row(&values)?;
+            text = self.append_row(&values)?;
         }
         if !self.fits_in_request(check_bytes) {
             return Err(self.row_too_large_error(self.statement.len()));
@@ -182,13 +191,13 @@ impl<'a> BatchBuilder<'a> {
         }
         self.checked.extend(checked);
         self.checked_bytes += check_bytes;
-        self.statement_rows += 1;
+        self.statement_rows.push(text);
         self.needs += self.writer.strict_mode_needs(&values);
         self.rows += 1;
         if full.is_some() {
             return Ok(full);
         }
-        if self.statement_rows >= MAX_STATEMENT_ROWS
+        if self.statement_rows.len() >= MAX_STATEMENT_ROWS
             || self.checked.len() >= MAX_CHECKED_ROWS
             || self.statement.len() + self.checked_bytes >= MAX_STATEMENT_BYTES.min(self.insert_batch_bytes)
         {
@@ -230,14 +239,17 @@ impl<'a> BatchBuilder<'a> {
         Ok((self.statement.len() >= max_bytes).then(|| self.finish_batch(false)))
     }
 
-    /// Appends a row to the current `INSERT` or `REPLACE` statement.
-    fn append_row(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {
-        let first = self.statement_rows == 0;
+    /// Appends a row to the current `INSERT` or `REPLACE` statement, and returns the range of its text.
+    fn append_row(&mut self, values: &[Option<&[u8]>]) -> Result<Range<usize>, Failure> {
+        let first = self.statement_rows.is_empty();
         if first {
             self.writer.push_insert_header(&mut self.statement);
         }
+        // A comma precedes every row but the first.
+        let start = self.statement.len() + usize::from(!first);
         let written = self.writer.push_row_with_offset(&mut self.statement, first, values, self.offset);
-        written.map_err(|e| self.row_error(values, &e))
+        written.map_err(|e| self.row_error(values, &e))?;
+        Ok(start..self.statement.len())
     }
 
     /// Returns the failure for a row that cannot be written, with the row's key if it has one.
@@ -283,9 +295,12 @@ impl<'a> BatchBuilder<'a> {
 
     /// Moves the current statement into the batch, with its expected row count, warnings and checks.
     fn finish_statement(&mut self) {
-        if self.statement_rows > 0 {
+        if !self.statement_rows.is_empty() {
+            if self.reorders_rows {
+                self.statement = reorder_rows(&self.statement, &self.statement_rows);
+            }
             // Verify the affected row count, except for REPLACE, which counts a replaced row twice.
-            let expected = (!self.replace).then_some(self.statement_rows);
+            let expected = (!self.replace).then_some(self.statement_rows.len() as u64);
             if self.offset != 0 {
                 self.batch.set_time_zone(self.offset);
             }
@@ -302,7 +317,7 @@ impl<'a> BatchBuilder<'a> {
                 self.batch.set_time_zone(0);
             }
             self.statement.clear();
-            self.statement_rows = 0;
+            self.statement_rows.clear();
         }
     }
 

@@ -3,6 +3,7 @@ mod batches;
 pub mod buffered_rows;
 mod chunk_queue;
 pub mod chunk_reader;
+mod insert_order;
 pub mod pages;
 pub mod row_format;
 mod table_group;

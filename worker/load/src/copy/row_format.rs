@@ -13,7 +13,10 @@ use dm_worker_db::failure::Failure;
 use mysql_async::Row;
 
 use super::batches::RowWriters;
-use crate::plan::{LoadTable, table_write_error};
+use crate::{
+    plan::{LoadTable, table_write_error},
+    switches::uses_tiny_rounds,
+};
 
 pub struct RowFormat {
     pub writers: RowWriters,
@@ -60,6 +63,7 @@ impl RowFormat {
                 Some(positions) => (positions, Vec::new()),
                 None => ((0..key_columns.len()).collect(), key_columns),
             };
+        let leaves_gaps = has_concurrent_writers && table.has_long_rows();
         let writers = RowWriters {
             replacing: table.replacing(context.subtask.loader.on_duplicate).map(|_permit| writer.replacing()),
             load_data: if use_load_data && !contends && !table.has_long_rows() && !table.is_tiny() {
@@ -68,6 +72,7 @@ impl RowFormat {
                 None
             },
             inserting: writer,
+            reorders_rows: table.order.is_some() && (leaves_gaps || uses_tiny_rounds()),
         };
         Ok(Self {
             writers,
