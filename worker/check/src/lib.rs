@@ -33,6 +33,7 @@ mod table_map;
 mod tables;
 mod target;
 mod target_rows;
+mod truncated_scans;
 
 pub use columns::describe_full_text_change;
 pub use definitions::trial::print_on_target;
@@ -238,6 +239,11 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
             .await
             {
                 items.warn_about(long_snapshots::ITEM, &failure);
+            }
+            let checking =
+                truncated_scans::check_truncated_scans(&subtask, &source_info, &mut conn, &cache, items);
+            if let Err(failure) = Box::pin(checking).await {
+                items.warn_about(truncated_scans::ITEM, &failure);
             }
             if subtask.is_from_migrate
                 && let Err(failure) =

@@ -23,6 +23,11 @@ pub const ITEM: &str = "long_snapshot";
 /// In a throttled load, this many rows may outlast a round even if they are short.
 const SHORT_SNAPSHOT_ROWS: u64 = 100_000;
 
+/// Returns whether the copy of a table may need more than a short snapshot.
+pub fn may_outlast_a_round(table: &TableSize) -> bool {
+    table.rows > SHORT_SNAPSHOT_ROWS || table.rows.saturating_mul(table.row_bytes) > SHORT_SNAPSHOT_BYTES
+}
+
 /// Warns about the large tables that cannot be copied in key ranges.
 pub async fn check_long_snapshots(
     subtask: &SubtaskConfig,
@@ -63,8 +68,9 @@ pub async fn check_long_snapshots(
     }
     let parents = TableGraph::new(edges.iter().map(|(child, parent)| (*child, parent)));
     let mut large = Vec::new();
-    for (TableSize { name, rows, row_bytes }, model) in &models {
-        if *rows > SHORT_SNAPSHOT_ROWS || rows.saturating_mul(*row_bytes) > SHORT_SNAPSHOT_BYTES {
+    for (table, model) in &models {
+        if may_outlast_a_round(table) {
+            let name = &table.name;
             let cycle = parents.leads_to(name, name).then_some("its foreign keys form a cycle");
             large.extend(
                 single_snapshot_reason(name, model, &rules)

@@ -101,7 +101,7 @@ impl LoadPlan {
             // The tables that cannot have rows of another origin keep the faster `LOAD DATA`.
             table.keeps_rows = keeps_target_rows(ledger.context) && !entry.may_empty;
             table.is_shared = !entry.may_overwrite();
-            table.order = ranges.key.as_ref().map(|key| key.key.clone()).filter(|key| key.is_ordered);
+            table.key = ranges.key.as_ref().map(|key| key.key.clone());
             let chunk = |chunk: &UncopiedChunk| Chunk {
                 id: chunk.id,
                 condition: ranges.key_range(chunk).map(|range| range.where_clause()).unwrap_or_default(),
@@ -190,8 +190,8 @@ pub struct LoadTable {
     pub reader: Option<usize>,
     /// Whether other tables may write to the target table concurrently.
     pub is_shared: bool,
-    /// The key in whose order the rows are read, so that the copy can stop after any batch.
-    pub order: Option<SplitKey>,
+    /// The key by which the table is split into chunks.
+    pub key: Option<SplitKey>,
     /// Whether the table is copied completely even if its round should end.
     pub must_finish: bool,
     /// Whether the last chunk may be much larger than the others.
@@ -220,12 +220,17 @@ impl LoadTable {
             keeps_rows: false,
             reader: None,
             is_shared: false,
-            order: None,
+            key: None,
             must_finish: false,
             has_unsplit_rest: false,
             closes_end: false,
             progress_index: 0,
         }
+    }
+
+    /// Returns the key in whose order the rows are read, so that the copy can stop after any batch.
+    pub fn order(&self) -> Option<&SplitKey> {
+        self.key.as_ref().filter(|key| key.is_ordered)
     }
 
     /// Reads a table's definition from the snapshot, and assigns the table to the first reader. `conn` holds the

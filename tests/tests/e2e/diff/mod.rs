@@ -13,5 +13,6 @@ mod report;
 mod rules;
 mod sql;
 mod tables;
+mod truncated_scans;
 mod unusual_sources;
 mod writers;

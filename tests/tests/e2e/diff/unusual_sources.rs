@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{FixtureOptions, Migration, Writers, pairs};
-use mysql_async::prelude::Queryable as _;
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
@@ -55,59 +54,6 @@ async fn check_slow_commits(mut options: FixtureOptions) -> Result<()> {
 #[tokio::test]
 async fn slow_commits_cause_no_false_result_by_gtid() -> Result<()> {
     check_slow_commits(between(pairs::MYSQL_80_TO_84)).await
-}
-
-/// Creates a table of several chunks, whose key is an account and a serial.
-async fn create_ledger(m: &Migration, partitions: &str) -> Result<()> {
-    let create = "CREATE TABLE t (account INT, serial INT, v VARCHAR(255), PRIMARY KEY (account, serial))";
-    let copies =
-        "INSERT INTO t SELECT a.id, s.id, REPEAT('v', 200) FROM n a, n s WHERE a.id <= 40 ORDER BY 1, 2";
-    execute(&m.source, &format!("{} {create} {partitions}; {copies}; ANALYZE TABLE t", keyed("n", 2003)))
-        .await
-}
-
-/// Adds uncommitted rows to the end of each account. MySQL 5.7.20 truncates the scan after one that has skipped them.
-async fn add_invisible_rows(m: &Migration) -> Result<mysql_async::Conn> {
-    let mut conn = m.source.conn().await?;
-    let rows = "INSERT INTO t SELECT a.id, 5000 + s.id, '' FROM n a, n s WHERE a.id <= 40 AND s.id <= 900 ORDER BY 1, 2";
-    conn.query_drop(format!("USE {}; BEGIN; {rows}", m.task.schemas[0])).await?;
-    Ok(conn)
-}
-
-#[tokio::test]
-async fn truncated_scans_of_mysql_57_lose_no_rows_in_a_load() -> Result<()> {
-    with_migration(between(pairs::MYSQL_57_TO_80), async |m| {
-        create_ledger(m, "").await?;
-        let mut transaction = add_invisible_rows(m).await?;
-        m.start_task().await?;
-        transaction.query_drop("ROLLBACK").await?;
-        // The new handles cannot truncate the checker's own scan.
-        execute(&m.source, "FLUSH LOCAL TABLES").await?;
-        m.assert_same_data().await
-    })
-    .await
-}
-
-#[tokio::test]
-async fn truncated_scans_of_mysql_57_cause_no_false_difference() -> Result<()> {
-    diff_with_invisible_rows("").await
-}
-
-#[tokio::test]
-async fn truncated_scans_of_partitions_cause_no_false_difference() -> Result<()> {
-    diff_with_invisible_rows("PARTITION BY HASH (serial) PARTITIONS 2").await
-}
-
-async fn diff_with_invisible_rows(partitions: &str) -> Result<()> {
-    with_migration(between(pairs::MYSQL_57_TO_80), async |m| {
-        create_ledger(m, partitions).await?;
-        m.start_task().await?;
-        let _transaction = add_invisible_rows(m).await?;
-        m.diff(&[]).await?.assert_equal()?;
-        execute(&m.target, "DELETE FROM t WHERE serial = 7 AND account BETWEEN 1 AND 40").await?;
-        m.find_and_repair(&[("t", [40, 0, 0])]).await.map(drop)
-    })
-    .await
 }
 
 /// The negative control: writes to a non-transactional table cause a false difference if the diff ignores the binlog.

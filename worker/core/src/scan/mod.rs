@@ -46,7 +46,9 @@ pub use self::{
         write_lock::{LockMethod, WriteLock, may_flush_behind_hidden_statement},
     },
     throttle::Throttle,
-    truncated_scans::{SHORT_RESULT_READS, may_truncate_scans},
+    truncated_scans::{
+        SHORT_RESULT_READS, hide_from_optimiser, may_truncate_other_queries, may_truncate_scans,
+    },
 };
 pub use crate::tables::parse_definition;
 

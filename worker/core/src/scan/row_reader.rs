@@ -18,7 +18,7 @@ use mysql_async::{Conn, QueryResult, Row, TextProtocol, Value};
 
 use super::{
     key_range::SplitKey,
-    truncated_scans::{SHORT_RESULT_READS, may_truncate_scans},
+    truncated_scans::{SHORT_RESULT_READS, hide_from_optimiser, may_truncate_scans},
 };
 
 /// If no row arrives for this long, the source hangs or the connection is half-open.
@@ -39,24 +39,29 @@ pub struct RowQuery<'a> {
     pub intervals: &'a [String],
     /// The conditions from the task configuration that a row must also meet.
     pub filters: &'a [String],
-    /// The key in whose order the rows are read, if the order matters.
-    pub order: Option<&'a SplitKey>,
+    /// The key of `range`. The rows are read in its order if [`SplitKey::is_ordered`] is set.
+    pub key: Option<&'a SplitKey>,
     pub limit: Option<u64>,
     /// The error code to report if the source stops sending rows.
     pub timeout_code: Code,
 }
 
 impl RowQuery<'_> {
-    fn to_sql(&self, range: &str) -> String {
-        let filters = self.filters.join(" AND ");
+    fn to_sql(&self, range: &str, may_truncate: bool) -> String {
+        let mut filters = self.filters.join(" AND ");
+        if may_truncate && !filters.is_empty() {
+            filters = hide_from_optimiser(&filters);
+        }
         let conjunction = match (filters.as_str(), range) {
             ("", _) => "",
             (_, "") => " WHERE ",
             _ => " AND ",
         };
         let (modifiers, table) = (select_modifiers(self.flavor), self.table.quoted());
-        let hint = self.order.map_or("", SplitKey::index_hint);
-        let order = self.order.map(|key| format!(" ORDER BY {}", key.column_list())).unwrap_or_default();
+        // Without an order, the scan of one partition could truncate that of the next.
+        let order = self.key.filter(|key| key.is_ordered || (may_truncate && !range.is_empty()));
+        let hint = order.map_or("", SplitKey::index_hint);
+        let order = order.map(|key| format!(" ORDER BY {}", key.column_list())).unwrap_or_default();
         let limit = self.limit.map(|rows| format!(" LIMIT {rows}")).unwrap_or_default();
         format!(
             "SELECT {modifiers}{} FROM {table}{hint}{range}{conjunction}{filters}{order}{limit}",
@@ -138,12 +143,13 @@ impl<'a> RowReader<'a> {
     /// Sends the statement for the next range, and repeats it if the server may have truncated its result.
     async fn send_next_statement(&mut self) -> Result<(), Failure> {
         let Some(range) = self.ranges.pop_front() else { return Ok(()) };
-        let sql = self.query.to_sql(&range);
+        let may_truncate = may_truncate_scans(self.conn);
+        let sql = self.query.to_sql(&range, may_truncate);
         for _ in 0..SHORT_RESULT_READS {
             self.query.receive(pin!(self.conn.query_iter(sql.clone()))).await?;
             self.is_streaming = true;
             self.first_rows.clear();
-            while may_truncate_scans(self.conn) && self.is_streaming && self.first_rows.len() < 2 {
+            while may_truncate && self.is_streaming && self.first_rows.len() < 2 {
                 let row = self.receive_row().await?;
                 self.first_rows.extend(row);
             }

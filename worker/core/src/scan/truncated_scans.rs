@@ -8,7 +8,17 @@ use mysql_async::Conn;
 /// A truncated scan clears the flag, so a short result is correct once it has arrived this many times in a row.
 pub const SHORT_RESULT_READS: u32 = 2;
 
-/// Returns whether the server may have the bug. 8.0.33 is the earliest version that is tested without the workaround.
+/// Returns whether the server has the bug.
 pub fn may_truncate_scans(conn: &Conn) -> bool {
-    ((5, 7, 0)..(8, 0, 33)).contains(&conn.server_version())
+    may_truncate_other_queries(conn) || ((8, 0, 0)..(8, 0, 28)).contains(&conn.server_version())
+}
+
+/// Returns whether an ordinary range scan can truncate the next query of another client.
+pub fn may_truncate_other_queries(conn: &Conn) -> bool {
+    ((5, 7, 0)..(5, 7, 37)).contains(&conn.server_version())
+}
+
+/// Returns an equivalent condition that the optimiser cannot turn into several scans.
+pub fn hide_from_optimiser(condition: &str) -> String {
+    format!("IF({condition},1,0)")
 }

@@ -8,7 +8,7 @@ use dm_schema::{
     FilterDecision,
     diff::{ShardDefinition, Side},
 };
-use dm_worker_core::rules::expressions::RowImageKind;
+use dm_worker_core::{rules::expressions::RowImageKind, scan::hide_from_optimiser};
 use dm_worker_db::failure::Failure;
 
 use super::TableGroup;
@@ -68,6 +68,21 @@ impl RowFilters {
             shard_flags.push(flags_sql(&on_source));
         }
         Ok(Self { load_conditions, shard_flags, target_flags: flags_sql(&on_target) })
+    }
+
+    /// Keeps the conditions from adding scans to a query, on the sources where one scan can truncate the next.
+    pub async fn avoid_truncated_scans(
+        &mut self,
+        servers: &Servers,
+        group: &TableGroup,
+    ) -> Result<(), Failure> {
+        for (shard, conditions) in group.shards.iter().zip(&mut self.load_conditions) {
+            let server = &servers.sources[shard.source].server;
+            if !conditions.is_empty() && server.session().await?.may_truncate_scans() {
+                *conditions = vec![hide_from_optimiser(&conditions.join(" AND "))];
+            }
+        }
+        Ok(())
     }
 
     /// Returns the conditions that select the rows which must be on the target.

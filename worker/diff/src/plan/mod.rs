@@ -75,10 +75,14 @@ impl TablePlan {
         let own_shards: Vec<usize> =
             (0..shards.len()).filter(|shard| group.shards[*shard].source == servers.own).collect();
         let has_snapshots = |model: &TableModel| model.engine.as_deref().is_none_or(is_transactional);
+        let definition_report =
+            definitions::compare_with_target(servers, &group, &printed, &shards, &target)?;
+        let mut filters = RowFilters::new(servers, &group, &shards)
+            .map_err(|failure| Interruption::Incomparable(failure.message_with_cause()))?;
+        filters.avoid_truncated_scans(servers, &group).await?;
         Ok(Self {
-            definition_report: definitions::compare_with_target(servers, &group, &printed, &shards, &target)?,
-            filters: RowFilters::new(servers, &group, &shards)
-                .map_err(|failure| Interruption::Incomparable(failure.message_with_cause()))?,
+            definition_report,
+            filters,
             walks: walks::plan_walks(&comparison, &shards, &target, &own_shards, finds_extra_rows),
             is_transactional: has_snapshots(&target)
                 && shards.iter().all(|shard| has_snapshots(&shard.model)),

@@ -60,7 +60,7 @@ impl<'a> ChunkQueue<'a> {
     ) -> Result<ReaderJob, Failure> {
         if is_ending {
             // A started table without ordered ranges would lose its progress.
-            self.assigned.retain(|_, (copy, _)| copy.table().must_finish || copy.table().order.is_none());
+            self.assigned.retain(|_, (copy, _)| copy.table().must_finish || copy.table().order().is_none());
             self.unstarted.retain(|plan_index| self.plan.tables[*plan_index].must_finish);
         }
         if let Some(job) = self.next_assigned_chunk(reader) {

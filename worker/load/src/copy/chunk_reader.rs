@@ -123,7 +123,10 @@ impl ChunkReader {
                 let mut values = text_values(&row, &table.source)?;
                 values.drain(..format.extra_key_columns.len());
                 let mut full = builder.push(values)?;
-                if uses_tiny_rounds() && full.is_none() && builder.pending_rows() > 1 && table.order.is_some()
+                if uses_tiny_rounds()
+                    && full.is_none()
+                    && builder.pending_rows() > 1
+                    && table.order().is_some()
                 {
                     full = Some(builder.finish_batch(false));
                 }

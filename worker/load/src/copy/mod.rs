@@ -148,7 +148,7 @@ impl Copier<'_> {
             }
             has_unsplit_rest |= table.table().has_unsplit_rest;
             let copying = self.copy_in_pages(conn, &table, chunk, &mut group);
-            conn = if table.table().order.is_none() || table.table().must_finish {
+            conn = if table.table().order().is_none() || table.table().must_finish {
                 copying.await?
             } else if let Some(copied) = self.ending.run_until_cancelled(copying).await {
                 copied?
@@ -167,7 +167,7 @@ impl Copier<'_> {
         group: &mut TableGroup,
     ) -> Result<Conn, Failure> {
         let table = copy.table();
-        let can_be_interrupted = table.order.is_some()
+        let can_be_interrupted = table.order().is_some()
             && !table.must_finish
             && !table.is_small
             && table.chunks[chunk].buffered.lock().is_none();
@@ -276,7 +276,7 @@ impl Copier<'_> {
         let chunk = &table.chunks[chunk];
         let is_last = batch.chunk.as_ref().is_some_and(|mark| mark.last);
         let pause = async {
-            if table.order.is_some() || table.must_finish {
+            if table.order().is_some() || table.must_finish {
                 self.throttle.wait().await;
             } else if is_last {
                 // The pause for a last batch can follow the round, when neither the snapshot nor the stream has to wait.
@@ -288,7 +288,7 @@ impl Copier<'_> {
         };
         if let Some(reservation) = reservation {
             drop(reservation);
-        } else if table.order.is_some() && !table.must_finish {
+        } else if table.order().is_some() && !table.must_finish {
             pause.await;
         } else if !self.throttle.pause_in_snapshot(pause, bytes, &self.overdraft).await {
             return Err(history_too_long_error());
@@ -297,7 +297,7 @@ impl Copier<'_> {
         if self.lock.covers(&table.source) {
             self.lock.verify_held().await?;
         }
-        if let Some(key) = &table.order {
+        if let Some(key) = table.order() {
             for insert in chunk.window.take_up_to(self.comparer, key, last_key.as_ref()).await? {
                 batch.append_rows(insert);
             }

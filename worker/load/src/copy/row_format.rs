@@ -57,7 +57,7 @@ impl RowFormat {
         let use_load_data =
             context.profile.load_data == Some(true) && !context.retry_hints.loads_with_inserts();
         let key_columns: Vec<String> =
-            table.order.iter().flat_map(SplitKey::column_names).map(str::to_owned).collect();
+            table.order().into_iter().flat_map(SplitKey::column_names).map(str::to_owned).collect();
         let (key_positions, extra_key_columns) =
             match key_columns.iter().map(|name| writer.position_of(name)).collect() {
                 Some(positions) => (positions, Vec::new()),
@@ -72,7 +72,7 @@ impl RowFormat {
                 None
             },
             inserting: writer,
-            reorders_rows: table.order.is_some() && (leaves_gaps || uses_tiny_rounds()),
+            reorders_rows: table.order().is_some() && (leaves_gaps || uses_tiny_rounds()),
         };
         Ok(Self {
             writers,
@@ -93,7 +93,7 @@ impl RowFormat {
             range,
             intervals: &[],
             filters: &self.conditions,
-            order: table.order.as_ref(),
+            key: table.key.as_ref(),
             limit: None,
             timeout_code: Code::LoadFailed,
         }
@@ -101,7 +101,7 @@ impl RowFormat {
 
     /// Returns the key of a selected row, or `None` if the table is not read in key order.
     pub fn key_of(&self, table: &LoadTable, row: &Row) -> Result<Option<KeyBound>, Failure> {
-        let Some(key) = &table.order else { return Ok(None) };
+        let Some(key) = table.order() else { return Ok(None) };
         let values = text_values(row, &table.source)?;
         let values: Vec<&[u8]> = self.key_positions.iter().filter_map(|position| values[*position]).collect();
         key.bound(&values)

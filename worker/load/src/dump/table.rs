@@ -84,7 +84,7 @@ impl<'a> TableFileWriter<'a> {
             range: "",
             intervals: &[],
             filters: condition.as_slice(),
-            order: None,
+            key: None,
             limit: None,
             timeout_code: Code::DumpFailed,
         };

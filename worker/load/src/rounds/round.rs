@@ -232,10 +232,12 @@ impl Rounds<'_> {
             round.plan.split_tables(&mut round.snapshot, self.load.ledger, deadline).await?;
         }
         for table in &mut round.plan.tables {
-            let (Some(key), Some(window)) = (&table.order, windows.remove(&table.source)) else { continue };
+            let (Some(key), Some(window)) = (table.order().cloned(), windows.remove(&table.source)) else {
+                continue;
+            };
             let uppers: Vec<KeyBound> = table.chunks.iter().filter_map(|chunk| chunk.upper.clone()).collect();
             for (chunk, window) in
-                table.chunks.iter_mut().zip(window.divide(&self.load.comparer, key, &uppers).await?)
+                table.chunks.iter_mut().zip(window.divide(&self.load.comparer, &key, &uppers).await?)
             {
                 chunk.window = window;
             }
