@@ -2,16 +2,19 @@
 # Runs the tests. Works from a clean clone, with only Rust, git and apt.
 #
 #   tests/run.sh                 all unit tests, and each feature once on real servers
-#   tests/run.sh --full          the lints, and all tests but the extended ones; CI runs this. Needs root
+#   tests/run.sh --gate          the lints, the tests above, those of the central promises, and the part of the other
+#                                tests of --full that the commit's hash selects; CI runs this. Needs root
+#   tests/run.sh --full          the lints, and all tests but the extended ones. Needs root
 #   tests/run.sh --extended      further version pairs, old releases' programs, packages, real applications and long
 #                                runs. Needs root. Together with --full: everything
 #   tests/run.sh --optimise      uses a separate, slower build that includes clippy, and whose tests are faster; CI does
 #   tests/run.sh --lint          formatting and lints only
-#   tests/run.sh --no-lint       with --full: tests only
+#   tests/run.sh --no-lint       with --gate or --full: tests only
 #   tests/run.sh -p PACKAGE ...  runs the tests of these packages only (repeatable)
 #   tests/run.sh --test NAME     builds and runs one test program only, such as the worker's `sync`; no lints
 #   tests/run.sh FILTER ...      the tests whose name contains FILTER, including those of --full
 #   tests/run.sh -j N            runs N tests concurrently (default: three for each core)
+#   tests/run.sh --time-limit T  ends the run after T, such as 80m or 90s, and names the tests that were still running
 #   tests/run.sh --no-install    installs nothing; a test fails if it lacks a program
 #   RAFT_DM_TARGET='mysql://USER:PASSWORD@HOST:4000' tests/run.sh target
 #                                migrations into a server of your own, such as a TiDB
@@ -23,10 +26,15 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-lint='' no_lint='' test=1 install=1 full='' extended='' jobs='' targets=() packages=() filters=()
+# The gate divides the tests that it does not always run into parts of at most this many, and runs one part. More tests
+# make more parts, not a longer gate.
+max_tests_in_gate_part=350
+
+lint='' no_lint='' test=1 install=1 gate='' full='' extended='' jobs='' time_limit='' targets=() packages=() filters=()
 optimise='' build_profile=dev build_dir=debug build_options=(--locked --workspace)
 while [ $# -gt 0 ]; do
     case $1 in
+        --gate) gate=1 lint=1 ;;
         --full) full=1 lint=1 ;;
         --extended) extended=1 ;;
         --optimise) optimise=1 ;;
@@ -34,6 +42,7 @@ while [ $# -gt 0 ]; do
         --no-lint) no_lint=1 ;;
         --lint) lint=1 test='' ;;
         --no-install) install= ;;
+        --time-limit) time_limit=${2:?--time-limit needs a duration}; shift ;;
         -p) packages+=(--filterset "package(=${2:?-p needs a package})"); shift ;;
         -j) jobs=$2; shift ;;
         -h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
@@ -43,6 +52,16 @@ while [ $# -gt 0 ]; do
     shift
 done
 [ -z "$no_lint" ] || lint=''
+if [ -n "$gate" ] && [ -n "$full$extended${targets[*]}${packages[*]}${filters[*]}" ]; then
+    echo '--gate selects its own tests; use --full to choose among them' >&2
+    exit 2
+fi
+case $time_limit in
+    '') ;;
+    *[!0-9]*? | [!1-9]* | *[!ms]) echo "--time-limit $time_limit is not a duration such as 80m or 90s" >&2; exit 2 ;;
+    *m) deadline=$((${time_limit%m} * 60)) ;;
+    *s) deadline=${time_limit%s} ;;
+esac
 if [ -n "$optimise" ]; then
     build_profile=ci build_dir=ci
     build_options+=(--config 'build.rustc-workspace-wrapper = "tests/compile.sh"')
@@ -62,6 +81,8 @@ if [ -n "$full" ] && [ -n "$extended" ]; then
     profile=all
 elif [ -n "$extended" ]; then
     profile=extended
+elif [ -n "$gate" ]; then
+    profile=gate
 elif [ -n "$full" ] || [ ${#filters[@]} -gt 0 ]; then
     profile=default
 else
@@ -81,12 +102,23 @@ started=$SECONDS step='' report=() green='' scratch='' installer=''
 cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$$/stat"; }
 begin() { step=$1 step_started=$SECONDS step_cpu=$(cpu_seconds); echo "== $step"; }
 end() { report+=("$step $((SECONDS - step_started)) s ($(($(cpu_seconds) - step_cpu)) s CPU)"); step=''; }
+# Runs a command, and ends it at the time limit. The limit counts from the start of this script, whereas nextest's own
+# would not include the build.
+within_time_limit() {
+    if [ -z "$time_limit" ]; then
+        "$@"
+    elif [ "$SECONDS" -lt "$deadline" ]; then
+        timeout --foreground --kill-after 30 $((deadline - SECONDS)) "$@"
+    else
+        return 124
+    fi
+}
 # Installs the database servers and nextest, which the lints and the build do not need.
 install_servers() {
     ./deploy/conda-install.sh
     cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
     # debootstrap uses one core.
-    [ -z "$full" ] || echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
+    [ -z "$gate$full" ] || echo mysql mariadb-10.5 mariadb-11.8 | xargs --max-args=1 --max-procs=3 ./deploy/server-root.sh
 }
 # Prints the output of install_servers, and returns its exit code.
 wait_for_servers() {
@@ -112,6 +144,8 @@ closing() {
     fi
     if [ "$code" -eq 0 ] && [ -n "$green" ]; then
         echo "== ALL GREEN in $((SECONDS - started)) s ($(cpu_seconds) s CPU): ${steps%; }"
+    elif [ -n "$time_limit" ] && [ "$SECONDS" -ge "$deadline" ]; then
+        echo "== TOO SLOW: the time limit of $time_limit ended step '$step'; done before: ${steps%; }"
     else
         echo "== FAILED (exit $code) in step '${step:-options}' after $((SECONDS - started)) s; done before: ${steps%; }"
     fi
@@ -126,7 +160,11 @@ if [ -n "$install" ]; then
     [ -z "$lint" ] || ./deploy/install-deps.sh --lint
     [ -z "$lint" ] || ./deploy/conda-install.sh helm
     if [ -n "$test" ]; then
-        ./deploy/install-deps.sh ${full:+--full}
+        if [ -n "$gate$full" ]; then
+            ./deploy/install-deps.sh --full
+        else
+            ./deploy/install-deps.sh
+        fi
         # Downloads leave the cores idle, so they run during the build. Unlike a background job, this obeys Ctrl-C.
         exec 3< <(install_servers 2>&1)
         installer=$!
@@ -173,7 +211,7 @@ if [ -n "$test" ]; then
     begin 'build'
     # Cargo compiles a crate again for each set of features, and that set follows from the named packages. Every build
     # therefore names the whole workspace, as the demo's does. End-to-end tests start the programs of all crates.
-    cargo build --profile "$build_profile" "${build_options[@]}" --bins "${targets[@]:---tests}"
+    within_time_limit cargo build --profile "$build_profile" "${build_options[@]}" --bins "${targets[@]:---tests}"
     end
     if [ -n "$installer" ]; then
         begin 'install servers'
@@ -201,17 +239,31 @@ if [ -n "$test" ]; then
     fi
     export RAFT_DM_TIMES=$CARGO_TARGET_DIR/test-times.txt
     : >"$RAFT_DM_TIMES"
+    # The arguments are a profile, and further options of nextest.
     run_tests() {
         # NEXTEST_RETRIES would override the configuration; see there.
-        cargo nextest run --profile "$1" --retries 0 --no-tests=fail --no-fail-fast --test-threads "$jobs" \
-            --config "target.'cfg(unix)'.runner = ['tests/times.sh', 'record']" "${selection[@]}"
+        within_time_limit cargo nextest run --profile "$@" --retries 0 --no-tests=fail --no-fail-fast \
+            --test-threads "$jobs" --config "target.'cfg(unix)'.runner = ['tests/times.sh', 'record']" "${selection[@]}"
     }
     begin 'tests'
     run_tests "$profile"
     end
-    if [ -n "$full" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then
+    partition=()
+    if [ -n "$gate" ]; then
+        others=(--ignore-default-filter --filterset 'not default() & not test(/\bextended::/)')
+        other_count=$(cargo nextest list --profile gate "${others[@]}" "${selection[@]}" | wc -l)
+        parts=$(((other_count + max_tests_in_gate_part - 1) / max_tests_in_gate_part))
+        commit=$(git rev-parse HEAD)
+        part=$((16#${commit:0:8} % parts + 1))
+        partition=(--partition "slice:$part/$parts")
+
+        begin "part $part of $parts of the $other_count other tests"
+        run_tests gate "${others[@]}" "${partition[@]}"
+        end
+    fi
+    if [ -n "$gate$full" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then
         begin 'tests of the worker through the stand-in for TiDB'
-        RAFT_DM_STAND_IN=1 run_tests stand-in
+        RAFT_DM_STAND_IN=1 run_tests stand-in "${partition[@]}"
         end
     fi
     if [ -n "$extended" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then

@@ -8,7 +8,11 @@ set -euo pipefail
 record() {
     # nextest also uses the runner to list the tests.
     [ -n "${NEXTEST_TEST_NAME:-}" ] || exec "$@"
-    local LC_NUMERIC=C TIMEFORMAT="%R %U %S ${RAFT_DM_STAND_IN:+stand-in:}$NEXTEST_BINARY_ID $NEXTEST_TEST_NAME"
+    local name="${RAFT_DM_STAND_IN:+stand-in:}$NEXTEST_BINARY_ID $NEXTEST_TEST_NAME"
+    local LC_NUMERIC=C TIMEFORMAT="%R %U %S $name"
+    # A timeout signals the test's process group. This shell must survive it, or the slowest test would have no record.
+    # shellcheck disable=SC2064 # the name is local, and is expanded now
+    trap "echo 'interrupted $name' >>\"\$RAFT_DM_TIMES\"" TERM
     { time "$@" 2>&3 3>&-; } 3>&2 2>>"$RAFT_DM_TIMES"
 }
 
@@ -35,6 +39,10 @@ report() {
     print_table test 2 10
     echo "== the tests with the most CPU time; all are in $RAFT_DM_TIMES"
     print_table test 1 20
+    if grep -q '^interrupted ' "$RAFT_DM_TIMES"; then
+        echo '== the tests that were interrupted'
+        sed -n 's/^interrupted //p' "$RAFT_DM_TIMES"
+    fi
 }
 
 case ${1:-} in
