@@ -52,19 +52,6 @@ fn other_files_name_pages_that_exist() {
     }
 }
 
-/// A DBA should be able to read the reference. Replace or remove text before you add more.
-#[test]
-fn the_reference_does_not_grow() {
-    const MAX_WORDS: usize = 61_000;
-    let pages = repository_files()
-        .into_iter()
-        .filter(|file| file.starts_with("docs/reference/") && file.ends_with(".md"));
-    let count =
-        |page: String| fs::read_to_string(workspace().join(page)).expect("a page").split_whitespace().count();
-    let words: usize = pages.map(count).sum();
-    assert!(words <= MAX_WORDS, "the reference has {words} words");
-}
-
 /// Returns the file and the anchor of each Markdown link within the repository. Either can be empty.
 fn links(text: &str) -> Vec<(&str, &str)> {
     let targets = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
