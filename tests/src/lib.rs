@@ -49,6 +49,6 @@ pub use process::{ChildProcess, Program};
 pub use proxy::Proxy;
 pub use scratch::{Scratch, cache_dir};
 pub use stand_in::{Job, StandIn, Switch};
-pub use wait::{wait_until, wait_until_value, within};
+pub use wait::{Progress, poll, wait_until, wait_until_value, within};
 pub use workload::{Workload, WorkloadCounts, WorkloadOptions, check_workload, is_interruption};
 pub use writers::{WriteId, Writer, Writers};

@@ -201,6 +201,7 @@ async fn run_checker(system: &System, task: &str) -> Result<Diff> {
         all.only_in_source.extend(diff.only_in_source);
         all.only_in_target.extend(diff.only_in_target);
         all.tables.extend(diff.tables);
+        all.schemas_without_tables.extend(diff.schemas_without_tables);
         all.tables_compared += diff.tables_compared;
         all.rows_compared += diff.rows_compared;
     }

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use serde_json::Value as Json;
 
 use super::Cluster;
-use crate::{check_printed_commands, wait_until_value};
+use crate::{Progress, check_printed_commands, poll};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -157,21 +157,24 @@ impl Cluster {
         (stage, unit): (&str, &str),
     ) -> Result<Json> {
         let expected = format!("task {task} on {source} in {unit}, {stage}");
-        let found = wait_until_value(timeout, &expected, || async {
-            let Some(status) = self.subtask(task, source).await? else { bail!("no worker runs the subtask") };
-            let failed = status["result"]["errors"].as_array().is_some_and(|e| !e.is_empty());
+        poll(timeout, &expected, async || {
+            let status = match self.subtask(task, source).await {
+                Ok(Some(status)) => status,
+                Ok(None) => return Ok(Progress::PendingBecause(anyhow!("no worker runs the subtask"))),
+                // The masters may be electing a leader.
+                Err(error) => return Ok(Progress::PendingBecause(error)),
+            };
             if status["stage"] == stage && status["unit"] == unit {
-                return Ok(Some(Ok(status)));
+                return Ok(Progress::Done(status));
             }
-            if status["stage"] == "Paused" && failed {
-                return Ok(Some(Err(status)));
+
+            let has_errors = status["result"]["errors"].as_array().is_some_and(|errors| !errors.is_empty());
+            if status["stage"] == "Paused" && has_errors {
+                bail!("an error has paused the subtask: {status:#}");
             }
-            bail!("the subtask's status is: {status}")
+            Ok(Progress::PendingBecause(anyhow!("the subtask's status is: {status}")))
         })
         .await
-        .with_context(|| self.log_tails())?;
-        found.map_err(|status| {
-            anyhow::anyhow!("expected {expected}, but its status is: {status:#}\n{}", self.log_tails())
-        })
+        .with_context(|| self.log_tails())
     }
 }

@@ -6,7 +6,7 @@ mod table;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts};
 
@@ -23,6 +23,8 @@ pub struct Diff {
     pub only_in_target: Vec<String>,
     /// Tables that exist on both servers but differ in columns or rows.
     pub tables: Vec<TableDiff>,
+    /// Schemas that have no table on either server, or do not exist. Usually the test has misspelled the name.
+    pub schemas_without_tables: Vec<String>,
     /// How many tables were compared.
     pub tables_compared: usize,
     /// How many rows of the source were compared.
@@ -30,15 +32,23 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// Returns whether the comparison found no difference.
+    /// Returns whether the comparison found tables in each schema, and no difference.
+    ///
+    /// A test that expects a schema without tables checks [`Self::schemas_without_tables`] instead.
     pub fn is_equal(&self) -> bool {
-        self.only_in_source.is_empty() && self.only_in_target.is_empty() && self.tables.is_empty()
+        self.schemas_without_tables.is_empty()
+            && self.only_in_source.is_empty()
+            && self.only_in_target.is_empty()
+            && self.tables.is_empty()
     }
 }
 
 impl fmt::Display for Diff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} tables, {} rows compared", self.tables_compared, self.rows_compared)?;
+        for schema in &self.schemas_without_tables {
+            writeln!(f, "neither server has a table in {schema}")?;
+        }
         for table in &self.only_in_source {
             writeln!(f, "only in source: {table}")?;
         }
@@ -63,12 +73,16 @@ pub async fn compare_databases(source: &Database, target: &Database, schemas: &[
 /// columns. JSON is compared by value, because MariaDB preserves its text and MySQL does not. Memory use is
 /// bounded regardless of table size. Neither server may be modified during the comparison.
 pub async fn compare(source: Opts, target: Opts, schemas: &[&str]) -> Result<Diff> {
+    ensure!(!schemas.is_empty(), "the comparison has no schema");
     let mut sides = (connect(source).await?, connect(target).await?);
     let mut diff = Diff::default();
     for schema in schemas {
-        let mut source_tables = columns_by_table(&mut sides.0, schema).await?;
+        let source_tables = columns_by_table(&mut sides.0, schema).await?;
         let mut target_tables = columns_by_table(&mut sides.1, schema).await?;
-        for (name, columns) in std::mem::take(&mut source_tables) {
+        if source_tables.is_empty() && target_tables.is_empty() {
+            diff.schemas_without_tables.push((*schema).to_owned());
+        }
+        for (name, columns) in source_tables {
             let Some(target_columns) = target_tables.remove(&name) else {
                 diff.only_in_source.push(format!("{schema}.{name}"));
                 continue;

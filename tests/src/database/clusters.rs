@@ -1,10 +1,9 @@
 //! Galera clusters and replication groups with two members.
 
 use anyhow::Result;
-use mysql_async::prelude::Queryable as _;
 
-use super::{Database, DatabaseOptions, START_TIMEOUT, Server, template};
-use crate::{Scratch, free_port, wait_until};
+use super::{Database, DatabaseOptions, Server, template};
+use crate::{Scratch, free_port};
 
 impl Database {
     /// Starts an empty Galera cluster of the system's MariaDB.
@@ -65,14 +64,6 @@ impl Database {
             member.wait_for_row(is_online).await?;
         }
         Ok(members)
-    }
-
-    /// Waits until a query returns a row.
-    pub async fn wait_for_row(&self, query: &str) -> Result<()> {
-        wait_until(START_TIMEOUT, query, async || {
-            Ok(self.conn().await?.query_first::<mysql_async::Row, _>(query).await?.is_some())
-        })
-        .await
     }
 }
 

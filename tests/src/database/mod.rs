@@ -5,6 +5,7 @@ mod clusters;
 mod config;
 mod datadir;
 mod installation;
+mod queries;
 mod replication;
 mod server;
 mod slow_disk;

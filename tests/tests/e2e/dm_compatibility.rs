@@ -27,19 +27,12 @@ async fn start_servers(flavor: Flavor, options: DatabaseOptions) -> Result<(Data
     Ok((source, target, Cluster::start(1, 1).await?))
 }
 
-async fn query_value(database: &Database, sql: &str) -> Result<String> {
-    let mut conn = database.conn().await?;
-    let value = conn.query_first(sql).await?;
-    conn.disconnect().await?;
-    value.with_context(|| format!("no row for {sql}"))
-}
-
 #[tokio::test]
 async fn start_time_overrides_an_invalid_or_empty_meta() -> Result<()> {
     let (source, target, cluster) = start_servers(Flavor::MariaDb, DatabaseOptions::default()).await?;
     target.run(&SHOP).await?;
     cluster.create_source(&SourceFile::new("s", &source)).await?;
-    let now = async || query_value(&source, "SELECT CAST(NOW() AS CHAR)").await;
+    let now = async || source.value::<String>("SELECT CAST(NOW() AS CHAR)").await;
     for (id, meta) in (1..).zip(["meta: {binlog-name: gone.000001, binlog-pos: 4}", "meta: {}", "meta:"]) {
         let before = now().await?;
         let time = wait_until_value(TIMEOUT, "the next second", async || {
@@ -94,7 +87,7 @@ async fn statuses_and_metrics_contain_what_scripts_expect() -> Result<()> {
     cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
     cluster.wait_subtask(TIMEOUT, ("t", "s"), ("Running", "Sync")).await?;
     let status = cluster.subtask("t", "s").await?.context("no status")?;
-    assert_eq!(status["sync"]["masterBinlogGtid"], query_value(&source, "SELECT @@gtid_binlog_pos").await?);
+    assert_eq!(status["sync"]["masterBinlogGtid"], source.value::<String>("SELECT @@gtid_binlog_pos").await?);
 
     let worker = cluster.bound_worker("s").await?.context("no worker")?;
     for (command, state) in [("pause-task", 3.0), ("resume-task", 2.0)] {
@@ -131,7 +124,7 @@ mod smoke {
     #[tokio::test]
     async fn dm_settings_keep_their_meaning() -> Result<()> {
         let (source, target, cluster) = start_servers(Flavor::MySql, DatabaseOptions::default()).await?;
-        let uuid = query_value(&source, "SELECT @@server_uuid").await?;
+        let uuid = source.value::<String>("SELECT @@server_uuid").await?;
         let mut file = SourceFile::new("s", &source);
         file.extra = vec!["enable-relay: true".to_owned(), format!("relay-binlog-gtid: '{uuid}:0'")];
         cluster.create_source(&file).await?;
@@ -160,11 +153,11 @@ mod smoke {
             .await?;
         wait_for_row_count(&target, "not_yet.t", 1).await?;
         assert_eq!(
-            query_value(&target, "SELECT GROUP_CONCAT(name ORDER BY id) FROM shop.t").await?,
+            target.value::<String>("SELECT GROUP_CONCAT(name ORDER BY id) FROM shop.t").await?,
             "thé,crème"
         );
         assert_eq!(
-            query_value(&target, "SELECT COLLATION(name) FROM not_yet.t").await?,
+            target.value::<String>("SELECT COLLATION(name) FROM not_yet.t").await?,
             "utf8mb4_unicode_ci"
         );
         wait_until(TIMEOUT, "the relay log has the source's binlog", async || {

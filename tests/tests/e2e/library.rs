@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use dm_tests::{
-    Database, DatabaseOptions, Flavor, HOST, Link, Network, Program, Proxy, Workload, WorkloadOptions,
-    check_workload, compare_databases, wait_until, within,
+    Database, DatabaseOptions, Flavor, HOST, Link, Network, Program, Progress, Proxy, Workload,
+    WorkloadOptions, check_workload, compare_databases, poll, wait_until, within,
 };
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
@@ -151,10 +151,10 @@ async fn proxy_simulates_network_faults() -> Result<()> {
     };
     assert!(alive().await?, "the server's half stays");
     proxy.heal();
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while alive().await? {
-        assert!(Instant::now() < deadline, "the server's half ends when the proxy heals");
-    }
+    poll(Duration::from_secs(20), "the server's half to end when the proxy heals", async || {
+        Ok(if alive().await? { Progress::Pending } else { Progress::Done(()) })
+    })
+    .await?;
 
     proxy.cut();
     assert!(other.ping().await.is_err());
@@ -220,11 +220,36 @@ mod smoke {
     use super::*;
 
     #[tokio::test]
+    async fn queries_return_exact_rows_and_name_a_missing_one() -> Result<()> {
+        let server = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
+
+        let rows = server.rows("SELECT 2, x'ff' UNION ALL SELECT 1, NULL UNION ALL SELECT 1, NULL").await?;
+        assert_eq!(rows, ["'1', Null", "'1', Null", r"'2', '\xff'"]);
+        assert_eq!(server.value::<(u32, String)>("SELECT 7, 'a'").await?, (7, "a".to_owned()));
+
+        for (query, cause) in
+            [("SELECT 1 FROM DUAL WHERE FALSE", "no row"), ("SELECT NULL", "unexpected type")]
+        {
+            let error = server.value::<u32>(query).await.unwrap_err().to_string();
+            assert!(error.contains(cause) && error.contains(query), "{error}");
+        }
+        Ok(())
+    }
+
+    #[tokio::test]
     async fn comparison_finds_injected_differences() -> Result<()> {
         let (source, target) = start_equal_servers(Flavor::MariaDb, Flavor::MySql).await?;
         let diff = compare_databases(&source, &target, &["c"]).await?;
         assert!(diff.is_equal(), "{diff}");
         assert_eq!((diff.tables_compared, diff.rows_compared), (1, 3));
+
+        for server in [&source, &target] {
+            server.run(&["CREATE DATABASE no_tables"]).await?;
+        }
+        let diff = compare_databases(&source, &target, &["c", "misspelled", "no_tables"]).await?;
+        assert!(!diff.is_equal(), "{diff}");
+        assert_eq!(diff.schemas_without_tables, ["misspelled", "no_tables"]);
+
         for (change, source_rows, target_rows) in [
             ("UPDATE c.t SET b='á' WHERE a=2", 1, 1),
             ("UPDATE c.t SET b='A ', f=0.1 WHERE a=2", 1, 1),

@@ -148,12 +148,11 @@ impl ShardCluster {
             let mut wanted = Vec::new();
             for source in &self.sources {
                 for shard in 1..=shards {
-                    wanted
-                        .extend(sorted_rows(source, &format!("SELECT {columns} FROM shop.t_{shard}")).await?);
+                    wanted.extend(source.rows(&format!("SELECT {columns} FROM shop.t_{shard}")).await?);
                 }
             }
             wanted.sort();
-            let found = sorted_rows(&self.target, &format!("SELECT {columns} FROM shop.t")).await?;
+            let found = self.target.rows(&format!("SELECT {columns} FROM shop.t")).await?;
             if wanted != found {
                 let missing = wanted.iter().find(|row| !found.contains(row));
                 let extra = found.iter().find(|row| !wanted.contains(row));
@@ -173,18 +172,6 @@ impl ShardCluster {
         })
         .await
     }
-}
-
-/// Runs the query, and returns its rows as sorted lines of comma-separated SQL literals.
-pub async fn sorted_rows(database: &Database, sql: &str) -> Result<Vec<String>> {
-    let mut conn = database.conn().await?;
-    let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
-    conn.disconnect().await?;
-    let text =
-        |row: mysql_async::Row| row.unwrap().iter().map(|v| v.as_sql(true)).collect::<Vec<_>>().join(", ");
-    let mut rows: Vec<String> = rows.into_iter().map(text).collect();
-    rows.sort();
-    Ok(rows)
 }
 
 pub async fn run_on_all_sources(system: &ShardCluster, statements: &[&str]) -> Result<()> {
@@ -233,9 +220,8 @@ async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     one.run(&["ALTER TABLE shop.t_1 DROP COLUMN b, MODIFY v BIGINT", "UPDATE shop.t_1 SET v = 5000000000"])
         .await?;
     two.run(&["UPDATE shop.t_1 SET b = 'still'"]).await?;
-    let matching_rows = || {
-        sorted_rows(&system.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77")
-    };
+    let matching_rows =
+        || system.target.rows("SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
     wait_until(TIMEOUT, "rows of both kinds", async || Ok(matching_rows().await?.len() >= 6)).await?;
     one.run(&["TRUNCATE TABLE shop.t_3", "DROP TABLE shop.t_3"]).await?;
     one.run(&["ALTER TABLE shop.t_2 DROP COLUMN b, MODIFY v BIGINT"]).await?;
@@ -245,11 +231,11 @@ async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
         two.run(&[&format!("ALTER TABLE shop.t_{shard} DROP COLUMN b, MODIFY v BIGINT")]).await?;
     }
     wait_until(TIMEOUT, "the column to be dropped with the last shard", async || {
-        Ok(sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
+        Ok(system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
     })
     .await?;
     ensure!(
-        sorted_rows(&system.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
+        system.target.rows("SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
         "the rows of a dropped shard must be kept, as in DM"
     );
     system.target.run(&["DELETE FROM shop.t WHERE id = 77"]).await?;
@@ -293,7 +279,7 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     two.run(&["UPDATE shop.t_1 SET v = v + 5"]).await?;
     wait_until(TIMEOUT, "rows of the other shard", async || {
-        Ok(sorted_rows(&system.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
+        Ok(system.target.rows("SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
@@ -320,7 +306,7 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     // Different defaults conflict, and only the operator can resolve that.
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
     wait_until(TIMEOUT, "the column", async || {
-        Ok(!sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
+        Ok(!system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     two.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 2", "UPDATE shop.t_1 SET w = w + 1"]).await?;
@@ -358,7 +344,7 @@ async fn incompatible_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let (msg, locks) = system.locks().await?;
     ensure!(locks.is_empty(), "{msg}: {locks:?}");
     wait_until(TIMEOUT, "the new name", async || {
-        Ok(!sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
+        Ok(!system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;

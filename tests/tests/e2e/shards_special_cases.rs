@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable as _;
 
-use crate::shards::{ROUTES, SOURCES, ShardCluster, TASK, TIMEOUT, run_on_all_sources, sorted_rows};
+use crate::shards::{ROUTES, SOURCES, ShardCluster, TASK, TIMEOUT, run_on_all_sources};
 
 /// Starts two sources and a target, and runs the statements `tables` on both sources.
 async fn start_servers(flavor: Flavor, tables: &[&str]) -> Result<(Vec<Database>, Database)> {
@@ -64,7 +64,7 @@ async fn online_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
             .await?;
     }
     system.wait_equal(2, "id, v, note").await?;
-    ensure!(sorted_rows(&system.target, "SELECT DISTINCT source, shard FROM shop.t").await?.len() == 4);
+    ensure!(system.target.rows("SELECT DISTINCT source, shard FROM shop.t").await?.len() == 4);
     Ok(())
 }
 
@@ -82,7 +82,7 @@ async fn an_incremental_task_reads_shard_definitions_from_the_sources() -> Resul
     target
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id BIGINT PRIMARY KEY, v INT, old INT)"])
         .await?;
-    let name = sorted_rows(&sources[0], "SHOW BINARY LOGS").await?.remove(0);
+    let name = sources[0].rows("SHOW BINARY LOGS").await?.remove(0);
     let name = name.split('\'').nth(1).unwrap_or_default().to_owned();
     let configure = move |task: &mut dm_tests::TaskFile| {
         task.mode = "incremental".to_owned();
@@ -102,7 +102,7 @@ async fn incremental_task_scenario(system: &mut ShardCluster) -> Result<()> {
     }
     // Once the rows arrive, the definitions have been read.
     wait_until(TIMEOUT, "the first rows", async || {
-        Ok(sorted_rows(&system.target, "SELECT id FROM shop.t").await?.len() == 4)
+        Ok(system.target.rows("SELECT id FROM shop.t").await?.len() == 4)
     })
     .await?;
     for (source, id, shard) in shards() {
@@ -112,7 +112,7 @@ async fn incremental_task_scenario(system: &mut ShardCluster) -> Result<()> {
     system.sources[0]
         .run(&["ALTER TABLE shop.t_1 DROP COLUMN old", "ALTER TABLE shop.t_2 DROP COLUMN old"])
         .await?;
-    let old_column = || sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'old'");
+    let old_column = || system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'old'");
     ensure!(!old_column().await?.is_empty(), "the column was dropped while a shard still has it");
     system.sources[1].run(&["ALTER TABLE shop.t_1 DROP COLUMN old"]).await?;
     wait_until(TIMEOUT, "the column to be dropped", async || Ok(old_column().await?.is_empty())).await?;
@@ -179,7 +179,7 @@ async fn paused_owner_scenario(system: &mut ShardCluster) -> Result<()> {
     let args = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--force-remove"];
     system.cluster.dmctl(&args).await?.success()?;
     wait_until(TIMEOUT, "the rows of the other shard", async || {
-        Ok(sorted_rows(&system.target, "SELECT a FROM shop.t WHERE a = 4").await?.len() == 2)
+        Ok(system.target.rows("SELECT a FROM shop.t WHERE a = 4").await?.len() == 2)
     })
     .await?;
     system.cluster.dmctl(&["resume-task", TASK, "-s", SOURCES[0]]).await?.success()?;
@@ -201,7 +201,7 @@ async fn blocked_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
         ])
         .await?;
     wait_until(TIMEOUT, "the table that is not merged", async || {
-        Ok(!sorted_rows(&system.target, "SHOW TABLES FROM shop LIKE 'other'").await?.is_empty())
+        Ok(!system.target.rows("SHOW TABLES FROM shop LIKE 'other'").await?.is_empty())
     })
     .await?;
     // An open transaction holds a metadata lock, which blocks the ALTER TABLE.
@@ -211,12 +211,12 @@ async fn blocked_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     system.sources[0].run(&[add]).await?;
     wait_until(TIMEOUT, "the ALTER to wait", async || {
         let waiting = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
-        Ok(!sorted_rows(&system.target, waiting).await?.is_empty())
+        Ok(!system.target.rows( waiting).await?.is_empty())
     })
     .await?;
     system.sources[0].run(&["CREATE DATABASE elsewhere", "INSERT INTO shop.other VALUES (1)"]).await?;
     wait_until(TIMEOUT, "a row written after the DDL", async || {
-        Ok(sorted_rows(&system.target, "SELECT id FROM shop.other").await?.len() == 1)
+        Ok(system.target.rows("SELECT id FROM shop.other").await?.len() == 1)
     })
     .await?;
     system.sources[1].run(&[add]).await?;
@@ -245,7 +245,7 @@ async fn strict_mode_fails_on_a_conflict_instead_of_waiting() -> Result<()> {
 async fn strict_mode_scenario(system: &mut ShardCluster) -> Result<()> {
     system.sources[0].run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
     wait_until(TIMEOUT, "the column", async || {
-        Ok(!sorted_rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
+        Ok(!system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     system.sources[1]

@@ -5,8 +5,6 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use dm_tests::{FixtureOptions, Migration, pairs, wait_until};
 
-use crate::migrate::user::value;
-
 const TIMEOUT: Duration = Duration::from_secs(120);
 const ROWS: u64 = 40_000;
 /// Each change needs the previous one, and so a search of its own.
@@ -15,7 +13,7 @@ const UPDATES: [&str; 60] = ["UPDATE shop.visits SET n = n + 1 WHERE n >= 40000"
 /// Replicates [`UPDATES`], and returns the number of rows that the target has scanned meanwhile.
 async fn count_scanned_rows(m: &Migration) -> Result<u64> {
     let scanned =
-        async || value::<(String, u64)>(&m.target, "SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'").await;
+        async || m.target.value::<(String, u64)>("SHOW GLOBAL STATUS LIKE 'Handler_read_rnd_next'").await;
     let before = scanned().await?.1;
     m.source.run(&UPDATES).await?;
     m.wait_replicated().await?;

@@ -8,7 +8,7 @@ use crate::{
     added_tables::{
         added_tables_check, assert_rules_accepted, assert_rules_rejected, select_databases, start_paused_task,
     },
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -127,7 +127,7 @@ async fn a_load_abandoned_while_adding_indexes_does_not_stop_the_stream() -> Res
     holder.exec_drop("DO GET_LOCK(?, 0)", (dm_target::ddl_pool_lock_name("dm_meta", "t1", "s1", 0),)).await?;
     // The intents that create the tables come before the intent that adds the index.
     let index_intents = "SELECT 1 FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
-    while query_rows(&fixture.target, index_intents).await?.is_empty() {
+    while fixture.target.rows(index_intents).await?.is_empty() {
         fixture.hold("after_intent")?;
         fixture.release("after_intent")?;
         fixture.wait_until_held("after_intent").await?;
@@ -177,10 +177,7 @@ async fn the_cascading_parent_of_a_replicated_table_is_rejected() -> Result<()> 
     select_databases(&mut fixture, "shop, late", "");
     let error = assert_rules_rejected(&fixture, &leader, 2).await?;
     assert!(error.contains("foreign key of `shop`.`t` to `late`.`t`"), "{error}");
-    assert!(
-        query_rows(&fixture.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(),
-        "the target was changed"
-    );
+    assert!(fixture.target.rows("SHOW DATABASES LIKE 'late'").await?.is_empty(), "the target was changed");
     Ok(())
 }
 

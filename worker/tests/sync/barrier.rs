@@ -167,11 +167,8 @@ async fn failed_ddl_stops_at_its_position((source, target): Pair, gtid: bool) ->
         .await?;
     let (error, at) = (&report.errors[0], report.stopped_at.clone().context("no stop position")?);
     assert_eq!(error.code, 10006, "{error:?}");
-    let event_after_gtid = crate::fixture::query_rows(
-        &fixture.source,
-        &format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1"),
-    )
-    .await?;
+    let event_after_gtid =
+        fixture.source.rows(&format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1")).await?;
     assert!(
         event_after_gtid[0].starts_with(&format!("'{}', '{}', 'Query'", at.file, at.pos)),
         "{event_after_gtid:?} {error:?}"

@@ -6,7 +6,7 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
     barrier::{SELECT_A, SELECT_B, assert_b_replicates, start_task_and_lock_a},
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -93,7 +93,7 @@ async fn the_ddl_completes_while_the_source_is_unreachable() -> Result<()> {
     altering.wait_for_log(SOURCE_LOST_LOG, 1).await?;
     altering.holder.query_drop("COMMIT").await?;
     altering.wait_for_log("subtask failed", 1).await?;
-    let columns = query_rows(&altering.fixture.target, "SHOW COLUMNS FROM shop.a").await?;
+    let columns = altering.fixture.target.rows("SHOW COLUMNS FROM shop.a").await?;
     assert_eq!(columns.len(), 3, "{columns:?}");
     altering.source_proxy.heal();
     assert_b_replicates(&altering.fixture, 1..3).await
@@ -113,7 +113,7 @@ async fn a_binlog_reset_during_the_ddl_stops_the_task() -> Result<()> {
     altering.wait_for_log("waiting for the running DDL on the target before retrying", 1).await?;
     altering.holder.query_drop("COMMIT").await?;
     altering.wait_for_log("the binlogs were reset, or the source was restored", 1).await?;
-    assert_eq!(query_rows(&altering.fixture.target, SELECT_B).await?, [""; 0]);
+    assert_eq!(altering.fixture.target.rows(SELECT_B).await?, [""; 0]);
     Ok(())
 }
 

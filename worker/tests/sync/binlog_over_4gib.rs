@@ -1,6 +1,5 @@
 //! Real binlog files over 4 GiB, whose events carry only the low 32 bits of their position. A server rotates
 //! a file only after the whole commit group that filled it.
-use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
@@ -9,7 +8,7 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     large_transactions::{LARGE_TRANSACTION_TIMEOUT, TABLE, begin_large_transaction},
     operators::{
         binlog_operator, clear_operators, set_operator, wait_for_operator_consumed, wait_for_stop_point,
@@ -33,17 +32,11 @@ async fn spawn_statement(fixture: &WorkerFixture, sql: &'static str) -> Result<J
 
 /// Waits until the source has been executing `sql` for `seconds`.
 async fn wait_until_executing(fixture: &WorkerFixture, sql: &str, seconds: u64) -> Result<()> {
-    let mut conn = fixture.source.conn().await?;
     let query = format!(
-        "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'Query' AND info = '{sql}' AND time >= {seconds}"
+        "SELECT 1 FROM information_schema.processlist WHERE command = 'Query' AND info = '{sql}' AND time >= {seconds}"
     );
-    let deadline = tokio::time::Instant::now() + LARGE_TRANSACTION_TIMEOUT;
-    while conn.query_first::<u64, _>(&query).await?.unwrap_or(0) == 0 {
-        anyhow::ensure!(tokio::time::Instant::now() < deadline, "the source does not execute {sql}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    conn.disconnect().await?;
-    Ok(())
+    wait_until(LARGE_TRANSACTION_TIMEOUT, &query, async || Ok(!fixture.source.rows(&query).await?.is_empty()))
+        .await
 }
 
 /// Checks that transactions beyond 4 GiB are applied, reported when they fail, read again after a restart,
@@ -114,7 +107,7 @@ async fn replicate_beyond_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
     let at = wait_for_stop_point(&leader, 10006).await?;
     println!("{flavor:?} gtid={gtid}: stopped at {}:{} after {:?}", at.file, at.pos, started.elapsed());
     assert!(at.pos > FOUR_GIB, "{paused:?}");
-    let before = query_rows(&fixture.target, "SELECT * FROM shop.n WHERE v = 1").await?;
+    let before = fixture.target.rows("SELECT * FROM shop.n WHERE v = 1").await?;
     assert_eq!(before.len(), 2, "the transaction before the failed one must be applied");
     for epoch in 2..4 {
         fixture.worker().kill9()?;
@@ -151,7 +144,7 @@ async fn replicate_beyond_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
             clear_operators(&leader).await?;
             fixture.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
             wait_until(LARGE_TRANSACTION_TIMEOUT, "the last row", || async {
-                Ok(query_rows(&fixture.target, "SELECT * FROM shop.n WHERE v = 5").await?.len() == 2)
+                Ok(fixture.target.rows("SELECT * FROM shop.n WHERE v = 5").await?.len() == 2)
             })
             .await?;
         }

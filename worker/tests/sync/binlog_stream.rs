@@ -11,7 +11,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor, Proxy, Server};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows};
 
 const CREATE: &[&str] = &[
     "CREATE DATABASE shop",
@@ -61,6 +61,7 @@ async fn a_corrupt_event_stops_the_task_and_is_reported_with_its_position() -> R
         let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
         let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
         fixture.source.run(CREATE).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)"]).await?;
         fixture.wait_caught_up().await?;
         fixture.pause(&leader).await?;
         fixture.source.run(&["INSERT INTO shop.t VALUES (11, 11)"]).await?;
@@ -81,7 +82,7 @@ async fn a_corrupt_event_stops_the_task_and_is_reported_with_its_position() -> R
         fixture.resume(&leader).await?;
         let message = crate::source_changes::wait_for_error_text(&leader, 51014).await?;
         assert!(message.contains(&format!("(binlog.000001, {begin})")), "{message}");
-        assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+        assert!(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty());
         // The task resumes once the file is repaired.
         file.seek(SeekFrom::Start(begin + 30))?;
         file.write_all(&byte)?;
@@ -114,13 +115,11 @@ async fn tagged_gtids() -> Result<()> {
         fixture.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
     assert_eventually_equal(&fixture).await?;
-    let low = query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?;
+    let low = fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint").await?;
     let in_checkpoint = |low: &[String]| format!("{low:?}").contains(":first_tag:1-3");
     if !in_checkpoint(&low) {
         dm_tests::wait_until(CATCH_UP_TIMEOUT, "the tags in the checkpoint", || async {
-            Ok(in_checkpoint(
-                &query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?,
-            ))
+            Ok(in_checkpoint(&fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint").await?))
         })
         .await?;
     }
@@ -168,8 +167,7 @@ async fn mariadb_domains_and_server_ids() -> Result<()> {
     assert_eventually_equal(&fixture).await?;
     // The checkpoint has a position for every domain.
     dm_tests::wait_until(CATCH_UP_TIMEOUT, "all domains in the checkpoint", || async {
-        let low =
-            format!("{:?}", query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?);
+        let low = format!("{:?}", fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint").await?);
         Ok(low.contains(",7-99-") && low.contains(",8-98-"))
     })
     .await?;
@@ -185,7 +183,7 @@ async fn assert_seven_digit_file_numbers(flavor: Flavor) -> Result<()> {
     fixture.mark_start().await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(CREATE).await?;
-    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)"]).await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)", "INSERT INTO shop.t VALUES (0, 0)"]).await?;
     assert_eventually_equal(&fixture).await?;
     fixture.pause(&leader).await?;
     fixture
@@ -266,7 +264,7 @@ async fn transactions_that_end_in_rollback() -> Result<()> {
             ])
             .await?;
         assert_eventually_equal(&fixture).await?;
-        let kept = query_rows(&fixture.target, "SELECT id FROM shop.t").await?;
+        let kept = fixture.target.rows("SELECT id FROM shop.t").await?;
         assert_eq!(kept.len(), 1, "{kept:?}");
         let mut conn = fixture.source.conn().await?;
         let events: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;

@@ -6,7 +6,7 @@ use dm_proto::worker::{CheckItem, CheckRequest, MetaStage};
 use dm_tests::{DatabaseOptions, Flavor, Server};
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{WorkerFixture, assert_same_rows, run_pre_check},
     leader::request_pre_check,
 };
 
@@ -205,7 +205,7 @@ async fn assert_members_mapped_by_name(source: Flavor, target: Flavor) -> Result
         let sql = format!("SELECT id, CONCAT(e), HEX(CONCAT(e)), LENGTH(s), FIND_IN_SET('p', s), FIND_IN_SET('r', s) > 0, FIND_IN_SET('q', s) > 0 FROM shop.{table}")
             .replace("FIND_IN_SET('p', s)", "FIND_IN_SET('p', s) > 0");
         assert_same_rows(&fixture, &sql, &sql).await?;
-        assert_eq!(query_rows(&fixture.target, &sql).await?.len(), 4);
+        assert_eq!(fixture.target.rows(&sql).await?.len(), 4);
     }
     Ok(())
 }
@@ -232,7 +232,7 @@ async fn rows_older_than_a_change_of_members_are_not_guessed() -> Result<()> {
     let seen =
         leader.wait_for_subtask("the task reports an error", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("members"), "{:?}", seen.errors);
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty());
     Ok(())
 }
 

@@ -1,15 +1,13 @@
 //! Loads and replicates edge values of every column type between pairs of servers. The results are compared
 //! by server-side checksums and byte by byte.
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, Flavor, Pair, Server, pairs};
+use dm_tests::{Database, Flavor, Pair, Progress, Server, pairs, poll};
 use mysql_async::prelude::Queryable;
 
 use crate::{
     column_type_tables::{TypeTable, supported_tables},
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture},
 };
 
 /// Table prefixes and `id` columns. Rows of `k_` tables are matched by primary key, rows of `n_` tables by
@@ -127,23 +125,23 @@ async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
 pub async fn assert_all_columns_equal(fixture: &WorkerFixture, when: &str) -> Result<()> {
     fixture.wait_caught_up().await?;
     let source = checksums(&fixture.source, &fixture.source).await?;
-    let mut target = checksums(&fixture.target, &fixture.source).await?;
     // The marker may overtake rows of other tables on another connection.
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
-    while source != target && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    let mut target = Vec::new();
+    let caught_up = poll(CATCH_UP_TIMEOUT, "equal checksums", async || {
         target = checksums(&fixture.target, &fixture.source).await?;
-    }
+        Ok(if source == target { Progress::Done(()) } else { Progress::Pending })
+    })
+    .await;
     assert!(source.len() > 100, "{when}: {} columns", source.len());
     let wrong: Vec<_> = source.iter().zip(&target).filter(|(s, t)| s != t).collect();
     if let Some((column, _)) = wrong.first() {
         let name = column.split(':').next().unwrap_or_default();
         let (table, column) = name.split_once('.').context("a column")?;
         let sql = format!("SELECT id, CONCAT('<', `{column}`, '>'), LENGTH(`{column}`) FROM fid.`{table}`");
-        let (left, right) =
-            (query_rows(&fixture.source, &sql).await?, query_rows(&fixture.target, &sql).await?);
+        let (left, right) = (fixture.source.rows(&sql).await?, fixture.target.rows(&sql).await?);
         panic!("{when}: {wrong:#?} {left:#?} {right:#?}");
     }
+    caught_up?;
     let diff = fixture.compare(&["fid"]).await?;
     assert!(diff.is_equal(), "{when}: {diff}");
     Ok(())

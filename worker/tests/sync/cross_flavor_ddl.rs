@@ -7,14 +7,15 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Database, Flavor, Pair, Server, ServerChoice, pairs};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
 /// These queries select only the attributes of columns and keys that MySQL and MariaDB report alike.
 const COLUMNS: &str = "SELECT table_name, column_name, ordinal_position, is_nullable FROM information_schema.columns WHERE table_schema = 'shop'";
 const KEYS: &str = "SELECT table_name, index_name, seq_in_index, column_name, non_unique FROM information_schema.statistics \
                     WHERE table_schema = 'shop'";
+/// This query also lists the unique keys, so it has rows even if a test expects no foreign key.
 const REFERENCES: &str = "SELECT table_name, column_name, referenced_table_name, referenced_column_name \
-                          FROM information_schema.key_column_usage WHERE table_schema = 'shop' AND referenced_table_name IS NOT NULL";
+                          FROM information_schema.key_column_usage WHERE table_schema = 'shop'";
 
 async fn run(source: &Database, statements: &[&str]) -> Result<()> {
     let mut conn = source.conn().await?;
@@ -128,6 +129,7 @@ async fn references_without_columns((source, target): Pair, parent: &str) -> Res
             "CREATE TABLE shop.d (a INT PRIMARY KEY, b INT, FOREIGN KEY (b) REFERENCES p)",
             "INSERT INTO shop.p VALUES (1), (2)",
             "INSERT INTO shop.c VALUES (1, 1), (2, 2)",
+            "INSERT INTO shop.d VALUES (1, 2)",
             &format!("DELETE FROM shop.p WHERE {parent} = 1"),
         ],
         &["p", "c", "d"],
@@ -190,6 +192,6 @@ async fn the_error_names_a_foreign_key_that_blocks_ddl_on_mariadb() -> Result<()
         .target
         .run(&["ALTER TABLE shop.c ADD CONSTRAINT named FOREIGN KEY (k) REFERENCES shop.p (k)"])
         .await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT HEX(k) FROM shop.p").await?, ["'C3A9'"]);
+    assert_eq!(fixture.target.rows("SELECT HEX(k) FROM shop.p").await?, ["'C3A9'"]);
     Ok(())
 }

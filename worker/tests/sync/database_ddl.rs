@@ -5,14 +5,13 @@ use dm_proto::worker::{MetaStage, OperatorKind};
 use dm_tests::{Flavor, Pair, TARGET_USER, pairs};
 
 use crate::{
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
 /// Lists the target's databases, except those of the server, the worker and the fixture.
 async fn target_databases(fixture: &WorkerFixture) -> Result<Vec<String>> {
-    query_rows(
-        &fixture.target,
+    fixture.target.rows(
         "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'test', 'marker', \
          'information_schema', 'performance_schema', 'dm_meta')",
     )
@@ -23,7 +22,7 @@ async fn target_charset_and_collation(fixture: &WorkerFixture, schema: &str) -> 
     let sql = format!(
         "SELECT DEFAULT_CHARACTER_SET_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{schema}'"
     );
-    query_rows(&fixture.target, &sql).await
+    fixture.target.rows(&sql).await
 }
 
 /// Replicates database DDL to a target that has unrelated databases with the same names as the source's.
@@ -98,9 +97,9 @@ async fn database_ddl_follows_rules((source, target): Pair) -> Result<()> {
         .await?;
     fixture.wait_caught_up().await?;
     assert_eq!(target_databases(&fixture).await?, ["'a_billing'", "'frozen'", "'kept'", "'plain'", "'zoo'"]);
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM a_billing").await?, ["'invoices'"]);
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM zoo").await?, ["'visitors'"]);
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM kept").await?, ["'t'"]);
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM a_billing").await?, ["'invoices'"]);
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM zoo").await?, ["'visitors'"]);
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM kept").await?, ["'t'"]);
     drop(leader);
     Ok(())
 }
@@ -147,7 +146,7 @@ async fn drop_database_with_foreign_objects(flavor: Flavor) -> Result<()> {
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[advised])).await?;
     wait_for_operator_consumed(&leader, 1).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
     // The operator can still choose to drop everything.
     fixture.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
     let at = wait_for_stop_point(&leader, 36067).await?;
@@ -198,8 +197,8 @@ async fn load_empty_databases(source: Flavor, target: Flavor) -> Result<()> {
         ])
         .await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM bare.t").await?, ["'1'"]);
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM seen.t").await?, ["'2'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM bare.t").await?, ["'1'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM seen.t").await?, ["'2'"]);
     drop(leader);
     Ok(())
 }

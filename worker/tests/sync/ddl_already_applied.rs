@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage};
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
@@ -60,6 +60,7 @@ async fn assert_only_missing_parts_executed(flavor: Flavor, target: Flavor) -> R
         .source
         .run(&[
             "INSERT INTO shop.p (id) VALUES (7)",
+            "INSERT INTO shop.q (id) VALUES (8)",
             "INSERT INTO shop.t (id, a, kept, x, y) VALUES (1, 7, 5, 2, 3)",
             "INSERT INTO shop.r2 VALUES (1)",
             "INSERT INTO shop.s2 VALUES (1)",
@@ -131,8 +132,7 @@ async fn assert_only_missing_parts_executed(flavor: Flavor, target: Flavor) -> R
         "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND COLUMN_NAME = 'z'";
     assert_same_rows(&fixture, z, z).await?;
     assert_eq!(
-        query_rows(
-            &fixture.target,
+        fixture.target.rows(
             "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'other'"
         )
         .await?,

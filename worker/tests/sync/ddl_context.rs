@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
 use dm_tests::{Database, Pair, Server, pairs};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
@@ -149,7 +149,7 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
     .await?;
     let kind =
         "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_NAME = 't' AND COLUMN_NAME = 'd'";
-    assert_eq!(query_rows(&fixture.target, kind).await?, ["'datetime'"]);
+    assert_eq!(fixture.target.rows(kind).await?, ["'datetime'"]);
     // The target's tables differ from the source's, but not in the year of the rows.
     load_zone(&fixture.target, false).await?;
     resume_and_catch_up(&fixture, &leader).await?;
@@ -165,7 +165,7 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
     .await?;
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[generated])).await?;
     wait_for_operator_consumed(&leader, 1).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT local_hour FROM d.t").await?.len(), 3);
+    assert_eq!(fixture.target.rows("SELECT local_hour FROM d.t").await?.len(), 3);
     Ok(())
 }
 
@@ -241,7 +241,7 @@ async fn mysql_truncates_fractional_seconds_as_mariadb_did() -> Result<()> {
     let statements =
         [SHORTEN, "ALTER TABLE t MODIFY last DATE", "SET sql_mode = 'EMPTY_STRING_IS_NULL'", empty];
     replicate(&fixture, &leader, &[&FRACTIONS[..], &statements].concat()).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
+    assert_eq!(fixture.target.rows("SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
     assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
@@ -295,7 +295,7 @@ async fn alter_ignore_deletes_the_rows_that_the_source_deleted() -> Result<()> {
         "ALTER IGNORE TABLE t ADD CHECK (id < 10)",
     ];
     replicate(&fixture, &leader, &statements).await?;
-    assert_eq!(query_rows(&fixture.source, "SELECT id FROM d.t").await?, ["'1'", "'100'"]);
+    assert_eq!(fixture.source.rows("SELECT id FROM d.t").await?, ["'1'", "'100'"]);
     assert_same(&fixture, &["SELECT id FROM d.t"]).await
 }
 
@@ -322,7 +322,7 @@ async fn statements_that_depend_on_the_order_of_rows_stop_without_a_key() -> Res
         wait_for_operator_consumed(&leader, id).await?;
         fixture.wait_caught_up().await?;
     }
-    assert_eq!(query_rows(&fixture.target, "SELECT c FROM d.t").await?, ["'1'"]);
+    assert_eq!(fixture.target.rows("SELECT c FROM d.t").await?, ["'1'"]);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Database, DatabaseOptions, Flavor, Pair, pairs};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, assert_same_rows, run_pre_check};
 
 /// Runs the statements in one session, so that session settings persist.
 async fn run_in_session(database: &Database, statements: &[&str]) -> Result<()> {
@@ -74,7 +74,7 @@ const MYSQL_STATEMENTS: &[&str] = &[
 async fn column_definitions(database: &Database) -> Result<Vec<String>> {
     let sql = "SELECT TABLE_NAME, ORDINAL_POSITION, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, CHARACTER_SET_NAME \
                FROM information_schema.COLUMNS WHERE TABLE_SCHEMA IN ('made', 'bytes')";
-    query_rows(database, sql).await
+    database.rows(sql).await
 }
 
 async fn assert_implicit_effects_replicate((source, target): Pair) -> Result<()> {
@@ -242,7 +242,7 @@ async fn rows_that_violate_a_check_are_rejected_by_a_mysql_target() -> Result<()
     let advice = &seen.errors[0].workaround;
     let (_, select) = advice.split_once('`').context("no query")?;
     let (select, rest) = select.split_once("`, and alter").with_context(|| advice.clone())?;
-    assert_eq!(query_rows(&fixture.target, select).await?, ["'made', 'c'"]);
+    assert_eq!(fixture.target.rows(select).await?, ["'made', 'c'"]);
     let (_, alter) = rest.split_once("with `").with_context(|| advice.clone())?;
     let (alter, _) = alter.split_once("`. Then").with_context(|| advice.clone())?;
     run_in_session(&fixture.target, &[&format!("ALTER TABLE made.c {alter}")]).await?;
@@ -303,8 +303,7 @@ async fn sequences_continue_on_a_mariadb_target() -> Result<()> {
         .target
         .run(&["INSERT INTO moved.t (v) VALUES (8)", "INSERT INTO moved.u VALUES (DEFAULT)"])
         .await?;
-    let left =
-        query_rows(&fixture.target, "SHOW FULL TABLES FROM moved WHERE Table_type = 'SEQUENCE'").await?;
+    let left = fixture.target.rows("SHOW FULL TABLES FROM moved WHERE Table_type = 'SEQUENCE'").await?;
     assert_eq!(left.len(), 3, "{left:?}");
     Ok(())
 }

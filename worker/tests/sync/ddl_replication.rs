@@ -6,7 +6,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
 /// Returns the collation of each text column of `shop.words` on the target.
 async fn collations(fixture: &WorkerFixture) -> Result<String> {
@@ -99,8 +99,8 @@ async fn executable_comments(
     fixture.wait_caught_up().await?;
     let columns = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop'";
     let expected_columns: Vec<String> = expected_columns.iter().map(|name| format!("'{name}'")).collect();
-    assert_eq!(query_rows(&fixture.source, columns).await?, expected_columns, "on the source");
-    assert_eq!(query_rows(&fixture.target, columns).await?, expected_columns, "on the target");
+    assert_eq!(fixture.source.rows(columns).await?, expected_columns, "on the source");
+    assert_eq!(fixture.target.rows(columns).await?, expected_columns, "on the target");
     let partitions = "SELECT COUNT(*) FROM information_schema.PARTITIONS WHERE TABLE_SCHEMA = 'shop'";
     assert_same_rows(&fixture, partitions, partitions).await
 }
@@ -222,10 +222,7 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
         let error = &seen.errors[0];
         assert!(error.message.contains("would get different values"), "{error:?}");
         assert!(error.workaround.contains("--tables shop.t --yes`"), "{error:?}");
-        assert_eq!(
-            query_rows(&fixture.target, "SELECT * FROM shop.t").await?,
-            ["1", "2"].map(|v| format!("'{v}'"))
-        );
+        assert_eq!(fixture.target.rows("SELECT * FROM shop.t").await?, ["1", "2"].map(|v| format!("'{v}'")));
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use dm_tests::{Pair, Server, StandIn, Switch, TARGET_USER, pairs};
 
 use crate::{
     ddl_context::{assert_ddl_rejected, assert_same, replicate, start_replicating},
-    fixture::{WorkerFixture, query_rows},
+    fixture::{WorkerFixture, assert_no_rows},
     operators::{binlog_operator, set_operator, wait_for_operator_consumed},
 };
 
@@ -113,7 +113,7 @@ async fn drop_database_keeps_hidden_objects((source, target): Pair, revoked: &st
     ];
     replicate(&fixture, &leader, &again).await?;
     assert_same(&fixture, &[COLUMNS, "SELECT CHARSET(v) FROM d.t"]).await?;
-    assert_eq!(query_rows(&fixture.target, list).await?, ["'work'"]);
+    assert_eq!(fixture.target.rows(list).await?, ["'work'"]);
     assert!(std::fs::read_to_string(fixture.log_path())?.contains("the database is kept on the target"));
     Ok(())
 }
@@ -145,14 +145,14 @@ async fn the_read_only_option_of_a_database_stays_on_the_source() -> Result<()> 
     let leader = start_replicating(&fixture).await?;
     let options = "SELECT OPTIONS FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME = 'd'";
     replicate(&fixture, &leader, &["ALTER DATABASE d READ ONLY = 1"]).await?;
-    assert_eq!(query_rows(&fixture.target, options).await?, ["''"]);
+    assert_eq!(fixture.target.rows(options).await?, ["''"]);
     replicate(
         &fixture,
         &leader,
         &["ALTER DATABASE READ ONLY DEFAULT", "ALTER DATABASE READ ONLY 1 COLLATE latin1_bin"],
     )
     .await?;
-    assert_eq!(query_rows(&fixture.target, options).await?, ["''"]);
+    assert_eq!(fixture.target.rows(options).await?, ["''"]);
     assert_same(
         &fixture,
         &["SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'd'"],
@@ -200,11 +200,8 @@ async fn conditional_clauses((source, target): Pair) -> Result<()> {
         "CREATE OR REPLACE DATABASE e",
     ];
     replicate(&fixture, &leader, &statements).await?;
-    assert_same(
-        &fixture,
-        &[COLUMNS, INDEXES, CONSTRAINTS, "SELECT * FROM d.t", "SELECT * FROM d.r", "SHOW TABLES FROM e"],
-    )
-    .await
+    assert_same(&fixture, &[COLUMNS, INDEXES, CONSTRAINTS, "SELECT * FROM d.t", "SELECT * FROM d.r"]).await?;
+    assert_no_rows(&fixture, "SHOW TABLES FROM e", "SHOW TABLES FROM e").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -259,7 +256,8 @@ async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different:
         let all = format!("SELECT * FROM d.t{number}");
         if alike.contains(method) {
             replicate(fixture, &leader, &[&create, &insert, &truncate]).await?;
-            assert!(query_rows(&fixture.source, &all).await?.len() < values.len(), "{method}");
+            assert!(fixture.source.rows(&all).await?.len() < values.len(), "{method}");
+            assert_same(fixture, &[&all]).await?;
         } else {
             // An empty table has no rows to lose.
             replicate(fixture, &leader, &[&create, &truncate, &insert]).await?;
@@ -270,12 +268,12 @@ async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different:
                 &format!("the partitions of `d`.`t{number}`"),
             )
             .await?;
-            assert_eq!(query_rows(&fixture.target, &all).await?.len(), values.len(), "{method}");
+            assert_eq!(fixture.target.rows(&all).await?.len(), values.len(), "{method}");
             set_operator(&leader, binlog_operator(number, OperatorKind::OperatorSkip, &at, &[])).await?;
             wait_for_operator_consumed(&leader, number).await?;
             replicate(fixture, &leader, &[&truncate.replace("p1", "ALL")]).await?;
+            assert_no_rows(fixture, &all, &all).await?;
         }
-        assert_same(fixture, &[&all]).await?;
     }
     Ok(())
 }

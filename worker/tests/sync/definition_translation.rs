@@ -6,7 +6,7 @@ use dm_proto::worker::{CheckItem, MetaStage, OperatorKind, Stage};
 use dm_tests::{Database, DatabaseOptions, Pair, Server, StandIn, Switch, TARGET_USER, pairs};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
     operators::{binlog_operator, set_operator, wait_for_stop_point},
 };
@@ -48,7 +48,7 @@ async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
 
 /// Returns the table's `SHOW CREATE TABLE` output, with `{t}` in place of its name.
 async fn definition(database: &Database, table: &str) -> Result<String> {
-    let shown = query_rows(database, &format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
+    let shown = database.rows(&format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
     Ok(shown.replace(table, "{t}"))
 }
 
@@ -80,7 +80,7 @@ async fn migrate(
             "SELECT GROUP_CONCAT(column_name) FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = '{table}'"
         );
         // List the columns, because `*` omits invisible ones.
-        let columns = query_rows(&fixture.source, &query).await?.concat().replace('\'', "");
+        let columns = fixture.source.rows(&query).await?.concat().replace('\'', "");
         assert_same(&fixture, &format!("SELECT {columns} FROM shop.{table}")).await?;
     }
     Ok((fixture, leader))
@@ -167,7 +167,7 @@ async fn what_mysql_57_ignores_has_no_effect_on_mysql_8() -> Result<()> {
     ];
     let (fixture, _leader) = migrate(start_fixture(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
     let order = "SELECT collation FROM information_schema.statistics WHERE table_schema = 'shop' AND index_name = 'k'";
-    assert_eq!(query_rows(&fixture.target, order).await?, ["'A'", "'A'"]);
+    assert_eq!(fixture.target.rows(order).await?, ["'A'", "'A'"]);
     Ok(())
 }
 
@@ -245,7 +245,7 @@ async fn literals_in_generated_columns_stay_text_on_mysql_57() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
-    let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) CHARSET latin1"];
+    let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) CHARSET latin1", "INSERT INTO {t} VALUES (1)"];
     let changes = ["SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} DEFAULT CHARACTER SET utf8mb4"];
     let (fixture, _leader) = migrate(start_fixture(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     assert_same(
@@ -291,11 +291,11 @@ async fn a_timestamp_gains_no_automatic_update_on_mysql_57() -> Result<()> {
         migrate(start_fixture(pairs::MYSQL_80_TO_57).await?, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
     let automatic = "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'shop' AND \
                      (extra <> '' OR column_default LIKE 'CURRENT%')";
-    assert_eq!(query_rows(&fixture.target, automatic).await?, Vec::<String>::new());
+    assert_eq!(fixture.target.rows(automatic).await?, Vec::<String>::new());
     // The target would store the current time instead of NULL.
     fixture.source.run(&["CREATE TABLE shop.g (a TIMESTAMP NULL, g TIMESTAMP AS (a) STORED)"]).await?;
     wait_for_stop_point(&leader, 51106).await?;
-    assert!(query_rows(&fixture.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
+    assert!(fixture.target.rows("SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
     Ok(())
 }
 
@@ -397,7 +397,7 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
     }
     assert!(!failure.message.contains("child"), "{failure:?}");
     let left = "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('shop', 'dm_meta')";
-    assert_eq!(query_rows(&fixture.target, left).await?, Vec::<String>::new());
+    assert_eq!(fixture.target.rows(left).await?, Vec::<String>::new());
     // Follow the advice of the pre-check.
     fixture
         .target

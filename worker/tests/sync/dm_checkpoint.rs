@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::Flavor;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -110,7 +110,8 @@ async fn changes_after_the_checkpoint_of_dm_are_replayed_safely() -> Result<()> 
         write_dm_checkpoint(&fixture, "s1", "", &at, &exit).await?;
         fixture.source.run(&["UPDATE shop.t SET v = 'd', u = u + 1"]).await?;
         let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
-        assert_replicated(&fixture).await?;
+        fixture.wait_caught_up().await?;
+        assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
         // Afterwards tables without a key are accepted again, also after a restart.
         fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
         assert_replicated(&fixture).await?;
@@ -140,7 +141,7 @@ async fn a_table_without_a_key_needs_a_clean_stop_of_dm() -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)"]).await?;
     write_dm_checkpoint(&fixture, "s1", "", &at, &current_location(&fixture).await?).await?;
     assert_start_rejected(&fixture, 1, 51023, "nokey").await?;
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.nokey").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM shop.nokey").await?.is_empty());
     Ok(())
 }
 
@@ -192,8 +193,7 @@ async fn a_task_moves_to_dm_and_back() -> Result<()> {
         let gtids = if gtid { gtids } else { String::new() };
         let columns = "id, cp_schema, cp_table, binlog_name, CAST(binlog_pos AS CHAR), binlog_gtid, exit_safe_binlog_name, \
                        CAST(exit_safe_binlog_pos AS CHAR), exit_safe_binlog_gtid, CAST(table_info AS CHAR), CAST(is_global AS CHAR)";
-        let row = query_rows(&fixture.target, &format!("SELECT {columns} FROM dm_meta.t1_syncer_checkpoint"))
-            .await?;
+        let row = fixture.target.rows(&format!("SELECT {columns} FROM dm_meta.t1_syncer_checkpoint")).await?;
         let gtids_text = gtids.replace('\n', "");
         assert_eq!(
             row,
@@ -230,7 +230,10 @@ async fn remove_meta_discards_the_previous_checkpoint() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(TABLES).await?;
-    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
+    fixture
+        .source
+        .run(&["INSERT INTO shop.t VALUES (1, 10, 'a')", "INSERT INTO shop.nokey VALUES (1), (1)"])
+        .await?;
     assert_replicated(&fixture).await?;
     fixture.pause(&leader).await?;
     // Neither run replicates this row.
@@ -256,6 +259,7 @@ async fn a_restart_switches_between_positions_and_gtids() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(TABLES).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1, 10, 'a')"]).await?;
     for (epoch, mode, kind) in [(2, 1, "mariadb="), (3, 0, "position=")] {
         fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
         assert_replicated(&fixture).await?;
@@ -272,8 +276,7 @@ async fn a_restart_switches_between_positions_and_gtids() -> Result<()> {
         leader.wait_for_stage(Stage::Running).await?;
         assert_replicated(&fixture).await?;
         let executed =
-            query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0")
-                .await?;
+            fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
         assert!(executed[0].starts_with(&format!("'{kind}")), "{executed:?}");
     }
     Ok(())

@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::{
     dump::TYPES,
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
     load_resume::TIMEOUT,
     saved_files::SavedFiles,
@@ -108,10 +108,6 @@ fn bind_both_tasks(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> 
     sources
 }
 
-async fn wait_for_row(database: &Database, sql: &str) -> Result<()> {
-    wait_until(TIMEOUT, sql, || async { Ok(!query_rows(database, sql).await?.is_empty()) }).await
-}
-
 async fn wait_for_sync_unit(leader: &Leader, task: &str) -> Result<()> {
     let syncs = |s: &SubtaskReport| {
         assert!(s.errors.is_empty(), "{s:?}");
@@ -136,24 +132,24 @@ async fn record_fixture(release: &str, case: Case) -> Result<()> {
             validation_report(s).processed.is_some_and(|p| p.inserted > 0)
         })
         .await?;
-    wait_for_row(&fixture.target, "SELECT 1 FROM shop.b").await?;
-    wait_for_row(&fixture.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
+    fixture.target.wait_for_row("SELECT 1 FROM shop.b").await?;
+    fixture.target.wait_for_row("SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
     let half = "SELECT 1 FROM dm_meta.t2_load a, dm_meta.t2_load b WHERE a.table_name = 'k' AND a.state = 'done' \
                 AND b.state = 'loading'";
-    wait_for_row(&fixture.target, half).await?;
+    fixture.target.wait_for_row(half).await?;
 
     let mut reader = fixture.target.conn().await?;
     reader.query_drop("BEGIN; SELECT * FROM shop.b").await?;
     fixture.source.run(&PENDING).await?;
     let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'ALTER TABLE%'";
-    wait_for_row(&fixture.target, waits).await?;
+    fixture.target.wait_for_row(waits).await?;
     let (file, pos) = fixture.binlog_end().await?;
     let end = format!("({file}, {pos})");
     leader.wait_for_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
     fixture.worker().kill9()?;
     let others = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'dm_target'";
     wait_until(TIMEOUT, "the end of the worker's connections", || async {
-        Ok(query_rows(&fixture.target, others).await?.is_empty())
+        Ok(fixture.target.rows(others).await?.is_empty())
     })
     .await?;
     reader.disconnect().await?;
@@ -210,11 +206,10 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
     saved.restore_worker(&data)?;
     fixture.source.run(&AFTER_KILL).await?;
     assert_eq!(
-        query_rows(&fixture.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
+        fixture.target.rows("SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
         ["'intent'"]
     );
-    let chunks =
-        query_rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE table_name = 'k'").await?;
+    let chunks = fixture.target.rows("SELECT state FROM dm_meta.t2_load WHERE table_name = 'k'").await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
     fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED_ROW}")]).await?;
     // A validation that started from scratch could not reach this count.
@@ -235,7 +230,7 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
             format!("CREATE TABLE {schema}.last (v INT)"),
         );
         fixture.source.run(&[&barrier, &last]).await?;
-        wait_for_row(&fixture.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
+        fixture.target.wait_for_row(&format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
     }
     for table in ["shop.a", "shop.b", "shop.e", "shop.n", "big.a"] {
         let all = format!("SELECT * FROM {table}");
@@ -244,7 +239,7 @@ async fn resume_from_fixture(release: &str, case: Case) -> Result<()> {
     let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED_ROW}");
     assert_same_rows(&fixture, &others, &others).await?;
     assert_eq!(
-        query_rows(&fixture.target, &format!("SELECT v FROM big.k WHERE {COPIED_ROW}")).await?,
+        fixture.target.rows(&format!("SELECT v FROM big.k WHERE {COPIED_ROW}")).await?,
         ["'copied once'"]
     );
     let keeps_counting =

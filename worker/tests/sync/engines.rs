@@ -14,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{WorkerFixture, assert_no_rows, assert_same_rows, run_pre_check},
     leader::Leader,
 };
 
@@ -77,16 +77,21 @@ fn spawn_writer(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<
     })
 }
 
-async fn assert_replicated_as_innodb(fixture: &WorkerFixture) -> Result<()> {
+/// Compares all tables. Those in `emptied` must have no rows.
+async fn assert_replicated_as_innodb(fixture: &WorkerFixture, emptied: &[&str]) -> Result<()> {
     fixture.wait_caught_up().await?;
     for table in TABLES {
         let sql = format!("SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v, t))) FROM forum.{table}");
         assert_same_rows(fixture, &sql, &sql).await?;
         let sql = format!("SELECT id, v, t, COUNT(*) FROM forum.{table} GROUP BY id, v, t");
-        assert_same_rows(fixture, &sql, &sql).await?;
+        if emptied.contains(&table) {
+            assert_no_rows(fixture, &sql, &sql).await?;
+        } else {
+            assert_same_rows(fixture, &sql, &sql).await?;
+        }
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(query_rows(&fixture.target, sql).await?, ["'InnoDB'"]);
+    assert_eq!(fixture.target.rows(sql).await?, ["'InnoDB'"]);
     Ok(())
 }
 
@@ -129,7 +134,7 @@ async fn load_during_writes(source: Flavor, target: Flavor, interrupt: bool) -> 
         changed += writer.await??;
     }
     assert!(changed > 20, "{changed} changes");
-    assert_replicated_as_innodb(&fixture).await?;
+    assert_replicated_as_innodb(&fixture, &[]).await?;
     let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(log.contains("using InnoDB on the target"), "{log}");
     // Changes after the load are replicated too.
@@ -141,7 +146,7 @@ async fn load_during_writes(source: Flavor, target: Flavor, interrupt: bool) -> 
             "TRUNCATE forum.names",
         ])
         .await?;
-    assert_replicated_as_innodb(&fixture).await
+    assert_replicated_as_innodb(&fixture, &["cache", "names"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,7 +186,7 @@ async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
         assert_same_rows(&fixture, &sql, &sql).await?;
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(query_rows(&fixture.target, sql).await?, ["'InnoDB'"]);
+    assert_eq!(fixture.target.rows(sql).await?, ["'InnoDB'"]);
     let seen = leader.wait_for_subtask("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
     Ok(())

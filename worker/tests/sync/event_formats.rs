@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, assert_same_rows, run_pre_check};
 
 async fn start_with_source_settings(
     source: Flavor,
@@ -111,7 +111,7 @@ async fn replicate_compressed(
     ] {
         assert_same_rows(&fixture, sql, sql).await?;
     }
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.saved").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.saved").await?.len(), 2);
     Ok(())
 }
 
@@ -147,7 +147,7 @@ async fn compressed_transactions_are_applied_once_through_kills() -> Result<()> 
     }
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 1200);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.n").await?.len(), 1200);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::Flavor;
 
-use crate::fixture::{WorkerFixture, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, run_pre_check};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -30,7 +30,7 @@ async fn filter_by_patterns(flavor: Flavor) -> Result<()> {
         .await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t").await?, ["'2'", "'4'", "'5'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM d.t").await?, ["'2'", "'4'", "'5'"]);
     fixture
         .source
         .run(&[
@@ -47,7 +47,7 @@ async fn filter_by_patterns(flavor: Flavor) -> Result<()> {
     let skipped = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|s| s.rows_filtered == 5);
     leader.wait_for_subtask("five rows are skipped", TIMEOUT, skipped).await?;
     assert_eq!(
-        query_rows(&fixture.target, "SELECT id, n, name FROM d.t ORDER BY id").await?,
+        fixture.target.rows("SELECT id, n, name FROM d.t ORDER BY id").await?,
         [
             "'11', '1', 'tmpx'",
             "'13', '50', 'abcd'",
@@ -100,8 +100,7 @@ async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
     }
     drop(leader);
     fixture.wait_caught_up().await?;
-    let counted =
-        query_rows(&fixture.target, "SELECT COUNT(*), COUNT(DISTINCT id), SUM(odd) FROM d.t").await?;
+    let counted = fixture.target.rows("SELECT COUNT(*), COUNT(DISTINCT id), SUM(odd) FROM d.t").await?;
     assert_eq!(counted, ["'2500', '2500', '0'"]);
     Ok(())
 }
@@ -165,7 +164,7 @@ async fn expressions_that_cannot_be_evaluated_are_rejected() -> Result<()> {
     for fragment in ["no column `a`", "`a = 1`", "filter `f`"] {
         assert!(seen.errors[0].message.contains(fragment), "{fragment}: {seen:?}");
     }
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t").await?, ["'2'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM d.t").await?, ["'2'"]);
     Ok(())
 }
 
@@ -197,7 +196,7 @@ async fn now_is_when_the_row_was_changed() -> Result<()> {
     let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.source.run(&[&insert(20)]).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t").await?, ["'10'", "'14'", "'20'", "'24'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM d.t").await?, ["'10'", "'14'", "'20'", "'24'"]);
     Ok(())
 }
 
@@ -250,7 +249,7 @@ async fn filter_by_values(flavor: Flavor) -> Result<()> {
     fixture.wait_caught_up().await?;
     leader.wait_for_subtask("three rows are skipped", TIMEOUT, skipped(3)).await?;
     assert_eq!(
-        query_rows(&fixture.target, "SELECT id, n, name, price FROM d.t").await?,
+        fixture.target.rows("SELECT id, n, name, price FROM d.t").await?,
         [
             "'1', '1', 'one', '1.00'",
             "'11', '11', 'eleven', '1.00'",
@@ -258,7 +257,7 @@ async fn filter_by_values(flavor: Flavor) -> Result<()> {
             "'8', '102', 'eight', '10.00'",
         ]
     );
-    assert_eq!(query_rows(&fixture.target, "SELECT id, n FROM d.other").await?, ["'2', '5'", "'4', '5'"]);
+    assert_eq!(fixture.target.rows("SELECT id, n FROM d.other").await?, ["'2', '5'", "'4', '5'"]);
     // The filter must agree with the source, so it does not guess how the collation sorts 'é' or whether
     // it equals 'e'.
     fixture.source.run(&["INSERT INTO d.t VALUES (12, 12, 'tést', 1, NULL)"]).await?;

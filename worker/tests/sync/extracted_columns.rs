@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, MetaStage, Stage};
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, wait_until};
 
-use crate::fixture::{WorkerFixture, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, run_pre_check};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop_*\n    table-pattern: t_*\n    target-schema: all\n    target-table: t\n    \
@@ -42,9 +42,9 @@ async fn expected_rows(source: &Database, id: &str) -> Result<(Vec<String>, Vec<
     let mut all = Vec::new();
     for (schema, table) in [("a", 1), ("a", 12), ("b", 1), ("b", 12)] {
         let sql = format!("SELECT id, v, '{id}', '{schema}', '{table}' FROM shop_{schema}.t_{table}");
-        all.extend(query_rows(source, &sql).await?);
+        all.extend(source.rows(&sql).await?);
     }
-    Ok((all, query_rows(source, &format!("SELECT a, '{id}' FROM shop_a.log")).await?))
+    Ok((all, source.rows(&format!("SELECT a, '{id}' FROM shop_a.log")).await?))
 }
 
 async fn wait_for_merged_rows(fixture: &WorkerFixture, second: &Database) -> Result<()> {
@@ -55,9 +55,8 @@ async fn wait_for_merged_rows(fixture: &WorkerFixture, second: &Database) -> Res
     t.sort();
     log.sort();
     let seen = wait_until(TIMEOUT, "the rows of all shards", || async {
-        let actual =
-            query_rows(&fixture.target, "SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
-        Ok(actual == t && query_rows(&fixture.target, "SELECT a, src FROM `all`.log").await? == log)
+        let actual = fixture.target.rows("SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
+        Ok(actual == t && fixture.target.rows("SELECT a, src FROM `all`.log").await? == log)
     });
     let logged = || std::fs::read_to_string(fixture.log_path()).unwrap_or_default();
     seen.await.with_context(logged)
@@ -160,7 +159,7 @@ async fn the_stream_stops_at_a_missing_table_and_at_a_rename_that_changes_values
         .await?;
     fixture.wait_caught_up().await?;
     assert_eq!(
-        query_rows(&fixture.target, "SELECT id, w, v, tbl, db, src FROM `all`.t").await?,
+        fixture.target.rows("SELECT id, w, v, tbl, db, src FROM `all`.t").await?,
         ["'1', '5', 'x', '1', 'a', 's1'", "'1', '5', 'yy', '2', 'a', 's1'", "'2', '6', 'z', '2', 'a', 's1'"]
     );
     fixture.source.run(&["RENAME TABLE shop_a.t_2 TO shop_a.t_3"]).await?;
@@ -191,11 +190,11 @@ async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()>
         })
         .await?;
     assert!(seen.errors[0].raw_cause.contains("column src of target table `all`.`log`"), "{seen:?}");
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 0);
+    assert_eq!(fixture.target.rows("SELECT id FROM `all`.t").await?.len(), 0);
     fixture.target.run(&["ALTER TABLE `all`.log CHANGE source src VARCHAR(32)"]).await?;
     fixture.resume(&leader).await?;
     leader.wait_for_subtask("the load ends", TIMEOUT, |s| s.stage() == Stage::Finished).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 12);
+    assert_eq!(fixture.target.rows("SELECT id FROM `all`.t").await?.len(), 12);
     Ok(())
 }
 

@@ -3,7 +3,7 @@ use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{DatabaseOptions, Flavor};
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
 /// The server ID in the GTIDs of the stored dump.
 const SERVER_ID: u32 = 77;
@@ -93,11 +93,10 @@ async fn a_task_of_the_first_version_resumes() -> Result<()> {
     let leader = fixture.start_sync(5, 5, MetaStage::MetaCreated).await?;
     assert_all_tables_equal(&fixture).await?;
     let text =
-        query_rows(&fixture.target, "SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0")
-            .await?;
+        fixture.target.rows("SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
     // The first version would show this text in its error.
     assert!(text[0].contains("t1_definition has them") && text[0].contains("please upgrade"), "{text:?}");
-    assert!(query_rows(&fixture.target, STORED_DEFINITIONS).await?.contains(&"'', 'all'".to_owned()));
+    assert!(fixture.target.rows(STORED_DEFINITIONS).await?.contains(&"'', 'all'".to_owned()));
 
     // The task also resumes from the converted format.
     drop(leader);
@@ -113,7 +112,7 @@ async fn a_task_of_the_first_version_resumes() -> Result<()> {
     fixture.start_worker()?;
     let _leader = fixture.start_sync(6, 6, MetaStage::MetaCreated).await?;
     assert_all_tables_equal(&fixture).await?;
-    let kept = query_rows(&fixture.target, STORED_DEFINITIONS).await?;
+    let kept = fixture.target.rows(STORED_DEFINITIONS).await?;
     assert!(kept.contains(&"'shop', 'a'".to_owned()), "{kept:?}");
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{BoundSource, CheckRequest, CheckResponse, MetaStage, SourceReport, Stage, Subtask};
 use dm_tests::{
     ChildProcess, Database, DatabaseOptions, Diff, Flavor, Program, SOURCE_USER, Scratch, ServerChoice,
@@ -446,34 +446,26 @@ impl WorkerFixture {
     }
 }
 
-/// Runs a query and returns its rows as sorted text, including duplicates.
-pub async fn query_rows(database: &Database, sql: &str) -> Result<Vec<String>> {
-    let mut conn = database.conn().await?;
-    let rows: Vec<mysql_async::Row> = conn.query(sql).await?;
-    conn.disconnect().await?;
-    // The driver's `Debug` output would show only the first bytes of each value.
-    let mut rows: Vec<String> = rows
-        .into_iter()
-        .map(|r| r.unwrap().iter().map(format_value).collect::<Vec<_>>().join(", "))
-        .collect();
-    rows.sort();
-    Ok(rows)
-}
-
-fn format_value(value: &mysql_async::Value) -> String {
-    match value {
-        mysql_async::Value::Bytes(bytes) => format!("'{}'", bytes.escape_ascii()),
-        other => format!("{other:?}"),
-    }
-}
-
-/// Asserts that a query on the source and a query on the target return the same rows, in any order.
+/// Asserts that a query on the source and a query on the target return the same rows, in any order, and at least one.
 pub async fn assert_same_rows(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
-    let left = query_rows(&fixture.source, source_query).await?;
-    let right = query_rows(&fixture.target, target_query).await?;
-    assert_eq!(left.len(), right.len(), "{source_query}: number of rows");
-    for (l, r) in left.iter().zip(&right) {
-        assert_eq!(l, r, "{source_query}");
+    let source_rows = fixture.source.rows(source_query).await?;
+    let target_rows = fixture.target.rows(target_query).await?;
+
+    assert_eq!(source_rows.len(), target_rows.len(), "{source_query}: number of rows");
+    ensure!(!source_rows.is_empty(), "{source_query}: neither server returns a row; see `assert_no_rows`");
+    for (source_row, target_row) in source_rows.iter().zip(&target_rows) {
+        assert_eq!(source_row, target_row, "{source_query}");
+    }
+    Ok(())
+}
+
+/// Asserts that a query on the source and a query on the target both return no row.
+pub async fn assert_no_rows(fixture: &WorkerFixture, source_query: &str, target_query: &str) -> Result<()> {
+    for (side, server, query) in
+        [("source", &fixture.source, source_query), ("target", &fixture.target, target_query)]
+    {
+        let rows = server.rows(query).await?;
+        ensure!(rows.is_empty(), "{query}: the {side} returns {rows:?}");
     }
     Ok(())
 }
@@ -487,4 +479,16 @@ pub async fn run_pre_check(fixture: &WorkerFixture) -> Result<CheckResponse> {
         ..CheckRequest::default()
     };
     request_pre_check(&fixture.address, request).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_empty_results_are_the_same_only_if_the_test_expects_none() -> Result<()> {
+    const NO_ROW: &str = "SELECT 1 FROM DUAL WHERE FALSE";
+    const ONE_ROW: &str = "SELECT 1";
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+
+    assert!(assert_same_rows(&fixture, NO_ROW, NO_ROW).await.is_err());
+    assert!(assert_no_rows(&fixture, NO_ROW, ONE_ROW).await.is_err());
+    assert_same_rows(&fixture, ONE_ROW, ONE_ROW).await?;
+    assert_no_rows(&fixture, NO_ROW, NO_ROW).await
 }

@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{Pair, Server, pairs};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, run_pre_check},
     value_edge_cases::{assert_same, run_as_utf8mb4, start_task, tidb_fixture, wait_for_code_and_error},
 };
 
@@ -78,7 +78,7 @@ async fn assert_stops_and_recovers(
     for table in ["loaded", "streamed"] {
         let (code, error) = wait_for_code_and_error(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}` (`g`)")), "{error}");
-        assert!(query_rows(&fixture.target, &format!("SELECT id FROM d.{table}")).await?.is_empty());
+        assert!(fixture.target.rows(&format!("SELECT id FROM d.{table}")).await?.is_empty());
         let report = leader.wait_for_subtask("an error", CATCH_UP_TIMEOUT, |s| !s.errors.is_empty()).await?;
         let advice = &report.errors[0].workaround;
         fixture.target.run(&[advice.split('"').nth(1).context("no statement")?]).await?;
@@ -204,7 +204,7 @@ async fn replicate_with_advised_globals((source, target): Pair) -> Result<()> {
     fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await?;
     let query = "SELECT COUNT(*) FROM d.t WHERE q - id DIV 7 = 0.14285714285714285714 AND m <> 'July'";
-    assert_eq!(query_rows(&fixture.source, query).await?, ["'2'"]);
+    assert_eq!(fixture.source.rows(query).await?, ["'2'"]);
     Ok(())
 }
 

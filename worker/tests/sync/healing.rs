@@ -11,7 +11,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable as _;
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
@@ -93,7 +93,7 @@ impl HealingTask {
     }
 
     async fn target_count(&self, rows: &str) -> Result<usize> {
-        Ok(query_rows(&self.fixture.target, &format!("SELECT 1 FROM {rows}")).await?.len())
+        Ok(self.fixture.target.rows(&format!("SELECT 1 FROM {rows}")).await?.len())
     }
 
     /// Waits for a stop whose advice has `reason`.

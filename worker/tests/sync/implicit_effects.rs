@@ -6,7 +6,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{WorkerFixture, assert_same_rows};
 
 async fn replicate_session_dependent_changes(flavor: Flavor) -> Result<()> {
     let fixture = WorkerFixture::start(flavor, flavor, true).await?;
@@ -68,7 +68,7 @@ async fn replicate_session_dependent_changes(flavor: Flavor) -> Result<()> {
     ] {
         assert_same_rows(&fixture, sql, sql).await?;
     }
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.saved").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.saved").await?.len(), 2);
     Ok(())
 }
 
@@ -109,7 +109,7 @@ async fn replicate_cascades(flavor: Flavor) -> Result<()> {
     for sql in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.n"] {
         assert_same_rows(&fixture, sql, sql).await?;
     }
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.c").await?.len(), 3);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.c").await?.len(), 3);
     let seen = leader.wait_for_subtask("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert_eq!(seen.sync.unwrap().rows_missed, 0);
     Ok(())
@@ -203,7 +203,7 @@ async fn changes_that_cannot_be_applied_exactly_once_are_rejected() -> Result<()
         .wait_for_subtask("the TRUNCATE is rejected", Duration::from_secs(60), |s| !s.errors.is_empty())
         .await?;
     assert!(format!("{:?}", seen.errors).contains("o2"), "{:?}", seen.errors);
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM archive.every").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SELECT * FROM archive.every").await?.len(), 2);
 
     let kinds = [
         // The row events of this table include its history rows.
@@ -219,7 +219,7 @@ async fn changes_that_cannot_be_applied_exactly_once_are_rejected() -> Result<()
         fixture.source.run(&["CREATE DATABASE shop", create, write]).await?;
         let seen = leader.wait_for_subtask(reason, Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         assert!(format!("{:?}", seen.errors).contains(reason), "{:?}", seen.errors);
-        assert!(query_rows(&fixture.target, "SELECT * FROM shop.old").await?.is_empty());
+        assert!(fixture.target.rows("SELECT * FROM shop.old").await?.is_empty());
     }
     Ok(())
 }
@@ -286,7 +286,7 @@ async fn rows_older_than_a_swap_of_columns_are_not_guessed() -> Result<()> {
         .wait_for_subtask("the row is rejected", Duration::from_secs(60), |s| !s.errors.is_empty())
         .await?;
     assert!(format!("{:?}", seen.errors).contains("fit both"), "{:?}", seen.errors);
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty());
     Ok(())
 }
 

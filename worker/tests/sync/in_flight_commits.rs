@@ -5,7 +5,7 @@ use dm_tests::{Flavor, Proxy, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture},
     leader::Leader,
 };
 
@@ -27,7 +27,7 @@ async fn lose_connection_during_write() -> Result<(WorkerFixture, Proxy, Leader,
     let waits =
         "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
     wait_until(CATCH_UP_TIMEOUT, "the row to wait for the lock", async || {
-        Ok(!query_rows(&fixture.target, waits).await?.is_empty())
+        Ok(!fixture.target.rows(waits).await?.is_empty())
     })
     .await?;
     proxy.abandon_server_side();
@@ -41,10 +41,10 @@ async fn lose_connection_during_write() -> Result<(WorkerFixture, Proxy, Leader,
 async fn unlock_and_assert_table_empty(fixture: &WorkerFixture, mut lock: Conn) -> Result<()> {
     lock.query_drop("UNLOCK TABLES").await?;
     wait_until(CATCH_UP_TIMEOUT, "nothing to be executed", async || {
-        Ok(query_rows(&fixture.target, OTHER_RUNNING_QUERIES).await?.is_empty())
+        Ok(fixture.target.rows(OTHER_RUNNING_QUERIES).await?.is_empty())
     })
     .await?;
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM shop.n").await?.is_empty());
     Ok(lock.disconnect().await?)
 }
 
@@ -55,7 +55,7 @@ async fn nothing_arrives_after_a_pause() -> Result<()> {
     unlock_and_assert_table_empty(&fixture, lock).await?;
     fixture.resume(&leader).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 1);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.n").await?.len(), 1);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use dm_proto::worker::{MetaStage, ProcessError, Stage, SubtaskReport};
 use dm_tests::{Flavor, Program, Scratch, free_port};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
     load_resume::wait_for_sync_unit,
 };
@@ -43,7 +43,7 @@ async fn restart_and_assign(fixture: &mut WorkerFixture, epoch: u64, meta: MetaS
 }
 
 async fn read_meta_rows(fixture: &WorkerFixture) -> Result<Vec<Vec<String>>> {
-    futures::future::try_join_all(META_QUERIES.map(|sql| query_rows(&fixture.target, sql))).await
+    futures::future::try_join_all(META_QUERIES.map(|sql| fixture.target.rows(sql))).await
 }
 
 /// Marks the meta rows of `source` as written in format 4.
@@ -70,7 +70,7 @@ async fn assert_checkpoint_rejected(program: PathBuf) -> Result<(WorkerFixture, 
         "{error:?}"
     );
     assert_eq!(read_meta_rows(&fixture).await?, before);
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.n").await?.len(), 2);
     Ok((fixture, leader, error))
 }
 
@@ -78,7 +78,7 @@ async fn assert_checkpoint_rejected(program: PathBuf) -> Result<(WorkerFixture, 
 async fn a_later_checkpoint_is_kept_until_remove_meta() -> Result<()> {
     let (mut fixture, leader, error) = assert_checkpoint_rejected(current_worker()).await?;
     assert_eq!(error.code, LATER_FORMAT_CODE);
-    assert_eq!(query_rows(&fixture.target, "SELECT DISTINCT epoch FROM dm_meta.t1_lane").await?, ["'1'"]);
+    assert_eq!(fixture.target.rows("SELECT DISTINCT epoch FROM dm_meta.t1_lane").await?, ["'1'"]);
     let check = run_pre_check(&fixture).await?;
     assert!(
         check.items.iter().any(|i| i.error.as_ref().is_some_and(|e| e.code == LATER_FORMAT_CODE)),
@@ -111,7 +111,7 @@ async fn a_later_checkpoint_of_another_source_is_rejected() -> Result<()> {
     fixture.source.run(&["DROP TABLE shop.n"]).await?;
     let error = wait_for_error(&leader).await?;
     assert!(error.code == LATER_FORMAT_CODE && format_error(&error).contains("source s2"), "{error:?}");
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.n").await?.len(), 2);
     Ok(())
 }
 

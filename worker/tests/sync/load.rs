@@ -107,7 +107,7 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
             s.stage() == Stage::Finished
         })
         .await?;
-    let copied = crate::fixture::query_rows(&fixture.target, "SELECT id FROM shop.k").await?;
+    let copied = fixture.target.rows("SELECT id FROM shop.k").await?;
     assert_eq!(copied.len(), 1, "{copied:?}");
     Ok(())
 }
@@ -132,7 +132,7 @@ async fn copied_without_replication_privileges((source, target): Pair) -> Result
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     leader.wait_for_stage(Stage::Finished).await?;
-    assert_eq!(crate::fixture::query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), 1);
+    assert_eq!(fixture.target.rows("SELECT id FROM shop.k").await?.len(), 1);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use dm_tests::{Flavor, Workload, WorkloadOptions, check_workload};
 
 use crate::{
     dump::TYPES,
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     load_resume::{KEYED, KEYLESS, TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
 };
 
@@ -72,12 +72,12 @@ async fn files_are_not_loaded_into_different_columns() -> Result<()> {
         let named =
             |s: &dm_proto::worker::SubtaskReport| stopped(s) && s.errors[0].message.contains("`d`.`t`");
         leader.wait_for_subtask("the table is rejected", TIMEOUT, named).await?;
-        assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t").await?.len(), 0, "{other}");
+        assert_eq!(fixture.target.rows("SELECT id FROM d.t").await?.len(), 0, "{other}");
     }
     fixture.target.run(&["DROP TABLE d.t"]).await?;
     fixture.resume(&leader).await?;
     leader.wait_for_stage(Stage::Finished).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT a, b FROM d.t").await?, ["'a', 'b'"]);
+    assert_eq!(fixture.target.rows("SELECT a, b FROM d.t").await?, ["'a', 'b'"]);
     Ok(())
 }
 
@@ -112,7 +112,7 @@ async fn mydumper_files_are_loaded_exactly_once() -> Result<()> {
         assert_same_rows(&fixture, sql, &sql.replace("shop.", "store.")).await?;
     }
     let views = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME = 'v'";
-    assert!(query_rows(&fixture.target, views).await?.is_empty());
+    assert!(fixture.target.rows(views).await?.is_empty());
     // The load has finished, so a later owner does not repeat it.
     fixture.worker().kill9()?;
     drop(leader);
@@ -120,7 +120,7 @@ async fn mydumper_files_are_loaded_exactly_once() -> Result<()> {
     fixture.start_worker()?;
     let leader = assign_task(&fixture, 5).await?;
     leader.wait_for_stage(Stage::Finished).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM store.k").await?.len(), 0);
+    assert_eq!(fixture.target.rows("SELECT id FROM store.k").await?.len(), 0);
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     leader::Leader,
     load_resume::{TIMEOUT, assign_task},
     load_rounds::finish_and_compare,
@@ -34,11 +34,10 @@ async fn block_load_during_table_creation() -> Result<(WorkerFixture, Leader, Co
     // The server reads the statistics at startup.
     fixture.source.restart().await?;
     assert_eq!(
-        query_rows(
-            &fixture.source,
-            "SELECT TABLE_ROWS < 1000 FROM information_schema.TABLES WHERE TABLE_NAME = 'wrong'"
-        )
-        .await?,
+        fixture
+            .source
+            .rows("SELECT TABLE_ROWS < 1000 FROM information_schema.TABLES WHERE TABLE_NAME = 'wrong'")
+            .await?,
         ["'1'"]
     );
     fixture.target.run(&["CREATE DATABASE shop", PARENT]).await?;
@@ -48,7 +47,7 @@ async fn block_load_during_table_creation() -> Result<(WorkerFixture, Leader, Co
     blocker.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
     fixture.load_only();
     let leader = assign_task(&fixture, 1).await?;
-    let copied = async || Ok(query_rows(&fixture.target, "SELECT * FROM shop.t090").await?.len() == 1);
+    let copied = async || Ok(fixture.target.rows("SELECT * FROM shop.t090").await?.len() == 1);
     wait_until(TIMEOUT, "rows of the first tables", copied).await?;
     Ok((fixture, leader, blocker))
 }
@@ -68,8 +67,8 @@ async fn a_small_table_is_locked_by_one_connection_and_gives_way_to_ddl() -> Res
             "SELECT DISTINCT THREAD_ID FROM information_schema.METADATA_LOCK_INFO WHERE TABLE_NAME = '{table}'"
         )
     };
-    assert_eq!(query_rows(&fixture.source, &holders("t141")).await?.len(), 1);
-    assert_eq!(query_rows(&fixture.source, &holders("wrong")).await?.len(), 4, "the table has two chunks");
+    assert_eq!(fixture.source.rows(&holders("t141")).await?.len(), 1);
+    assert_eq!(fixture.source.rows(&holders("wrong")).await?.len(), 4, "the table has two chunks");
     for table in ["t001", "t141", "wrong"] {
         fixture.source.run(&[&format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7")]).await?;
     }
@@ -115,7 +114,7 @@ async fn rounds_run_while_tables_are_created_and_ddl_waits_for_them() -> Result<
         fixture.hold("load_creation")?;
         let mut leader = assign_task(&fixture, 1).await?;
         let has_row = async |sql| {
-            wait_until(TIMEOUT, sql, async || Ok(query_rows(&fixture.target, sql).await?.len() == 1)).await
+            wait_until(TIMEOUT, sql, async || Ok(fixture.target.rows(sql).await?.len() == 1)).await
         };
         has_row("SELECT * FROM shop.t090").await?;
         fixture
@@ -127,7 +126,7 @@ async fn rounds_run_while_tables_are_created_and_ddl_waits_for_them() -> Result<
             ])
             .await?;
         has_row("SELECT * FROM shop.t090 WHERE id = -1").await?;
-        assert!(query_rows(&fixture.target, "SHOW TABLES FROM shop LIKE 't14_'").await?.is_empty());
+        assert!(fixture.target.rows("SHOW TABLES FROM shop LIKE 't14_'").await?.is_empty());
         if is_killed {
             fixture.worker().kill9()?;
             fixture.start_worker()?;

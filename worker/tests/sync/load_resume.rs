@@ -14,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
-    fixture::{CLUSTER, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CLUSTER, WorkerFixture, assert_same_rows},
     leader::Leader,
     operators::binlog_operator,
 };
@@ -249,7 +249,7 @@ pub async fn interrupt_load_before_table(fixture: &mut WorkerFixture, table: &st
     half.lock.disconnect().await?;
     // The server may still be executing the last commit that it received.
     wait_until(TIMEOUT, "the target to close the killed worker's connections", || async {
-        Ok(query_rows(&fixture.target, WORKER_CONNECTIONS).await?.is_empty())
+        Ok(fixture.target.rows(WORKER_CONNECTIONS).await?.is_empty())
     })
     .await
 }
@@ -268,15 +268,12 @@ async fn delete_sentinel_row(fixture: &WorkerFixture, condition: &str) -> Result
 
 async fn assert_finished_chunk_not_recopied(fixture: &WorkerFixture, sentinel: &str) -> Result<()> {
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, sentinel).await?.len(), 0, "a finished chunk was copied again");
-    let row = query_rows(&fixture.source, sentinel).await?;
+    assert_eq!(fixture.target.rows(sentinel).await?.len(), 0, "a finished chunk was copied again");
+    let row = fixture.source.rows(sentinel).await?;
     assert_eq!(row.len(), 1);
     let source: Vec<String> =
-        query_rows(&fixture.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
-    assert!(
-        source == query_rows(&fixture.target, KEYED).await?,
-        "the tables differ in more than the sentinel row"
-    );
+        fixture.source.rows(KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
+    assert!(source == fixture.target.rows(KEYED).await?, "the tables differ in more than the sentinel row");
     assert_same_rows(fixture, KEYLESS, KEYLESS).await
 }
 
@@ -409,7 +406,7 @@ async fn a_statement_is_injected_during_the_load() -> Result<()> {
     wait_for_sync_unit(&leader).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, KEYLESS, KEYLESS).await?;
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.injected").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM shop.injected").await?.is_empty());
     assert_same_rows(&fixture, KEYED, KEYED).await
 }
 
@@ -449,7 +446,7 @@ async fn a_merged_table_is_never_emptied() -> Result<()> {
     assert_eq!(seen.errors[0].code, 51007, "{seen:?}");
     assert!(seen.errors[0].message.contains("`shop`.`both`"), "{seen:?}");
     leader.wait_for_stage(Stage::Paused).await?;
-    assert!(!query_rows(&fixture.target, "SELECT 1 FROM shop.both").await?.is_empty());
+    assert!(!fixture.target.rows("SELECT 1 FROM shop.both").await?.is_empty());
     Ok(())
 }
 

@@ -3,7 +3,7 @@ use anyhow::Result;
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     load_resume::{
         KEYED, TIMEOUT, assign_task, interrupt_load, interrupt_load_before_table, load_fixture,
         start_blocked_load, wait_for_sync_unit,
@@ -34,7 +34,7 @@ async fn an_interrupted_load_follows_changed_rules_and_protects_the_rows_of_new_
     let select = |databases: &str| format!("block-allow-list: {{b: {{do-dbs: [marker, {databases}]}}}}\n");
     fixture.set_rules("    block-allow-list: b\n", &select("shop"));
     interrupt_load(&mut fixture).await?;
-    let before = query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len();
+    let before = fixture.target.rows("SELECT id FROM shop.k").await?.len();
     assert!(before > 0, "nothing was copied");
 
     fixture.set_rules("    block-allow-list: b\n    mydumper: {where: 'TRUE'}\n", &select("shop"));
@@ -46,7 +46,7 @@ async fn an_interrupted_load_follows_changed_rules_and_protects_the_rows_of_new_
     fixture.set_rules("    block-allow-list: b\n  - source-id: s2\n", &select("shop"));
     let text = expect_resume_error(&mut fixture, 3, 51007).await?;
     assert!(text.contains("`shop`.`k`") && text.contains("may write to it"), "{text}");
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), before);
+    assert_eq!(fixture.target.rows("SELECT id FROM shop.k").await?.len(), before);
 
     fixture.target.run(&["TRUNCATE shop.k"]).await?;
     fixture.set_rules("    block-allow-list: b\n", &select("shop, more"));
@@ -97,7 +97,7 @@ async fn preexisting_rows_are_never_replaced() -> Result<()> {
             s.errors.iter().any(|e| e.raw_cause.contains("Duplicate entry '-1'"))
         })
         .await?;
-    assert_eq!(query_rows(&fixture.target, foreign).await?.len(), 1, "the pre-existing row");
+    assert_eq!(fixture.target.rows(foreign).await?.len(), 1, "the pre-existing row");
     Ok(())
 }
 
@@ -131,7 +131,7 @@ async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {
     interrupt_load_before_table(&mut fixture, "n").await?;
     fixture.source.run(&["ALTER TABLE shop.n ADD KEY by_a (a)"]).await?;
     resume_and_compare(&mut fixture, 2).await?;
-    assert_eq!(query_rows(&fixture.target, "SHOW INDEX FROM shop.n WHERE Key_name = 'by_a'").await?.len(), 1);
+    assert_eq!(fixture.target.rows("SHOW INDEX FROM shop.n WHERE Key_name = 'by_a'").await?.len(), 1);
     Ok(())
 }
 
@@ -149,11 +149,11 @@ async fn a_cascade_between_two_snapshots_is_not_lost() -> Result<()> {
         ])
         .await?;
     let half = start_blocked_load(&fixture).await?;
-    assert!(query_rows(&fixture.target, child).await?.is_empty());
+    assert!(fixture.target.rows(child).await?.is_empty());
     fixture.worker().kill9()?;
     half.lock.disconnect().await?;
     fixture.source.run(&["DELETE FROM shop.k WHERE id = 2"]).await?;
-    assert_eq!(query_rows(&fixture.source, child).await?.len(), 2);
+    assert_eq!(fixture.source.rows(child).await?.len(), 2);
     fixture.start_worker()?;
     let leader = assign_task(&fixture, 2).await?;
     wait_for_sync_unit(&leader).await?;

@@ -5,7 +5,7 @@ use dm_tests::{Database, Flavor, Pair, pairs, wait_until};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
     load_resume::{TIMEOUT, assign_task, load_fixture, load_fixture_between, wait_for_sync_unit},
     load_source::use_account_without_reload,
@@ -129,7 +129,7 @@ async fn no_task_mode_flushes_behind_a_long_query() -> Result<()> {
     fixture.source.run(&["GRANT RELOAD, LOCK TABLES ON *.* TO dm_source"]).await?;
     start_report(&fixture, "shop.k").await?;
     let flushes = "SHOW GLOBAL STATUS LIKE 'Com_flush'";
-    let before = query_rows(&fixture.source, flushes).await?;
+    let before = fixture.source.rows(flushes).await?;
     let leader = assign_task(&fixture, 1).await?;
     finish_and_compare(&fixture, &leader).await?;
     fixture.stop_task(&leader).await?;
@@ -137,7 +137,7 @@ async fn no_task_mode_flushes_behind_a_long_query() -> Result<()> {
     fixture.load_only();
     leader.assign(fixture.bound_sources(2, MetaStage::MetaNone)).await?;
     leader.wait_for_stage(Stage::Finished).await?;
-    assert_eq!(query_rows(&fixture.source, flushes).await?, before);
+    assert_eq!(fixture.source.rows(flushes).await?, before);
     assert!(fixture.compare(&["shop"]).await?.is_equal());
     Ok(())
 }
@@ -271,10 +271,7 @@ async fn merged_shards_and_child_tables_resume_without_writing_a_row_twice() -> 
         "routes: {r: {schema-pattern: shop, table-pattern: 's?', target-schema: shop, target-table: s}}\n",
     );
     let mut epoch = 0;
-    while !query_rows(&fixture.target, "SELECT 1 FROM shop.c LIMIT 1")
-        .await
-        .is_ok_and(|rows| !rows.is_empty())
-    {
+    while !fixture.target.rows("SELECT 1 FROM shop.c LIMIT 1").await.is_ok_and(|rows| !rows.is_empty()) {
         epoch += 1;
         fixture.hold_all("after_chunk")?;
         let _leader = assign_task(&fixture, epoch).await?;
@@ -333,7 +330,7 @@ async fn rounds_continue_although_each_commit_on_the_target_is_slow() -> Result<
     pass(&fixture, "load_snapshots")?;
     wait_until(TIMEOUT, "the second round", async || {
         fixture.source.run(&["UPDATE shop.k SET w = IFNULL(w, 0) + 1"]).await?;
-        Ok(!query_rows(&fixture.target, "SELECT id FROM shop.k").await?.is_empty())
+        Ok(!fixture.target.rows("SELECT id FROM shop.k").await?.is_empty())
     })
     .await?;
     fixture.target.run(&["SET GLOBAL binlog_group_commit_sync_delay = 0"]).await?;
@@ -405,7 +402,7 @@ async fn a_discovered_replica_still_throttles_after_it_was_unresponsive() -> Res
     replica.freeze()?;
     let third_discovery = "SHOW GLOBAL STATUS WHERE Variable_name = 'Com_show_slave_hosts' AND Value >= 3";
     wait_until(TIMEOUT, "a complete discovery", async || {
-        Ok(!query_rows(&fixture.target, third_discovery).await?.is_empty())
+        Ok(!fixture.target.rows(third_discovery).await?.is_empty())
     })
     .await?;
     replica.thaw()?;

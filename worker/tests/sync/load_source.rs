@@ -11,7 +11,7 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use tokio::task::JoinSet;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{WorkerFixture, assert_same_rows, run_pre_check},
     load_resume::{KEYED, KEYLESS, TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
     load_rounds::{finish_and_compare, start_slow_load},
 };
@@ -169,7 +169,7 @@ async fn binlogs_are_released(source: Flavor) -> Result<()> {
         .await?;
     wait_until(TIMEOUT, "the binlog to be released", || async {
         fixture.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-        Ok(query_rows(&fixture.source, "SHOW BINARY LOGS").await?.len() == 1)
+        Ok(fixture.source.rows("SHOW BINARY LOGS").await?.len() == 1)
     })
     .await?;
     fixture.worker().kill9()?;
@@ -242,7 +242,7 @@ async fn ddl_between_the_snapshot_and_the_definitions_forces_another_snapshot() 
     wait_until(TIMEOUT, "the load at the first table", || async {
         let waiting =
             "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT % 1 FROM `shop`.`a`%'";
-        Ok(!query_rows(&fixture.source, waiting).await?.is_empty())
+        Ok(!fixture.source.rows(waiting).await?.is_empty())
     })
     .await?;
     fixture

@@ -7,7 +7,7 @@ use dm_proto::worker::{MetaStage, OperatorKind, SubtaskReport};
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 
 use crate::{
-    fixture::{CLUSTER, WorkerFixture, query_rows},
+    fixture::{CLUSTER, WorkerFixture},
     leader::Leader,
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
@@ -29,7 +29,7 @@ async fn assert_statement_rejected(
     assert!(message.contains("would remove or move a target table that also"), "{message}");
     assert!(message.contains(&format!("origin SQL: [{statement}]")), "{message}");
     assert!(message.contains("endLocation: [position: ("), "{message}");
-    assert_eq!(query_rows(&fixture.target, kept_rows_query).await?.len(), 2, "rows of the other table");
+    assert_eq!(fixture.target.rows(kept_rows_query).await?.len(), 2, "rows of the other table");
     Ok(())
 }
 
@@ -94,7 +94,7 @@ async fn replacing_a_drop_with_itself_overrides_the_check() -> Result<()> {
     let error = &report.errors[0];
     assert!(error.message.contains("sources that have not started yet (s2)"), "{error:?}");
     assert!(error.workaround.contains("replace the statement with itself"), "{error:?}");
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM shop").await?, ["'t'"]);
     // Copy the statement from the error, as a user would. It relies on the session's default database.
     let origin_sql = error.message.split_once("origin SQL: [").and_then(|(_, rest)| rest.split_once("]: "));
     let drop = origin_sql.map(|(sql, _)| sql).unwrap_or_default();
@@ -102,7 +102,7 @@ async fn replacing_a_drop_with_itself_overrides_the_check() -> Result<()> {
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorReplace, &at, &[drop])).await?;
     wait_for_operator_consumed(&leader, 1).await?;
     fixture.wait_caught_up().await?;
-    assert!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?.is_empty());
+    assert!(fixture.target.rows("SHOW TABLES FROM shop").await?.is_empty());
     Ok(())
 }
 
@@ -187,9 +187,9 @@ async fn drop_unshared_tables(incremental: bool) -> Result<()> {
     ];
     fixture.source.run(&own).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.renamed").await?.len(), 1);
-    assert!(query_rows(&fixture.target, "SHOW DATABASES LIKE 'own'").await?.is_empty());
+    assert_eq!(fixture.target.rows("SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM shop.renamed").await?.len(), 1);
+    assert!(fixture.target.rows("SHOW DATABASES LIKE 'own'").await?.is_empty());
     // A table that both sources have keeps its rows.
     second.run(&["TRUNCATE TABLE shop.both"]).await?;
     let seen = leaders[1].wait_for_subtask("the rejection", TIMEOUT, |s| !s.errors.is_empty()).await?;
@@ -227,7 +227,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     second.run(&[create, "INSERT INTO shop.moved VALUES (2)"]).await?;
     wait_until(TIMEOUT, "the second source to reach the table", async || {
         let sql = "SELECT definition FROM dm_meta.t1_definition WHERE source_id = 's2' AND definition LIKE '%moved%'";
-        Ok(!query_rows(&fixture.target, sql).await?.is_empty())
+        Ok(!fixture.target.rows( sql).await?.is_empty())
     })
     .await?;
     if wait_for_error {
@@ -247,7 +247,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     }
     let expected: &[&str] = if wait_for_error { &["'1'", "'2'"] } else { &["'2'"] };
     wait_until(TIMEOUT, "the row of the second source", async || {
-        Ok(query_rows(&fixture.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == expected)
+        Ok(fixture.target.rows("SELECT id FROM shop.moved").await.unwrap_or_default() == expected)
     })
     .await
 }

@@ -6,7 +6,7 @@ use dm_proto::worker::{MetaStage, OperatorKind};
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     operators::{binlog_operator, set_operator, wait_for_operator_consumed, wait_for_stop_point},
 };
 
@@ -40,7 +40,7 @@ async fn update_missing_row(strict: bool) -> Result<()> {
             .await?;
         return Ok(());
     }
-    let last = query_rows(&fixture.source, "SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await?;
+    let last = fixture.source.rows("SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await?;
     let seen = leader.wait_for_subtask("the miss stops the task", TIMEOUT, |s| !s.errors.is_empty()).await?;
     let error = format!("{:?}", seen.errors[0]);
     assert_eq!(seen.errors[0].code, 51006, "{error}");
@@ -83,6 +83,6 @@ async fn a_miss_in_a_table_with_a_wider_column_names_its_transaction() -> Result
     set_operator(&leader, binlog_operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     wait_for_operator_consumed(&leader, 1).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT a FROM shop.n").await?, ["'2'", "'4'"]);
+    assert_eq!(fixture.target.rows("SELECT a FROM shop.n").await?, ["'2'", "'4'"]);
     Ok(())
 }

@@ -13,7 +13,7 @@ use dm_tests::{Database, Flavor};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
-use crate::fixture::{WorkerFixture, query_rows};
+use crate::fixture::WorkerFixture;
 
 /// Tables of the schema `shop`.
 const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
@@ -26,14 +26,14 @@ const COLUMN_DEFINITIONS: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_T
 pub async fn assert_equal_without_shadow_tables(fixture: &WorkerFixture) -> Result<()> {
     fixture.wait_caught_up().await?;
     let diff = fixture.compare(&["shop"]).await?;
-    assert!(diff.only_in_target.is_empty() && diff.tables.is_empty(), "{diff}");
+    assert!(diff.tables_compared > 0 && diff.only_in_target.is_empty() && diff.tables.is_empty(), "{diff}");
     assert!(diff.only_in_source.iter().all(|t| t.starts_with("shop._")), "{diff}");
-    for table in query_rows(&fixture.target, TABLES).await? {
+    for table in fixture.target.rows(TABLES).await? {
         assert!(!table.starts_with("'_"), "{table}");
     }
     assert_eq!(
-        query_rows(&fixture.source, COLUMN_DEFINITIONS).await?,
-        query_rows(&fixture.target, COLUMN_DEFINITIONS).await?
+        fixture.source.rows(COLUMN_DEFINITIONS).await?,
+        fixture.target.rows(COLUMN_DEFINITIONS).await?
     );
     Ok(())
 }
@@ -102,7 +102,7 @@ async fn assert_ghost_changes_replicate(flavor: Flavor, gtid: bool) -> Result<()
     run_ghost_copy(&fixture.source, &alter, "id, v, w").await?;
     fixture.wait_caught_up().await?;
     // The target table is not altered before the cut-over.
-    assert_eq!(query_rows(&fixture.target, COLUMN_DEFINITIONS).await?.len(), 3);
+    assert_eq!(fixture.target.rows(COLUMN_DEFINITIONS).await?.len(), 3);
     run_ghost_cut_over(&fixture.source).await?;
     fixture
         .source
@@ -263,7 +263,7 @@ async fn kill_at_every_step(flavor: Flavor, gtid: bool) -> Result<()> {
         assert_equal_without_shadow_tables(&fixture).await.with_context(|| point)?;
         columns.push_str(&format!(", a{round}, b{round}"));
     }
-    assert_eq!(query_rows(&fixture.target, COLUMN_DEFINITIONS).await?.len(), 3 + 2 * points.len());
+    assert_eq!(fixture.target.rows(COLUMN_DEFINITIONS).await?.len(), 3 + 2 * points.len());
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use dm_proto::worker::{MetaStage, OperatorKind, ProcessError, Stage, StopPoint};
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
     online_ddl::{
         GHOST_SENTRY, GHOST_SWAP, SETUP, assert_equal_without_shadow_tables, run_ghost_copy,
@@ -85,7 +85,7 @@ async fn swapping_in_an_empty_table_is_not_a_schema_change() -> Result<()> {
         .await?;
     let (error, at) = wait_for_online_ddl_error(&leader).await?;
     assert!(error.message.contains("was never altered"), "{error:?}");
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 4);
+    assert_eq!(fixture.target.rows("SELECT id FROM shop.t").await?.len(), 4);
     set_operator_at(&leader, OperatorKind::OperatorReplace, at, &["TRUNCATE TABLE shop.t"]).await?;
     assert_equal_without_shadow_tables(&fixture).await
 }

@@ -5,7 +5,7 @@ use dm_tests::{Database, Flavor, Server, pairs};
 
 use self::Action::{DropSwap, Ghost, Sql, SqlWithChecks, Tool};
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture},
     healing::AUTO_REPAIR,
     leader::Leader,
     load_resume::{assign_task, interrupt_load, load_fixture, wait_for_sync_unit},
@@ -167,12 +167,12 @@ async fn ensure_equal(fixture: &WorkerFixture, schema: &str) -> Result<()> {
              WHERE CONSTRAINT_SCHEMA = '{schema}'"
         ));
     }
-    for table in query_rows(&fixture.source, &format!("SHOW TABLES FROM {schema}")).await? {
+    for table in fixture.source.rows(&format!("SHOW TABLES FROM {schema}")).await? {
         queries.push(format!("SELECT * FROM {schema}.{}", table.trim_matches('\'')));
     }
     for query in queries {
-        let source = query_rows(&fixture.source, &query).await?;
-        let target = query_rows(&fixture.target, &query).await?;
+        let source = fixture.source.rows(&query).await?;
+        let target = fixture.target.rows(&query).await?;
         ensure!(source == target, "{query}\nsource: {source:?}\ntarget: {target:?}");
     }
     Ok(())

@@ -14,7 +14,7 @@ use dm_tests::{Database, DatabaseOptions, Flavor};
 use tokio::process::Command;
 
 use crate::{
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     online_ddl::{SETUP, assert_equal_without_shadow_tables, spawn_writer},
 };
 
@@ -77,8 +77,7 @@ async fn alter_twice_under_writes(flavor: Flavor, gtid: bool) -> Result<()> {
     changed?;
     assert!(written > 0, "there were no concurrent writes");
     assert_equal_without_shadow_tables(&fixture).await?;
-    let altered = query_rows(
-        &fixture.target,
+    let altered = fixture.target.rows(
         "SELECT argument FROM mysql.general_log WHERE command_type = 'Query' AND argument LIKE 'ALTER TABLE%'",
     )
     .await?;

@@ -10,7 +10,7 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{TASK, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{TASK, WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -214,7 +214,7 @@ async fn a_replacement_resumes_after_a_crash() -> Result<()> {
     clear_operators(&leader).await?;
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await?;
-    assert_eq!(query_rows(&fixture.target, "SHOW COLUMNS FROM shop.u").await?.len(), 2);
+    assert_eq!(fixture.target.rows("SHOW COLUMNS FROM shop.u").await?.len(), 2);
     Ok(())
 }
 

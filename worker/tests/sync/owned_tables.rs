@@ -4,7 +4,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Server, pairs};
 
 use crate::{
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     healing::{AUTO_REPAIR, HealingTask, REJECTED},
     load_resume::assign_task,
 };
@@ -27,7 +27,7 @@ async fn a_change_on_the_target_survives_the_sources_ddl() -> Result<()> {
             task.source(&[&format!("ALTER TABLE shop.texts ADD {column} INT")]).await?;
             let report = task.settle().await?;
             assert!(report.errors.is_empty(), "{report:?}");
-            let create = query_rows(&task.fixture.target, "SHOW CREATE TABLE shop.texts").await?.concat();
+            let create = task.fixture.target.rows("SHOW CREATE TABLE shop.texts").await?.concat();
             assert!(create.contains(trace) && create.contains(column), "{create}");
             assert_eq!(task.remedies().await?, [0, 0]);
             task.restart_worker().await?;
@@ -55,8 +55,7 @@ async fn a_change_on_the_target_survives_a_concurrent_statement_of_the_worker() 
         task.fixture.release("before_ddl")?;
         let report = task.settle().await?;
         assert!(report.errors.is_empty(), "{report:?}");
-        let create =
-            query_rows(&task.fixture.target, &format!("SHOW CREATE TABLE shop.{name}")).await?.concat();
+        let create = task.fixture.target.rows(&format!("SHOW CREATE TABLE shop.{name}")).await?.concat();
         assert!(create.contains(trace), "{change} during {statement}: {create}");
         task.source(&[&format!("DROP TABLE shop.{name}")]).await?;
     }
@@ -80,7 +79,7 @@ async fn a_change_on_the_target_survives_the_build_of_deferred_indexes() -> Resu
     fixture.release("before_chunk")?;
     fixture.wait_until_held("before_ddl").await?;
     let show_create =
-        async || anyhow::Ok(query_rows(&fixture.target, "SHOW CREATE TABLE shop.texts").await?.concat());
+        async || anyhow::Ok(fixture.target.rows("SHOW CREATE TABLE shop.texts").await?.concat());
     assert!(!show_create().await?.contains("KEY `title`"));
     fixture.target.run(&["ALTER TABLE shop.texts ADD KEY reports (id, title)"]).await?;
     fixture.release("before_ddl")?;
@@ -103,7 +102,7 @@ async fn a_repair_keeps_the_values_of_the_users_column() -> Result<()> {
         task.fixture.target.run(&[&own]).await?;
         task.source(&[&format!("ALTER TABLE {table} ADD token CHAR(36) DEFAULT (UUID())")]).await?;
         let report = task.settle().await?;
-        assert_eq!(query_rows(&task.fixture.target, &format!("SELECT own FROM {table}")).await?, ["'7'"; 3]);
+        assert_eq!(task.fixture.target.rows(&format!("SELECT own FROM {table}")).await?, ["'7'"; 3]);
         let named = report.findings.iter().filter(|finding| finding.message.contains("column `own`"));
         assert_eq!((named.count(), task.remedies().await?), (different, [1, 0]), "{report:?}");
     }
@@ -128,7 +127,7 @@ async fn tables_that_were_dropped_after_a_rehearsal_heal() -> Result<()> {
     let mut task = HealingTask::start(pairs::MARIADB_TO_80, &[], &[]).await?;
     task.fixture.worker().kill9()?;
     // The first run becomes a rehearsal under another name.
-    let meta_tables = query_rows(&task.fixture.target, "SHOW TABLES FROM dm_meta").await?;
+    let meta_tables = task.fixture.target.rows("SHOW TABLES FROM dm_meta").await?;
     for suffix in meta_tables.iter().filter_map(|name| name.trim_matches('\'').strip_prefix("t1_")) {
         task.fixture
             .target

@@ -7,7 +7,7 @@ use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     source_changes::wait_for_error_text,
 };
 
@@ -26,11 +26,11 @@ const TABLES: [&str; 7] = [
 async fn copied_tables(fixture: &WorkerFixture) -> Result<Vec<String>> {
     let sql = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ('shop', 'log')";
     let mut found = Vec::new();
-    for name in query_rows(&fixture.target, sql).await? {
+    for name in fixture.target.rows(sql).await? {
         let name = name.trim_matches('\'').to_owned();
         found.push(format!(
             "{name} {}",
-            query_rows(&fixture.target, &format!("SELECT id FROM {name}")).await?.join(" ")
+            fixture.target.rows(&format!("SELECT id FROM {name}")).await?.join(" ")
         ));
     }
     found.sort();

@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{
     atomicity_checker::AtomicityChecker,
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     history::History,
     history_tables::{UNMERGED_TABLES, create_tables},
     random_faults::{Owners, inject_random_fault, set_lanes},
@@ -61,8 +61,7 @@ async fn compare_tables(fixture: &WorkerFixture, merges: bool) -> Result<()> {
     let both = format!("{} UNION ALL {}", select_all("s1"), select_all("s2"));
     pairs.push((both.clone(), if merges { select_all("m") } else { both }));
     for (source, target) in pairs {
-        let (left, right) =
-            (query_rows(&fixture.source, &source).await?, query_rows(&fixture.target, &target).await?);
+        let (left, right) = (fixture.source.rows(&source).await?, fixture.target.rows(&target).await?);
         if left != right {
             let missing = left.iter().find(|row| !right.contains(row));
             let extra = right.iter().find(|row| !left.contains(row));

@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::{
     crash::kill_repeatedly_during_writes,
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
     source_changes::rotate_and_purge,
 };
@@ -96,7 +96,7 @@ async fn assert_relay_files_identical(fixture: &WorkerFixture, leader: &Leader) 
 /// Waits until the source has one dump thread. The source detects a closed connection at its next heartbeat.
 async fn wait_for_single_dump_thread(fixture: &WorkerFixture) -> Result<()> {
     let sql = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
-    let one = || async { Ok(query_rows(&fixture.source, sql).await?.len() == 1) };
+    let one = || async { Ok(fixture.source.rows(sql).await?.len() == 1) };
     wait_until(CATCH_UP_TIMEOUT, "one stream of the source", one).await
 }
 
@@ -168,7 +168,7 @@ async fn a_relay_log_starts_while_a_mariadb_gtid_task_is_idle() -> Result<()> {
 async fn wait_for_heartbeats(fixture: &WorkerFixture) -> Result<()> {
     let sql = "SELECT MIN(TIME) age FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%' \
                HAVING age > 2";
-    let are_old = || async { Ok(!query_rows(&fixture.source, sql).await?.is_empty()) };
+    let are_old = || async { Ok(!fixture.source.rows(sql).await?.is_empty()) };
     wait_until(CATCH_UP_TIMEOUT, "two heartbeats on every stream", are_old).await
 }
 
@@ -260,13 +260,13 @@ async fn a_source_that_is_down_is_read_to_its_end() -> Result<()> {
     holder.query_drop("LOCK TABLES shop.n WRITE").await?;
     let insert: Vec<String> = (0..200).map(|n| format!("INSERT INTO shop.n VALUES ({n}), ({n})")).collect();
     fixture.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let wanted = query_rows(&fixture.source, "SELECT * FROM shop.n").await?;
+    let wanted = fixture.source.rows("SELECT * FROM shop.n").await?;
     wait_for_relay_caught_up(&fixture, &leader).await?;
     fixture.source.stop().await?;
     holder.query_drop("UNLOCK TABLES").await?;
     holder.disconnect().await?;
     wait_until(CATCH_UP_TIMEOUT, "all rows, without the source", || async {
-        Ok(query_rows(&fixture.target, "SELECT * FROM shop.n").await? == wanted)
+        Ok(fixture.target.rows("SELECT * FROM shop.n").await? == wanted)
     })
     .await
     .with_context(|| std::fs::read_to_string(fixture.log_path()).unwrap_or_default())?;

@@ -4,7 +4,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
     load_resume::wait_for_sync_unit,
     source_changes::{rotate_and_purge, wait_for_error_text},
@@ -73,7 +73,7 @@ async fn both_ways_to_reload_work_after_a_binlog_purge() -> Result<()> {
     fixture.wait_caught_up().await?;
     assert_same_rows(&fixture, SELECT_A, SELECT_A).await?;
     assert_same_rows(&fixture, SELECT_B, SELECT_B).await?;
-    assert_eq!(query_rows(&fixture.target, SELECT_A).await?.len(), 1);
+    assert_eq!(fixture.target.rows(SELECT_A).await?.len(), 1);
     Ok(())
 }
 

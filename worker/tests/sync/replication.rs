@@ -185,7 +185,7 @@ mod smoke {
         assert_same_rows(&fixture, "SELECT * FROM shop.plain", "SELECT * FROM shop.plain").await?;
         let hidden = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'secret%' OR TABLE_SCHEMA = 'other' \
                       OR (TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'orders')";
-        assert!(crate::fixture::query_rows(&fixture.target, hidden).await?.is_empty());
+        assert!(fixture.target.rows(hidden).await?.is_empty());
         Ok(())
     }
 }

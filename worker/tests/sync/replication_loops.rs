@@ -9,7 +9,7 @@ use dm_tests::{
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture},
     leader::{Leader, request_pre_check},
 };
 
@@ -139,7 +139,7 @@ async fn wait_for_loop_error(leader: &Leader, task: &Task) -> Result<SubtaskRepo
 async fn wait_for_rows(server: &Database, sql: &str, expected: &[&str]) -> Result<()> {
     // The table may not exist yet.
     wait_until(CATCH_UP_TIMEOUT, sql, || async {
-        Ok(query_rows(server, sql).await.is_ok_and(|found| found == expected))
+        Ok(server.rows(sql).await.is_ok_and(|found| found == expected))
     })
     .await
 }
@@ -164,7 +164,7 @@ async fn a_task_that_maps_a_table_to_itself_is_rejected_and_writes_nothing() -> 
     assign_tasks(&leader, 1, &[&task, &loading]).await?;
     wait_for_loop_error(&leader, &task).await?;
     wait_for_loop_error(&leader, &loading).await?;
-    assert_eq!(query_rows(a, "SELECT v FROM shop.n").await?, ["'1'"]);
+    assert_eq!(a.rows("SELECT v FROM shop.n").await?, ["'1'"]);
     Ok(())
 }
 
@@ -185,7 +185,7 @@ async fn opposite_tasks_are_rejected_and_stop_before_a_write_returns() -> Result
     let report = wait_for_loop_error(&leader, &reverse).await?;
     assert!(!report.errors[0].workaround.contains("binlog skip"), "{:?}", report.errors);
     wait_for_rows(b, "SELECT v FROM shop.k", &["'200'"]).await?;
-    assert_eq!(query_rows(a, "SELECT v FROM shop.k").await?, ["'200'"]);
+    assert_eq!(a.rows("SELECT v FROM shop.k").await?, ["'200'"]);
     Ok(())
 }
 
@@ -207,7 +207,7 @@ async fn a_restarted_forward_task_does_not_replay_the_reverse_tasks_writes() -> 
 
     assign_tasks(&leader, 3, &[&forward]).await?;
     wait_for_loop_error(&leader, &forward).await?;
-    assert_eq!(query_rows(b, "SELECT v FROM shop.n").await?, ["'1'", "'2'"]);
+    assert_eq!(b.rows("SELECT v FROM shop.n").await?, ["'1'", "'2'"]);
     Ok(())
 }
 
@@ -229,7 +229,7 @@ async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
             s.resume_serial == 1 && s.stage() == Stage::Paused
         })
         .await?;
-    assert_eq!(query_rows(a, "SELECT id FROM shop.k").await?, ["'2'"]);
+    assert_eq!(a.rows("SELECT id FROM shop.k").await?, ["'2'"]);
     Ok(())
 }
 
@@ -252,7 +252,7 @@ async fn a_chain_runs_until_a_third_task_closes_it() -> Result<()> {
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
     wait_for_loop_error(&leader, &third).await?;
     for (server, sql) in [(a, "SELECT v FROM shop.n"), (c, "SELECT v FROM store.n")] {
-        assert_eq!(query_rows(server, sql).await?, ["'1'"]);
+        assert_eq!(server.rows(sql).await?, ["'1'"]);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{CLUSTER, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CLUSTER, WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -162,10 +162,10 @@ async fn the_stream_continues_when_the_source_closes_an_idle_connection() -> Res
     let dumps = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'";
     // The connections that searched for the start position may still be closing.
     wait_until(Duration::from_secs(30), "one stream", || async {
-        Ok(query_rows(&fixture.source, dumps).await?.len() == 1)
+        Ok(fixture.source.rows(dumps).await?.len() == 1)
     })
     .await?;
-    let stream = query_rows(&fixture.source, dumps).await?;
+    let stream = fixture.source.rows(dumps).await?;
     let mut conn = fixture.source.conn().await?;
     let idle: Vec<u64> =
         conn.query("SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND = 'Sleep'").await?;
@@ -177,6 +177,6 @@ async fn the_stream_continues_when_the_source_closes_an_idle_connection() -> Res
     conn.disconnect().await?;
     fixture.source.run(&["INSERT INTO shop.b VALUES (1)"]).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.source, dumps).await?, stream, "the stream was restarted");
+    assert_eq!(fixture.source.rows(dumps).await?, stream, "the stream was restarted");
     Ok(())
 }

@@ -7,7 +7,7 @@ use dm_proto::worker::{DefinitionOp, DefinitionRequest, MetaStage, Stage};
 use dm_tests::{Flavor, Server, ServerChoice};
 use mysql_async::prelude::Queryable;
 
-use crate::fixture::{TASK, WorkerFixture, assert_same_rows, query_rows};
+use crate::fixture::{TASK, WorkerFixture, assert_same_rows};
 
 const RULES: &str = "block-allow-list:\n  some:\n    do-dbs: [shop, old, fresh, marker]\n";
 
@@ -253,7 +253,9 @@ async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
     let columns = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_COMMENT FROM information_schema.COLUMNS \
                    WHERE TABLE_SCHEMA = 'shop'";
     assert!(
-        query_rows(&fixture.target, columns)
+        fixture
+            .target
+            .rows(columns)
             .await?
             .concat()
             .contains(&"\u{4F60}\u{597D}".as_bytes().escape_ascii().to_string())

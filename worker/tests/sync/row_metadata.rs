@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor};
 
-use crate::fixture::{WorkerFixture, query_rows};
+use crate::fixture::WorkerFixture;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -54,7 +54,7 @@ async fn assert_definition_built_from_events(flavor: Flavor) -> Result<()> {
     let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.wait_caught_up().await?;
     let sql = "SELECT id, u, i, w, e, s + 0, d, at, HEX(b), t, more FROM shop.t";
-    let found = query_rows(&fixture.target, sql).await?;
+    let found = fixture.target.rows(sql).await?;
     assert_eq!(found.len(), 2);
     assert!(
         found[0].starts_with("'1', '250', '-3', 'gr\\xc3\\xb6\\xc3\\x9fe', 'b', '5', '1.250'"),
@@ -86,7 +86,7 @@ async fn without_names_the_task_stops() -> Result<()> {
     leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     let seen = leader.wait_for_subtask("the task stops", TIMEOUT, |s| !s.errors.is_empty()).await?;
     assert!(seen.errors[0].message.contains("does not match its row events"), "{:?}", seen.errors);
-    assert!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?.is_empty());
+    assert!(fixture.target.rows("SELECT id FROM shop.t").await?.is_empty());
     Ok(())
 }
 
@@ -111,7 +111,7 @@ async fn enum_members_are_taken_from_the_events() -> Result<()> {
         .await?;
     let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id, e FROM shop.e").await?, ["'1', 'a'", "'2', 'b'"]);
+    assert_eq!(fixture.target.rows("SELECT id, e FROM shop.e").await?, ["'1', 'a'", "'2', 'b'"]);
     leader.wait_for_stage(Stage::Running).await?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{CheckResponse, MetaStage, Stage};
 use dm_tests::Flavor;
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, run_pre_check};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -37,8 +37,8 @@ async fn task_filters_take_precedence_over_source_filters() -> Result<()> {
         ])
         .await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id, a FROM d.t1").await?, ["'1', '1'", "'2', '2'"]);
-    assert_eq!(query_rows(&fixture.target, "SELECT id, a FROM d.other").await?, ["'1', '9'", "'2', '9'"]);
+    assert_eq!(fixture.target.rows("SELECT id, a FROM d.t1").await?, ["'1', '1'", "'2', '2'"]);
+    assert_eq!(fixture.target.rows("SELECT id, a FROM d.other").await?, ["'1', '9'", "'2', '9'"]);
     leader
         .wait_for_subtask("four rows are filtered", TIMEOUT, |s| {
             s.sync.as_ref().is_some_and(|s| s.rows_filtered == 4)
@@ -87,8 +87,9 @@ async fn a_statement_that_is_skipped_in_part_stops_the_task() -> Result<()> {
     let seen = leader.wait_for_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51033, "{seen:?}");
     assert!(seen.errors[0].message.contains("only some clauses of the statement"), "{seen:?}");
-    assert_same_rows(&fixture, "SELECT id, a FROM (SELECT 1 id, 1 a) x WHERE false", "SELECT id, a FROM d.t")
-        .await
+    // The column still exists, and the filter has skipped the row.
+    assert_eq!(fixture.target.rows("SELECT id, a FROM d.t").await?, [""; 0]);
+    Ok(())
 }
 
 /// The error lists the valid event names. DM ignores such a rule silently.
@@ -257,7 +258,7 @@ async fn filter_rows_and_ddl(flavor: Flavor) -> Result<()> {
         .await?;
     fixture.wait_caught_up().await?;
     assert_eq!(
-        query_rows(&fixture.target, "SELECT id, a, b, c FROM d.t1").await?,
+        fixture.target.rows("SELECT id, a, b, c FROM d.t1").await?,
         [
             "'1', '1', 'x', '1'",
             "'2', '2', 'y', '2'",
@@ -266,11 +267,11 @@ async fn filter_rows_and_ddl(flavor: Flavor) -> Result<()> {
             "'5', Null, 'five', '5'"
         ]
     );
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.other").await?, ["'2'", "'9'"]);
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM d.t2").await?, ["'1'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM d.other").await?, ["'2'", "'9'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM d.t2").await?, ["'1'"]);
     let length = "SELECT CHARACTER_MAXIMUM_LENGTH FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd' AND \
                   TABLE_NAME = 't1' AND COLUMN_NAME = 'b'";
-    assert_eq!(query_rows(&fixture.target, length).await?, ["'20'"]);
+    assert_eq!(fixture.target.rows(length).await?, ["'20'"]);
     leader
         .wait_for_subtask("skipped rows are counted", TIMEOUT, |s| {
             s.sync.as_ref().is_some_and(|s| s.rows_filtered == 1 && s.rows_missed == 0)

@@ -249,8 +249,8 @@ async fn a_partial_row_image_stops_the_task() -> Result<()> {
 async fn replaying_a_partial_row_image_as_full_is_detected() -> Result<()> {
     let (fixture, _leader) = replay_partial_image("partial_replayed").await?;
     fixture.wait_caught_up().await?;
-    let rows = async |database| crate::fixture::query_rows(database, BLOB_ROWS).await;
-    let (source, target) = (rows(&fixture.source).await?, rows(&fixture.target).await?);
+    let source = fixture.source.rows(BLOB_ROWS).await?;
+    let target = fixture.target.rows(BLOB_ROWS).await?;
     assert_ne!(source, target, "the column should be lost");
     Ok(())
 }

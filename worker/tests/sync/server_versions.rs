@@ -3,7 +3,7 @@ use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
 use dm_tests::{Flavor, Server};
 
-use crate::fixture::{WorkerFixture, assert_same_rows, query_rows, run_pre_check};
+use crate::fixture::{WorkerFixture, assert_same_rows, run_pre_check};
 
 /// Application-time periods, which only MariaDB supports.
 const PERIODS: [&str; 2] = [
@@ -60,7 +60,7 @@ async fn migrate_with_unknown_collations(source: Server, target: Server) -> Resu
     assert_same_rows(&fixture, charsets, charsets).await?;
     let database =
         "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'later'";
-    assert_eq!(query_rows(&fixture.target, database).await?, ["'utf8mb4'"]);
+    assert_eq!(fixture.target.rows(database).await?, ["'utf8mb4'"]);
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, ensure};
 use dm_proto::worker::Stage;
-use dm_tests::{Database, Flavor, wait_until};
+use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -194,23 +194,20 @@ async fn a_dump_of_a_busy_source_has_the_position_of_its_rows() -> Result<()> {
     finish_and_compare(&fixture, &leader).await
 }
 
-async fn value(server: &Database, sql: &str) -> Result<String> {
-    server.conn().await?.query_first(sql).await?.context("no row")
-}
-
 /// A semisynchronous commit is logged, and then waits for a replica before it becomes visible.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_logged_transaction_that_is_not_visible_yet_is_not_lost() -> Result<()> {
     let fixture = load_fixture(Flavor::MariaDb, true, 100, 100).await?;
     let source = &fixture.source;
     let logged = "SELECT @@gtid_binlog_pos";
-    let before = value(source, logged).await?;
+    let before = source.value::<String>(logged).await?;
     let waits = "SET GLOBAL rpl_semi_sync_master_wait_point = AFTER_SYNC, rpl_semi_sync_master_timeout = 600000, \
         rpl_semi_sync_master_enabled = ON";
     source.run(&[waits]).await?;
     let loading = async {
-        wait_until(TIMEOUT, "the logged GTID", async || Ok(value(source, logged).await? != before)).await?;
-        ensure!(value(source, "SELECT COUNT(*) FROM shop.n").await? == "100", "the row is visible");
+        wait_until(TIMEOUT, "the logged GTID", async || Ok(source.value::<String>(logged).await? != before))
+            .await?;
+        ensure!(source.value::<String>("SELECT COUNT(*) FROM shop.n").await? == "100", "the row is visible");
         let leader = assign_task(&fixture, 1).await?;
         // The load must not trust the GTID, so it keeps asking for the visible position.
         let is_polling = "SELECT 1 FROM information_schema.GLOBAL_STATUS \
@@ -238,7 +235,7 @@ async fn a_load_starts_after_an_event_above_max_allowed_packet() -> Result<()> {
         .await?;
     let (file, offset) = fixture.binlog_end().await?;
     let is_null = format!("SELECT BINLOG_GTID_POS('{file}', {offset}) IS NULL");
-    assert_eq!(value(&fixture.source, &is_null).await?, "1");
+    assert_eq!(fixture.source.value::<String>(&is_null).await?, "1");
     let leader = assign_task(&fixture, 1).await?;
     finish_and_compare(&fixture, &leader).await
 }

@@ -7,7 +7,7 @@ use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -70,10 +70,10 @@ async fn resume_after_reset(source: Flavor, gtid: bool, broken: &'static str) ->
     }
     insert_rows(&fixture, 500, 501).await?;
     dm_tests::wait_until(CATCH_UP_TIMEOUT, "the newest row on the target", || async {
-        Ok(!query_rows(&fixture.target, "SELECT id FROM shop.t WHERE id = 500").await?.is_empty())
+        Ok(!fixture.target.rows("SELECT id FROM shop.t WHERE id = 500").await?.is_empty())
     })
     .await?;
-    let missing = query_rows(&fixture.target, "SELECT id FROM shop.t WHERE id BETWEEN 100 AND 499").await?;
+    let missing = fixture.target.rows("SELECT id FROM shop.t WHERE id BETWEEN 100 AND 499").await?;
     assert!(missing.len() < ROWS_AFTER as usize, "{} rows: nothing was lost", missing.len());
     Ok(None)
 }
@@ -160,7 +160,7 @@ pub async fn rotate_and_purge(fixture: &WorkerFixture, new: &str) -> Result<()> 
     fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     dm_tests::wait_until(CATCH_UP_TIMEOUT, "the purge", || async {
         fixture.source.run(&[&format!("PURGE BINARY LOGS TO '{new}'")]).await?;
-        Ok(query_rows(&fixture.source, "SHOW BINARY LOGS").await?.iter().all(|log| log.contains(new)))
+        Ok(fixture.source.rows("SHOW BINARY LOGS").await?.iter().all(|log| log.contains(new)))
     })
     .await
 }
@@ -269,7 +269,7 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
         }
         fixture.wait_caught_up().await?;
         assert_same_rows(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        let low = query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?;
+        let low = fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint").await?;
         assert!(format!("{low:?}").contains("position="), "{low:?}");
         leader.wait_for_subtask("still runs", Duration::from_secs(20), |s| s.errors.is_empty()).await?;
     }
@@ -288,8 +288,7 @@ async fn gtids_without_strict_mode_are_used_until_they_are_out_of_order() -> Res
     fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
     fixture.wait_caught_up().await?;
-    let low =
-        query_rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+    let low = fixture.target.rows("SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
     assert!(!format!("{low:?}").contains("position="), "{low:?}");
     fixture.pause(&leader).await?;
     fixture.resume(&leader).await?;

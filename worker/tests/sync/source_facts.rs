@@ -4,7 +4,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Database, DatabaseOptions, Server, Switch};
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_no_rows, assert_same_rows},
     load_resume::wait_for_sync_unit,
     value_edge_cases::{assert_same, tidb_fixture},
 };
@@ -34,7 +34,7 @@ async fn one_binlog_has_events_with_and_without_their_cascades() -> Result<()> {
         .run(&["DELETE FROM shop.p WHERE id = 3", "UPDATE shop.p SET id = 40 WHERE id = 4"])
         .await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT p FROM shop.c").await?, ["'20'", "'40'", "'5'"]);
+    assert_eq!(fixture.target.rows("SELECT p FROM shop.c").await?, ["'20'", "'40'", "'5'"]);
     Ok(())
 }
 
@@ -80,7 +80,7 @@ async fn two_tables_with_the_same_numbered_key_are_loaded() -> Result<()> {
         ["ALTER TABLE shop2.c2 DROP FOREIGN KEY `1`", "DELETE FROM shop1.p1", "DELETE FROM shop2.p2"];
     fixture.source.run(&changes).await?;
     fixture.wait_caught_up().await?;
-    assert_same_rows(&fixture, "SELECT * FROM shop1.c1", "SELECT * FROM shop.c1").await?;
+    assert_no_rows(&fixture, "SELECT * FROM shop1.c1", "SELECT * FROM shop.c1").await?;
     assert_same_rows(&fixture, "SELECT * FROM shop2.c2", "SELECT * FROM shop.c2").await
 }
 

@@ -6,10 +6,7 @@ use dm_proto::worker::{MetaStage, Stage, SubtaskReport, Validation};
 use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
-use crate::{
-    fixture::{WorkerFixture, query_rows},
-    idle_source::purge_to,
-};
+use crate::{fixture::WorkerFixture, idle_source::purge_to};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -63,7 +60,7 @@ async fn assert_purged_start_time_rejected(flavor: Flavor) -> Result<()> {
         .await?;
     fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
     fixture.wait_caught_up().await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
+    assert_eq!(fixture.target.rows("SELECT id FROM shop.t").await?, ["'2'"]);
     // Validation starts at the oldest binlog instead.
     let validation =
         Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };
@@ -125,7 +122,7 @@ mod smoke {
                     })
                     .await?;
                 fixture.wait_caught_up().await?;
-                let actual = query_rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
+                let actual = fixture.target.rows("SELECT CAST(id AS CHAR) FROM shop.t").await?;
                 let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
                 assert_eq!(actual, expected, "{flavor:?} from {from}");
             }
@@ -134,7 +131,7 @@ mod smoke {
             fixture.pause(&leader).await?;
             fixture.resume(&leader).await?;
             fixture.wait_caught_up().await?;
-            assert!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
+            assert!(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty());
             for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
                 fixture.recreate_task(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
                 let seen = leader

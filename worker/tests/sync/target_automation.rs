@@ -14,7 +14,7 @@ use dm_tests::{
 };
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, TASK, WorkerFixture, assert_same_rows, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, TASK, WorkerFixture, assert_same_rows, run_pre_check},
     leader::Leader,
 };
 
@@ -150,7 +150,7 @@ async fn a_load_writes_no_row_into_a_routed_table_with_a_trigger() -> Result<()>
     let leader = fixture.leader(1).await?;
     leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
     stop_error(&leader, 51102).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM shop.t").await?, [""; 0]);
+    assert_eq!(fixture.target.rows("SELECT * FROM shop.t").await?, [""; 0]);
 
     // No row was harmed, so the task is synced once the trigger is gone.
     fixture.target.run(&["DROP TRIGGER shop.twice"]).await?;
@@ -172,7 +172,7 @@ async fn a_new_trigger_stops_the_task_which_is_never_synced_with_its_rows() -> R
 
         fixture.target.run(&["DROP TRIGGER shop.twice"]).await?;
         // A periodic check may have found the trigger before the row arrived.
-        let harmed = !query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty();
+        let harmed = !fixture.target.rows("SELECT * FROM shop.t").await?.is_empty();
         fixture.resume(&leader).await?;
         fixture.wait_caught_up().await?;
         if harmed {
@@ -280,7 +280,7 @@ async fn rows_that_an_event_changed_withhold_synced_after_a_worker_restart() -> 
     ];
     fixture.target.run(&job).await?;
     wait_until(CATCH_UP_TIMEOUT, "the event", async || {
-        Ok(query_rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty())
+        Ok(fixture.target.rows("SELECT * FROM shop.t").await?.is_empty())
     })
     .await?;
     fixture.target.run(&["ALTER EVENT jobs.sweep DO DELETE FROM shop.t"]).await?;

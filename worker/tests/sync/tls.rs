@@ -3,7 +3,7 @@ use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{Authority, Certificate, DatabaseOptions, Flavor};
 
-use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check};
+use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, run_pre_check};
 
 /// Requires the worker to present a certificate issued by the CA.
 const REQUIRE_X509: &str = "ALTER USER dm_source, dm_target REQUIRE X509";
@@ -45,8 +45,8 @@ async fn load_and_sync(source: Flavor, target: Flavor) -> Result<()> {
     fixture.source.run(&["INSERT INTO shop.t VALUES (0, REPEAT('0123456789', 2000000))"]).await?;
     fixture.wait_caught_up().await?;
     let sql = "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.t";
-    let copied = query_rows(&fixture.target, sql).await?;
-    assert!(copied.len() > 700 && copied == query_rows(&fixture.source, sql).await?);
+    let copied = fixture.target.rows(sql).await?;
+    assert!(copied.len() > 700 && copied == fixture.source.rows(sql).await?);
     let log = std::fs::read_to_string(fixture.log_path())?;
     assert!(!log.contains("PRIVATE KEY") && !log.contains("45,45,45"), "{log}");
     Ok(())

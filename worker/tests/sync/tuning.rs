@@ -7,7 +7,7 @@ use dm_tests::{Database, Flavor};
 use mysql_async::prelude::Queryable as _;
 
 use crate::{
-    fixture::{WorkerFixture, query_rows},
+    fixture::WorkerFixture,
     leader::Leader,
     load_resume::{TIMEOUT, assign_task, load_fixture, wait_for_sync_unit},
     validation::{validation_report, wait_for_row_errors},
@@ -103,8 +103,7 @@ async fn a_load_obeys_its_writers_its_bytes_per_second_and_its_meta_schema() -> 
     wait_for_sync_unit(&leader).await?;
     let (statements, writers) = count_statements(&fixture.target, "INTO (TABLE )?`shop`.`k`").await?;
     assert!(statements > 1 && writers == 1, "{statements} statements from {writers} connections");
-    let schemas =
-        query_rows(&fixture.target, "SHOW DATABASES WHERE `Database` IN ('dm_meta', 'elsewhere')").await?;
+    let schemas = fixture.target.rows("SHOW DATABASES WHERE `Database` IN ('dm_meta', 'elsewhere')").await?;
     assert_eq!(schemas, ["'elsewhere'"]);
     Ok(())
 }

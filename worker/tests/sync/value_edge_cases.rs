@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, Stage, Validation};
 use dm_tests::{Server, StandIn, Switch, TARGET_USER, pairs, wait_until};
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, assert_same_rows},
     leader::Leader,
     start_time::query_at_next_second,
     validation::{configure_validator, validation_report, wait_for_row_errors, wait_until_validated},
@@ -150,7 +150,7 @@ async fn a_target_column_that_really_has_question_marks_stops_the_load() -> Resu
     fixture.load_first();
     let (_, error) = wait_for_code_and_error(&start_task(&fixture).await?).await?;
     assert!(error.contains("1265"), "{error}");
-    assert!(query_rows(&fixture.target, "SELECT * FROM d.t").await?.is_empty());
+    assert!(fixture.target.rows("SELECT * FROM d.t").await?.is_empty());
     Ok(())
 }
 
@@ -303,11 +303,11 @@ async fn safe_mode_does_not_merge_keys_that_only_the_target_treats_as_equal() ->
     fixture.source.run(&["DELETE FROM d.t WHERE u = 8"]).await?;
     fixture.wait_caught_up().await?;
     assert_same(&fixture, "SELECT * FROM d.t").await?;
-    let before = query_rows(&fixture.target, "SELECT * FROM d.t").await?;
+    let before = fixture.target.rows("SELECT * FROM d.t").await?;
     fixture.source.run(&["INSERT INTO d.t VALUES ('a ', 3, 3)"]).await?;
     let (_, error) = wait_for_code_and_error(&leader).await?;
     assert!(error.contains("1062"), "{error}");
-    assert_eq!(query_rows(&fixture.target, "SELECT * FROM d.t").await?, before);
+    assert_eq!(fixture.target.rows("SELECT * FROM d.t").await?, before);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use dm_tests::{
 };
 
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows, run_pre_check},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, run_pre_check},
     operators::{binlog_operator, set_operator, wait_for_operator_consumed},
     target_automation::{
         assert_item, assert_passes, doctor, simulate_upgrade, stop_error, stops_without_synced,
@@ -177,7 +177,7 @@ async fn a_trigger_from_a_skipped_statement_is_detected() -> Result<()> {
     fixture.resume(&leader).await?;
     // `wait_caught_up` would write its marker row at the position to skip.
     wait_until(CATCH_UP_TIMEOUT, "the row after the first write", async || {
-        Ok(!query_rows(&fixture.target, "SELECT * FROM shop.b WHERE id = 77").await?.is_empty())
+        Ok(!fixture.target.rows("SELECT * FROM shop.b WHERE id = 77").await?.is_empty())
     })
     .await?;
 
@@ -265,7 +265,7 @@ async fn a_replica_that_does_not_log_its_updates_is_rejected() -> Result<()> {
         fixture.source.run(&[&change, &format!("START {replica}")]).await?;
         primary.run(&SHOP).await?;
         wait_until(CATCH_UP_TIMEOUT, "the replica applies", async || {
-            Ok(query_rows(&fixture.source, "SELECT 1 FROM shop.b").await.is_ok())
+            Ok(fixture.source.rows("SELECT 1 FROM shop.b").await.is_ok())
         })
         .await?;
         stops_without_synced(&fixture, &leader, 51105).await?;
@@ -340,6 +340,6 @@ async fn a_target_with_innodb_read_only_is_not_a_primary() -> Result<()> {
 
     fixture.target.restart_with("innodb_read_only = OFF").await?;
     fixture.wait_caught_up().await?;
-    assert!(query_rows(&fixture.target, "SELECT * FROM shop.n").await?.contains(&"'-7'".to_owned()));
+    assert!(fixture.target.rows("SELECT * FROM shop.n").await?.contains(&"'-7'".to_owned()));
     Ok(())
 }

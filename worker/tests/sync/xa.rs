@@ -7,7 +7,7 @@ use dm_tests::Flavor;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
 };
 
@@ -87,7 +87,7 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     fixture.wait_caught_up().await?;
     wait_for_undecided_xa(&leader, "X'6f6e65',X'62',7").await?;
     wait_for_undecided_xa(&leader, "X'74776f',X'',1").await?;
-    assert_eq!(query_rows(&fixture.target, KEYLESS).await?.len(), 2);
+    assert_eq!(fixture.target.rows(KEYLESS).await?.len(), 2);
     for epoch in 2..4 {
         fixture.worker().kill9()?;
         drop(leader);
@@ -110,9 +110,9 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     assert_same_rows(&fixture, KEYLESS, KEYLESS).await?;
     assert_same_rows(&fixture, KEYED, KEYED).await?;
     assert!(
-        query_rows(&fixture.target, KEYED).await?.contains(&"Int(1), Int(11)".to_owned()) || {
+        fixture.target.rows(KEYED).await?.contains(&"Int(1), Int(11)".to_owned()) || {
             // The text protocol returns numbers as strings.
-            query_rows(&fixture.target, KEYED).await?.contains(&"'1', '11'".to_owned())
+            fixture.target.rows(KEYED).await?.contains(&"'1', '11'".to_owned())
         }
     );
     // All transactions are in the executed set, so nothing is read or applied again.

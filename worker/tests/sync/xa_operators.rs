@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
 use dm_tests::Flavor;
 
 use crate::{
-    fixture::{WorkerFixture, assert_same_rows, query_rows},
+    fixture::{WorkerFixture, assert_same_rows},
     leader::Leader,
     operators::{
         binlog_operator, clear_operators, set_operator, wait_for_operator_consumed, wait_for_stop_point,
@@ -192,7 +192,7 @@ async fn set_operators_on_xa_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     clear_operators(&leader).await?;
     fixture.wait_caught_up().await?;
     wait_for_undecided_xa(&leader, "").await?;
-    assert_eq!(query_rows(&fixture.target, KEYLESS).await?.len(), 2);
+    assert_eq!(fixture.target.rows(KEYLESS).await?.len(), 2);
     finish_xa(&fixture, "XA COMMIT 'x'").await?;
     fixture.source.run(&["INSERT INTO shop.n VALUES (40), (40)"]).await?;
     let at = wait_for_stop_point(&leader, 51031).await?;
@@ -228,7 +228,7 @@ async fn prepare_many_transactions(flavor: Flavor) -> Result<()> {
     }
     fixture.wait_caught_up().await?;
     wait_for_undecided_xa(&leader, &format!("and {} more", TRANSACTION_COUNT - 4)).await?;
-    assert_eq!(query_rows(&fixture.target, KEYLESS).await?.len(), 0);
+    assert_eq!(fixture.target.rows(KEYLESS).await?.len(), 0);
     fixture.worker().kill9()?;
     drop(leader);
     fixture.start_worker()?;
@@ -242,7 +242,7 @@ async fn prepare_many_transactions(flavor: Flavor) -> Result<()> {
     wait_for_undecided_xa(&leader, "").await?;
     assert_same_rows(&fixture, KEYED, KEYED).await?;
     assert_same_rows(&fixture, KEYLESS, KEYLESS).await?;
-    assert_eq!(query_rows(&fixture.target, KEYLESS).await?.len(), TRANSACTION_COUNT as usize / 2);
+    assert_eq!(fixture.target.rows(KEYLESS).await?.len(), TRANSACTION_COUNT as usize / 2);
     Ok(())
 }
 

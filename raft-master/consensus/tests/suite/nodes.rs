@@ -1,10 +1,11 @@
 //! Runs members in this process, with free ports and temporary directories.
 use std::{
     path::{Path, PathBuf},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use dm_consensus::{Consensus, ConsensusConfig, ProposeError, StartError};
+use dm_tests::{Progress, poll};
 
 use crate::ledger::{Ledger, fingerprint};
 
@@ -17,14 +18,9 @@ pub fn free_addr() -> String {
 
 /// Polls `probe` until it returns a value. Panics after [`WAIT_TIMEOUT`].
 pub async fn eventually<T, F: AsyncFnMut() -> Option<T>>(what: &str, mut probe: F) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(found) = probe().await {
-            return found;
-        }
-        assert!(started.elapsed() < WAIT_TIMEOUT, "timed out waiting for: {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let found =
+        poll(WAIT_TIMEOUT, what, async || Ok(probe().await.map_or(Progress::Pending, Progress::Done)));
+    found.await.unwrap()
 }
 
 pub fn config(name: &str, dir: &Path) -> ConsensusConfig {

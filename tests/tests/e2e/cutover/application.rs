@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use dm_tests::{Database, wait_until};
-use mysql_async::prelude::{FromRow, Queryable};
+use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
@@ -45,11 +45,6 @@ pub async fn login(server: &Database, user: &str) -> mysql_async::Result<Conn> {
     Conn::new(server.opts_for(user, PASSWORD)).await
 }
 
-/// Returns the first row of a query that root runs.
-pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) -> Result<T> {
-    server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
-}
-
 /// Returns whether `app` can log in and run a write. The write matches no row.
 pub async fn is_writable(server: &Database) -> bool {
     let Ok(mut conn) = login(server, "app").await else { return false };
@@ -61,7 +56,7 @@ pub async fn automation(server: &Database) -> Result<(u32, u32)> {
     let triggers = "SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop'";
     let events =
         "SELECT COUNT(*) FROM information_schema.EVENTS WHERE STATUS = 'ENABLED' AND DEFINER = 'owner@%'";
-    Ok((value(server, triggers).await?, value(server, events).await?))
+    Ok((server.value(triggers).await?, server.value(events).await?))
 }
 
 /// Places orders, and changes to the other server after any error.

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 
 use super::commands::{TASK, between, strings, with_migration};
 use super::{
-    application::{PASSWORD, is_writable, value},
+    application::{PASSWORD, is_writable},
     commands::CutoverCommands as _,
 };
 
@@ -77,9 +77,7 @@ async fn advised_grants_are_enough_for_the_accounts_of_the_cluster_guide() -> Re
         m.switch(&["--back"]).await?;
         ensure!(!is_writable(&m.target).await && is_writable(&m.source).await);
         m.cutover(&["--finish"]).await?.expect("finished", true)?;
-        ensure!(
-            value::<String>(&m.source, "SELECT STATUS FROM information_schema.EVENTS").await? == "ENABLED"
-        );
+        ensure!(m.source.value::<String>("SELECT STATUS FROM information_schema.EVENTS").await? == "ENABLED");
         Ok(())
     })
     .await
@@ -134,14 +132,14 @@ async fn switch_into_the_tidb_stand_in_has_no_way_back() -> Result<()> {
         ensure!(tidb.hits(Switch::AutoRandom) > 0, "the AUTO_RANDOM caches were not discarded");
         let charset = "SELECT CHARACTER_SET_CLIENT FROM information_schema.VIEWS \
             WHERE VIEW_DEFINITION LIKE '%é%notes%'";
-        assert_eq!(value::<String>(&m.target, charset).await?, "utf8mb4");
+        assert_eq!(m.target.value::<String>(charset).await?, "utf8mb4");
         ensure!(is_writable(&m.target).await && !is_writable(&m.source).await);
         assert_eq!(
-            value::<String>(
-                &m.target,
-                "SELECT ssl_type FROM mysql.user WHERE User = 'owner' AND account_locked = 'N'"
-            )
-            .await?,
+            m.target
+                .value::<String>(
+                    "SELECT ssl_type FROM mysql.user WHERE User = 'owner' AND account_locked = 'N'"
+                )
+                .await?,
             "ANY"
         );
         m.wait_same_data().await

@@ -4,7 +4,7 @@ use dm_tests::{Cluster, Database, DatabaseOptions, Migration, Server, SourceFile
 use mysql_async::prelude::Queryable as _;
 
 use super::{
-    application::{self, Client, is_writable, login, value},
+    application::{self, Client, is_writable, login},
     commands::{ALL_OBJECTS, CutoverCommands as _, SOURCES, TASK},
 };
 
@@ -96,7 +96,7 @@ mod extended {
             client.wait_for_orders_on(&m.target).await?;
             m.wait_task_synced("shop_reverse").await?;
             m.switch(&["--back"]).await?;
-            ensure!(!is_writable(&m.target).await && value::<bool>(&secondary, "SELECT @@super_read_only").await?);
+            ensure!(!is_writable(&m.target).await && secondary.value::<bool>( "SELECT @@super_read_only").await?);
             client.stop_and_verify(&m.source).await?;
             m.wait_same_data().await
         }).await

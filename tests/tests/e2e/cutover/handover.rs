@@ -3,7 +3,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Database, pairs};
 
 use super::{
-    application::{PASSWORD, automation, is_writable, login, value},
+    application::{PASSWORD, automation, is_writable, login},
     commands::{CutoverCommands as _, between, with_migration},
 };
 
@@ -99,7 +99,7 @@ mod extended {
             ensure!(report.json["timeline"].to_string().contains("skipped: `shop`.`daily`"), "{:#}", report.json);
             m.target.run(&["DELETE FROM shop.ticks"]).await?;
             m.target.wait_for_row("SELECT 1 FROM shop.ticks HAVING COUNT(*) > 1").await?;
-            assert_eq!(value::<u32>(&m.target, "SELECT COUNT(*) FROM shop.invoices").await?, 2);
+            assert_eq!(m.target.value::<u32>( "SELECT COUNT(*) FROM shop.invoices").await?, 2);
             Ok(())
         }).await
     }

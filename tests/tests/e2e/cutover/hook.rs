@@ -9,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use super::commands::{TASK, TIMEOUT, between, with_migration};
 use super::{
-    application::{is_writable, login, value},
+    application::{is_writable, login},
     commands::CutoverCommands as _,
 };
 
@@ -60,13 +60,13 @@ mod smoke {
             let commit_late = async {
                 let waiting =
                     "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE INFO LIKE 'LOCK TABLES%'";
-                wait_until(TIMEOUT, "the switch to wait", || value(&m.target, waiting)).await?;
+                wait_until(TIMEOUT, "the switch to wait", || m.target.value(waiting)).await?;
                 Ok(application.query_drop("COMMIT").await?)
             };
             let (report, ()) =
                 tokio::try_join!(m.switch(&["--back", "--stop-writes", "manual"]), commit_late)?;
             report.assert_check("accounts", "warning", "cannot prove")?;
-            ensure!(value::<u32>(&m.source, "SELECT COUNT(*) FROM shop.history WHERE token = 5").await? == 1);
+            ensure!(m.source.value::<u32>("SELECT COUNT(*) FROM shop.history WHERE token = 5").await? == 1);
 
             let (source, target, calls) =
                 (m.source.port(), m.target.port(), fs::read_to_string(file("calls"))?);

@@ -14,7 +14,7 @@ use mysql_async::{Conn, Error, prelude::Queryable};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    application::{login, value},
+    application::login,
     commands::{CutoverCommands, between, with_migration},
 };
 
@@ -42,7 +42,7 @@ async fn counters_of_related_tables_are_raised() -> Result<()> {
         m.switch_held_at("before_close", &[], roll_back).await?.expect("switched", true)?;
         m.target.run(&[&inserts]).await?;
         for n in 0..TABLES {
-            assert_eq!(value::<u32>(&m.target, &format!("SELECT id FROM shop.t{n}")).await?, 3);
+            assert_eq!(m.target.value::<u32>(&format!("SELECT id FROM shop.t{n}")).await?, 3);
         }
         Ok(())
     })

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{Database, FixtureOptions, Migration, Pair, Proxy, pairs, wait_until};
 
 use super::{
-    application::{is_writable, value},
+    application::is_writable,
     commands::{CutoverCommands as _, TASK, TIMEOUT, between, with_migration},
 };
 
@@ -52,8 +52,8 @@ async fn follow_the_promoted_target(pair: Pair) -> Result<()> {
         m.wait_task_synced(TASK).await?;
         m.dry_run(&[]).await?.assert_check("diff", "warning", "may differ")?;
         m.switch(&[]).await?;
-        ensure!(is_writable(&replica).await && value::<u32>(&replica, INVOICES).await? == 3);
-        ensure!(value::<bool>(&m.target, "SELECT @@read_only").await?);
+        ensure!(is_writable(&replica).await && replica.value::<u32>(INVOICES).await? == 3);
+        ensure!(m.target.value::<bool>("SELECT @@read_only").await?);
         Ok(())
     })
     .await
@@ -84,7 +84,7 @@ async fn new_side_must_have_the_checkpoint_and_be_a_primary() -> Result<()> {
         m.target.replicate_from(&replica).await?;
         let demoted_at = Instant::now(); m.wait_for_status_with(TASK, "the target is a").await?; println!("the demotion was reported after {:.1?}", demoted_at.elapsed());
         m.try_switch(&[]).await?.assert_check("servers", "blocker", "replica of")?;
-        ensure!(value::<bool>(&m.target, "SELECT @@read_only").await? && is_writable(&m.source).await);
+        ensure!(m.target.value::<bool>( "SELECT @@read_only").await? && is_writable(&m.source).await);
         Ok(())
     }).await
 }
@@ -98,7 +98,7 @@ async fn demoted_source_is_reported_and_not_closed() -> Result<()> {
         let report =
             m.switch_held_at("before_close", &[], async || m.source.fail_over_to(&primary).await).await?;
         report.expect_undone("has become read-only")?;
-        ensure!(value::<bool>(&m.source, "SELECT @@read_only").await?);
+        ensure!(m.source.value::<bool>("SELECT @@read_only").await?);
         m.wait_for_status_with(TASK, "demoted primary").await?;
         m.try_switch(&[]).await?.assert_check("servers", "blocker", "demoted primary")?;
 

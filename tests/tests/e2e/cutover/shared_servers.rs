@@ -4,7 +4,7 @@ use dm_tests::{Database, Pair, pairs, wait_until};
 use mysql_async::{Conn, Error, prelude::Queryable as _};
 
 use super::{
-    application::{Client, PASSWORD, automation, is_writable, login, value},
+    application::{Client, PASSWORD, automation, is_writable, login},
     commands::{CutoverCommands as _, TIMEOUT, between, with_migration},
 };
 
@@ -183,7 +183,7 @@ mod extended {
             let mut session = login(&m.source, "app").await?;
             let report = m.switch(&["--stop-writes", "databases"]).await?;
             assert_barred(&mut session, ADD_INVOICE).await?;
-            ensure!(is_writable(&m.target).await && !value::<bool>(&m.source, "SELECT @@read_only").await?);
+            ensure!(is_writable(&m.target).await && !m.source.value::<bool>("SELECT @@read_only").await?);
             m.source.run(&strings(&report.json["servers"][0]["openSql"])).await?;
             Ok(session.query_drop(ADD_INVOICE).await?)
         })

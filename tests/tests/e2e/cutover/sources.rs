@@ -5,7 +5,7 @@ use dm_tests::{FixtureOptions, pairs, wait_until};
 
 use super::commands::{TASK, TIMEOUT, between, strings, with_migration};
 use super::{
-    application::{self, PASSWORD, is_writable, login, value},
+    application::{self, PASSWORD, is_writable, login},
     commands::CutoverCommands as _,
 };
 
@@ -52,18 +52,18 @@ async fn two_sources_switch_together_and_routes_are_inverted() -> Result<()> {
         let other_application_writes = async || crm.run(&["INSERT INTO wiki.pages VALUES (1)"]).await;
         let report = m.switch_held_at("drained", &["--reverse"], other_application_writes).await?.expect("switched", true)?;
         ensure!(!is_writable(&m.source).await && login(crm, "o'brien").await.is_err());
-        ensure!(login(crm, "wiki").await.is_ok() && value::<u8>(crm, "SELECT @@read_only").await? == 0, "a shared server was closed");
+        ensure!(login(crm, "wiki").await.is_ok() && crm.value::<u8>( "SELECT @@read_only").await? == 0, "a shared server was closed");
         let inserts = ["`Größe 'x'`", "leads", "only_here", "later"].map(|table| format!("INSERT INTO crm.{table} VALUES (1)"));
         m.target.run(&["CREATE TABLE crm.later (id INT PRIMARY KEY)", &inserts.join(";"), "CALL shop.place(1)"]).await?;
         for task in strings(&report.json["reverseTasks"]) {
             m.wait_task_synced(task).await?;
         }
         m.switch(&["--back"]).await?;
-        ensure!(value::<u32>(crm, "SELECT COUNT(*) FROM `crm-2019`.`Größe 'x'`, `crm-2019`.tbl_leads, `crm-2019`.later").await? == 1);
+        ensure!(crm.value::<u32>( "SELECT COUNT(*) FROM `crm-2019`.`Größe 'x'`, `crm-2019`.tbl_leads, `crm-2019`.later").await? == 1);
         ensure!(is_writable(&m.source).await && login(crm, "o'brien").await.is_ok() && login(&m.target, "o'brien").await.is_err());
         crm.run(&["INSERT INTO `crm-2019`.tbl_leads VALUES ()"]).await?;
         m.wait_task_synced(TASK).await?;
-        ensure!(value::<u32>(&m.target, "SELECT MAX(id) FROM crm.leads").await? == 2);
+        ensure!(m.target.value::<u32>( "SELECT MAX(id) FROM crm.leads").await? == 2);
         // Only `shop` has the same name on both sides.
         m.task.schemas.truncate(1);
         m.wait_same_data().await
@@ -91,7 +91,8 @@ async fn merged_shards_get_the_highest_counter_and_have_no_way_back() -> Result<
         ensure!(!is_writable(&m.source).await && !is_writable(&m.extra_sources[0]).await);
         m.target.run(&["CALL shop.place(1)"]).await?;
         ensure!(
-            value::<(u32, u32)>(&m.target, "SELECT MAX(orders.id), COUNT(*) FROM shop.orders, shop.history")
+            m.target
+                .value::<(u32, u32)>("SELECT MAX(orders.id), COUNT(*) FROM shop.orders, shop.history")
                 .await?
                 == (901, 1)
         );

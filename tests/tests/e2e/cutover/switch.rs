@@ -5,7 +5,7 @@ use dm_tests::{Cluster, Database, Migration, SourceFile, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
 use super::{
-    application::{Client, PASSWORD, automation, is_writable, login, value},
+    application::{Client, PASSWORD, automation, is_writable, login},
     commands::{CutoverCommands as _, SOURCES, TASK, TIMEOUT, between, strings, with_migration},
 };
 
@@ -25,7 +25,7 @@ async fn assert_in_charge(open: &Database, closed: &Database) -> Result<()> {
     login(open, "reader").await?;
     login(closed, "reader").await?;
     ensure!((automation(open).await?, automation(closed).await?) == ((1, 1), (0, 0)));
-    ensure!(value::<u32>(open, "SELECT n FROM shop.totals").await? > 0);
+    ensure!(open.value::<u32>("SELECT n FROM shop.totals").await? > 0);
     Ok(())
 }
 
@@ -74,15 +74,14 @@ async fn there_and_back(m: &Migration) -> Result<()> {
 
     m.target.run(&["INSERT INTO shop.t1 VALUES (3)"]).await?;
     m.cutover(&["--finish"]).await?.expect("finished", true)?;
-    ensure!(value::<u32>(&m.source, "SELECT MAX(id) FROM shop.t1").await? == 3);
+    ensure!(m.source.value::<u32>("SELECT MAX(id) FROM shop.t1").await? == 3);
     ensure!(
         automation(&m.source).await? == (1, 0)
             && !is_writable(&m.source).await
             && is_writable(&m.target).await
     );
     for (server, mark) in [(&m.source, None), (&m.target, Some("shop_switched"))] {
-        let left: Option<String> = value(
-            server,
+        let left: Option<String> = server.value(
             "SELECT GROUP_CONCAT(TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'dm_meta'",
         )
         .await?;
@@ -107,13 +106,13 @@ async fn switched_task_never_runs_again() -> Result<()> {
         m.source.run(&["CREATE SEQUENCE shop.numbers"]).await?;
         m.target.run(&["SET GLOBAL read_only = ON"]).await?;
         m.start_task().await?;
-        let issued: u64 = value(&m.source, "SELECT NEXTVAL(shop.numbers)").await?;
+        let issued: u64 = m.source.value("SELECT NEXTVAL(shop.numbers)").await?;
         m.wait_task_synced(TASK).await?;
         m.target.run(&["ALTER SEQUENCE shop.numbers RESTART"]).await?;
         let report = m.switch(&[]).await?;
         ensure!(
             is_writable(&m.target).await
-                && value::<u64>(&m.target, "SELECT NEXTVAL(shop.numbers)").await? > issued
+                && m.target.value::<u64>("SELECT NEXTVAL(shop.numbers)").await? > issued
         );
         // Triggers and events are compared only after the switch.
         m.target.run(&["DROP TRIGGER shop.record"]).await?;
@@ -200,7 +199,7 @@ mod smoke {
             }
             m.start_task().await?;
             there_and_back(m).await?;
-            ensure!(value::<u8>(&m.source, "SELECT @@read_only").await? == 0);
+            ensure!(m.source.value::<u8>("SELECT @@read_only").await? == 0);
             Ok(())
         })
         .await
@@ -218,7 +217,7 @@ mod extended {
             m.grant_everything().await?;
             m.start_task().await?;
             there_and_back(m).await?;
-            ensure!(value::<(u8, u8)>(&m.source, "SELECT @@super_read_only, @@sync_binlog").await? == (1, 0));
+            ensure!(m.source.value::<(u8, u8)>("SELECT @@super_read_only, @@sync_binlog").await? == (1, 0));
             Ok(())
         })
         .await

@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 
 use super::commands::{TASK, TIMEOUT, between, with_migration};
 use super::{
-    application::{Client, automation, is_writable, login, value},
+    application::{Client, automation, is_writable, login},
     commands::CutoverCommands as _,
 };
 
@@ -56,9 +56,9 @@ async fn each_failure_reopens_the_source() -> Result<()> {
         assert_undone(m).await?;
 
         let locked = "SELECT JSON_VALUE(Priv, '$.account_locked') IN ('1', 'true') FROM mysql.global_priv WHERE User = 'retired'";
-        ensure!(value::<bool>(&m.source, locked).await?, "an undo has unlocked an account that the switch had not locked");
+        ensure!(m.source.value::<bool>( locked).await?, "an undo has unlocked an account that the switch had not locked");
         m.switch(&[]).await?;
-        ensure!(value::<bool>(&m.target, locked).await?);
+        ensure!(m.target.value::<bool>( locked).await?);
         client.wait_for_orders_on(&m.target).await?;
         client.stop_and_verify(&m.target).await
     })
@@ -115,10 +115,10 @@ async fn running_procedure_of_an_administrator_is_stopped() -> Result<()> {
         administrator.query_drop("DO GET_LOCK('late', 0)").await?;
         let call = tokio::spawn(async move { caller.query_drop("CALL shop.late()").await });
         let waiting = "SELECT COUNT(*) > 0 FROM information_schema.PROCESSLIST WHERE STATE = 'User lock' AND DB = 'shop'";
-        wait_until(TIMEOUT, "the call", || value(&m.source, waiting)).await?;
+        wait_until(TIMEOUT, "the call", || m.source.value( waiting)).await?;
         m.switch(&[]).await?;
         administrator.query_drop("DO RELEASE_LOCK('late')").await?;
-        ensure!(call.await?.is_err() && value::<u32>(&m.source, "SELECT COUNT(*) FROM shop.invoices").await? == 0);
+        ensure!(call.await?.is_err() && m.source.value::<u32>( "SELECT COUNT(*) FROM shop.invoices").await? == 0);
         Ok(())
     })
     .await

@@ -4,7 +4,7 @@ use dm_tests::pairs;
 use mysql_async::prelude::Queryable as _;
 
 use super::{
-    application::{automation, is_writable, login, value},
+    application::{automation, is_writable, login},
     commands::{CutoverCommands as _, between, with_migration},
 };
 
@@ -22,7 +22,7 @@ async fn reverse_task_keeps_columns_routines_and_grants() -> Result<()> {
         let report = m.switch_held_at("reverse_prepared", &["--reverse", "--allow", "objects"], async || m.target.run(&changes).await).await?;
         report.expect("switched", true)?;
         m.source.wait_for_row("SELECT z FROM shop.p").await?;
-        assert_eq!(value::<(u32, u32)>(&m.source, "SELECT x, y FROM shop.p").await?, (10, 20));
+        assert_eq!(m.source.value::<(u32, u32)>( "SELECT x, y FROM shop.p").await?, (10, 20));
 
         // While the task is paused, it cannot see the moment at which the routine is missing.
         let replace = async |body: &str| {
@@ -47,7 +47,7 @@ async fn reverse_task_keeps_columns_routines_and_grants() -> Result<()> {
         m.cutover(&["--finish"]).await?.expect("finished", true)?;
         assert_eq!(automation(&m.source).await?, (2, 1));
         login(&m.source, "caller").await?.query_drop("CALL shop.place(5)").await?;
-        assert_eq!(value::<i32>(&m.source, "SELECT token FROM shop.history").await?, -5);
+        assert_eq!(m.source.value::<i32>( "SELECT token FROM shop.history").await?, -5);
         Ok(())
     }).await
 }
@@ -62,7 +62,7 @@ async fn forced_switch_back_needs_no_target_and_closes_it_when_it_returns() -> R
         m.wait_same_data().await?;
         m.try_switch(&["--back", "--force"]).await?.assert_check("servers", "blocker", "responds")?;
         m.command(&["pause-task", REVERSE]).await?;
-        let applied: String = value(&m.target, "SELECT @@gtid_binlog_pos").await?;
+        let applied: String = m.target.value("SELECT @@gtid_binlog_pos").await?;
         m.target.run(&["INSERT INTO shop.invoices VALUES ()", "FLUSH LOGS"]).await?;
         m.target.kill9()?;
 
@@ -73,7 +73,7 @@ async fn forced_switch_back_needs_no_target_and_closes_it_when_it_returns() -> R
             m.wait_status("the stranded write", |status| !status["foreignWrites"][0].is_null()).await?;
         assert_eq!(status.json["foreignWrites"][0]["tables"][0], "`shop`.`invoices`");
         ensure!(!is_writable(&m.target).await && automation(&m.target).await? == (1, 0));
-        assert_eq!(value::<u32>(&m.source, "SELECT COUNT(*) FROM shop.invoices").await?, 0);
+        assert_eq!(m.source.value::<u32>("SELECT COUNT(*) FROM shop.invoices").await?, 0);
         m.cutover(&["--finish", "--allow", "foreign-writes"]).await?.expect("finished", true).map(drop)
     })
     .await

@@ -5,7 +5,7 @@ use dm_tests::{Database, DatabaseOptions, Server};
 
 use super::reader::Reader;
 use crate::{
-    migrate::user::{Run, User, run_as, run_in_client, sql_below, value},
+    migrate::user::{Run, User, run_as, run_in_client, sql_below},
     terminal::tmux::unwrap_lines,
 };
 
@@ -39,7 +39,7 @@ async fn assert_in_charge(open: &Database, closed: &Database) -> Result<()> {
     const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
     ensure!(run_as(closed, "app", ORDER).await.is_err(), "the idle side accepts writes");
     run_as(open, "app", ORDER).await?;
-    assert_eq!(value::<String>(open, "SELECT note FROM shop.orders ORDER BY id DESC").await?, "new");
+    assert_eq!(open.value::<String>("SELECT note FROM shop.orders ORDER BY id DESC").await?, "new");
     Ok(())
 }
 
@@ -168,7 +168,7 @@ async fn from_mariadb_to_mysql_80_and_back() -> Result<()> {
     run_as(&user.target, "app", &add_device(2)).await?;
     reader.confirm_next()?.expect(0, &[]).await?;
     let devices = "SELECT GROUP_CONCAT(id, settings ORDER BY id) FROM shop.devices HAVING COUNT(*) = 2";
-    assert_eq!(value::<String>(&user.source, devices).await?, value::<String>(&user.target, devices).await?);
+    assert_eq!(user.source.value::<String>(devices).await?, user.target.value::<String>(devices).await?);
     reader.run_next()?.expect(0, &["finished"]).await?;
     assert_in_charge(&user.source, &user.target).await?;
     migration.expect(0, &["is finished"]).await?;
@@ -211,8 +211,8 @@ async fn a_rehearsal_is_cleaned_up_and_repeated() -> Result<()> {
     reader.assert_shown(&screen)?;
     let meta_tables =
         "SELECT GROUP_CONCAT(TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'dm_meta'";
-    assert_eq!(value::<Option<String>>(&user.source, meta_tables).await?, None);
-    assert_eq!(value::<String>(&user.target, meta_tables).await?, "shop_switched");
+    assert_eq!(user.source.value::<Option<String>>(meta_tables).await?, None);
+    assert_eq!(user.target.value::<String>(meta_tables).await?, "shop_switched");
     assert_in_charge(&user.target, &user.source).await?;
 
     let status = reader.run_next_on_terminal(0).await?;

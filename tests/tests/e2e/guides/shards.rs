@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_tests::{Cluster, Database, DatabaseOptions, Server, StandIn, Switch};
 
 use super::reader::Reader;
-use crate::migrate::user::{PASSWORD, User, value};
+use crate::migrate::user::{PASSWORD, User};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn shards_of_mysql_57_and_80_are_merged_into_tidb() -> Result<()> {
@@ -36,7 +36,7 @@ async fn shards_of_mysql_57_and_80_are_merged_into_tidb() -> Result<()> {
     reader.run_next()?.expect(0, &["shop_2"]).await?;
     reader.run_next()?.expect(0, &[]).await?;
     reader.run_next()?.expect(0, &["equal"]).await?;
-    let ids: String = value(&user.target, "SELECT GROUP_CONCAT(id ORDER BY id) FROM shop.orders").await?;
+    let ids: String = user.target.value("SELECT GROUP_CONCAT(id ORDER BY id) FROM shop.orders").await?;
     assert_eq!(ids, "11,12,21,22");
 
     let alter = async |server: &Database, table: &str| {

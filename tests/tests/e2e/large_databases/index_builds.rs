@@ -5,7 +5,6 @@ use anyhow::Result;
 use dm_tests::{DatabaseOptions, Server};
 
 use super::{Shop, table};
-use crate::migrate::user::value;
 
 const BUILDS: &str = "FROM information_schema.PROCESSLIST WHERE STATE = 'altering table'";
 /// A build then takes minutes, and a row change less than a second.
@@ -32,7 +31,7 @@ impl Shop {
         self.fixture.target.delay_page_reads(Duration::ZERO)?;
         self.wait_equal().await?;
         let sql = "SELECT COUNT(*) FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = 'shop' AND INDEX_NAME <> 'PRIMARY'";
-        assert_eq!(value::<u64>(&self.fixture.target, sql).await?, indexes);
+        assert_eq!(self.fixture.target.value::<u64>(sql).await?, indexes);
         assert!(!self.log()?.contains("ALGORITHM=COPY"));
         Ok(())
     }
@@ -85,7 +84,7 @@ async fn builds_run_concurrently_and_a_new_owner_ends_them() -> Result<()> {
     task.instance.push("mydumper: {threads: 8}".to_owned());
     shop.fixture.cluster.start_task(&task).await?;
     shop.wait_for_builds(2).await?;
-    let last: u64 = value(&shop.fixture.target, &format!("SELECT MAX(ID) {BUILDS}")).await?;
+    let last: u64 = shop.fixture.target.value(&format!("SELECT MAX(ID) {BUILDS}")).await?;
     shop.fixture.cluster.kill9("w1")?;
     shop.fixture.cluster.restart("w1")?;
     shop.fixture.target.wait_for_row(&format!("SELECT 1 {BUILDS} HAVING MIN(ID) > {last}")).await?;

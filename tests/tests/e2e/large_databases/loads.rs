@@ -6,7 +6,7 @@ use dm_tests::{DatabaseOptions, Server};
 use mysql_async::prelude::Queryable;
 
 use super::{Shop, global_status, table};
-use crate::migrate::user::{User, value};
+use crate::migrate::user::User;
 
 const KEYED: &str = ", PRIMARY KEY (id)";
 const SELF_REFERENCING: &str = ", PRIMARY KEY (id), FOREIGN KEY (k) REFERENCES big (id) ON DELETE CASCADE";
@@ -22,8 +22,8 @@ async fn the_records_of_a_load_do_not_grow_with_its_chunks() -> Result<()> {
     shop.fixture.cluster.start_task(&task).await?;
     shop.wait_equal().await?;
     let records = "SELECT COUNT(*), SUM(row_count) FROM dm_meta.t_load WHERE table_name = 'big'";
-    assert!(value::<u64>(&shop.fixture.target, "SELECT SUM(seq) FROM dm_meta.t_lane").await? >= 48);
-    assert_eq!(value::<(u64, u64)>(&shop.fixture.target, records).await?, (1, 300_000));
+    assert!(shop.fixture.target.value::<u64>("SELECT SUM(seq) FROM dm_meta.t_lane").await? >= 48);
+    assert_eq!(shop.fixture.target.value::<(u64, u64)>(records).await?, (1, 300_000));
 
     // An earlier release has left a record for each chunk.
     shop.fixture.cluster.kill9("w1")?;
@@ -32,7 +32,7 @@ async fn the_records_of_a_load_do_not_grow_with_its_chunks() -> Result<()> {
                FROM dm_meta.t_load, dm_meta.seq_1_to_20000 WHERE table_name = 'big'"]).await?;
     shop.fixture.cluster.restart("w1")?;
     shop.pass_mark(1).await?;
-    assert_eq!(value::<(u64, u64)>(&shop.fixture.target, records).await?, (1, 320_000));
+    assert_eq!(shop.fixture.target.value::<(u64, u64)>(records).await?, (1, 320_000));
     Ok(())
 }
 

@@ -128,7 +128,6 @@ fn table(name: &str, definitions: &str, rows: u32) -> String {
 }
 
 async fn global_status(server: &Database, name: &str) -> Result<u64> {
-    Ok(crate::migrate::user::value::<(String, u64)>(server, &format!("SHOW GLOBAL STATUS LIKE '{name}'"))
-        .await?
-        .1)
+    let (_, value): (String, u64) = server.value(&format!("SHOW GLOBAL STATUS LIKE '{name}'")).await?;
+    Ok(value)
 }

@@ -5,7 +5,6 @@ use anyhow::Result;
 use dm_tests::{DatabaseOptions, Server, wait_until, wait_until_value};
 
 use super::{Shop, TIMEOUT, global_status, table};
-use crate::migrate::user::value;
 
 async fn check_read_ahead(target: Server) -> Result<()> {
     let children =
@@ -78,7 +77,7 @@ async fn a_read_that_keeps_its_locks_is_detected() -> Result<()> {
         target.delay_page_reads(Duration::from_millis(100))?;
         shop.write(&["UPDATE items SET k = k + 1 WHERE id % 31 = 1"]).await?;
         let is_non_locking = wait_until_value(TIMEOUT, "a read", async || {
-            value::<Option<bool>>(target, ARE_READS_NON_LOCKING).await
+            target.value::<Option<bool>>(ARE_READS_NON_LOCKING).await
         })
         .await?;
         assert_eq!(is_non_locking, expected, "{switch}");

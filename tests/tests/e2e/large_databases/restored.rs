@@ -5,7 +5,7 @@ use mysql_async::Row;
 use tokio::process::Command;
 
 use super::table;
-use crate::migrate::user::{User, value};
+use crate::migrate::user::User;
 
 /// The rows before each DDL statement fit no definition that the source still has.
 const CHANGES: [&str; 10] = [
@@ -94,7 +94,7 @@ async fn a_snapshot_of_mysql_is_adopted_by_its_gtids() -> Result<()> {
     let mut user = user_with_tables(Server::MySql80).await?;
     let snapshot = user.source.copy_datadir()?;
     user.target = user.source.start_copy(snapshot).await?;
-    let gtids: String = value(&user.target, "SELECT @@gtid_executed").await?;
+    let gtids: String = user.target.value("SELECT @@gtid_executed").await?;
     user.source.run(&CHANGES).await?;
     user.migrate(&["--once", "--from-gtid", " "])?.expect(2, &["expected the GTID set"]).await?;
     user.migrate(&["--once", "--from-gtid", &gtids])?.expect(0, &["Adopted", "all equal"]).await?;
@@ -106,7 +106,7 @@ async fn a_snapshot_of_mysql_is_adopted_by_its_gtids() -> Result<()> {
 async fn a_wrong_position_is_caught_before_a_switch_and_rebuilds_nothing() -> Result<()> {
     let mut user = user_with_tables(Server::MariaDb).await?;
     let position = async |user: &User| {
-        let row: Row = value(&user.source, "SHOW MASTER STATUS").await?;
+        let row: Row = user.source.value("SHOW MASTER STATUS").await?;
         anyhow::Ok([0, 1].map(|column| row.get::<String, _>(column).unwrap()).join(":"))
     };
     let early = position(&user).await?;
@@ -122,7 +122,7 @@ async fn a_wrong_position_is_caught_before_a_switch_and_rebuilds_nothing() -> Re
         ("early", &early, 2, "Duplicate"),
     ] {
         // Only the last case may change rows: other lanes can pass the duplicate key.
-        assert_eq!(value::<String>(&user.target, "SELECT GROUP_CONCAT(id) FROM shop.old").await?, "1");
+        assert_eq!(user.target.value::<String>("SELECT GROUP_CONCAT(id) FROM shop.old").await?, "1");
         user.migrate(&[
             "--name",
             name,
@@ -143,7 +143,7 @@ async fn a_wrong_position_is_caught_before_a_switch_and_rebuilds_nothing() -> Re
 async fn a_task_file_cannot_switch_to_restored_tables_without_a_diff() -> Result<()> {
     let mut shop = super::Shop::create((Server::MariaDb, DatabaseOptions::default()), &[]).await?;
     let fixture = &mut shop.fixture;
-    let gtids: String = value(&fixture.source, "SELECT @@gtid_binlog_pos").await?;
+    let gtids: String = fixture.source.value("SELECT @@gtid_binlog_pos").await?;
     let snapshot = fixture.source.copy_datadir()?;
     fixture.target = fixture.source.start_copy(snapshot).await?;
     let mut task = fixture.task_file("t", "s", &["shop"]);
@@ -188,7 +188,7 @@ async fn the_dry_run_estimates_size_duration_and_retention() -> Result<()> {
         ])
         .await?;
     let sql = "SELECT CONCAT(CEIL(DATA_LENGTH / 1048576), ' MiB') FROM information_schema.TABLES WHERE TABLE_NAME = 'big'";
-    let size: String = value(&user.source, sql).await?;
+    let size: String = user.source.value(sql).await?;
     let output = user.migrate(&["--dry-run", "--max-rows-per-second", "1"])?.expect(0, &["Estimate"]).await?;
     let text = Vec::from_iter(output.split_whitespace()).join(" ");
     for part in [size.as_str(), "2 h for the copy", "Keep 26 h of binlog", "raise binlog_expire_logs_seconds"]

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{DatabaseOptions, Server, wait_until};
 use rustix::process::Signal;
 
-use super::user::{Run, TIMEOUT, User, run_as, run_in_client, sql_below, url, value};
+use super::user::{Run, TIMEOUT, User, run_as, run_in_client, sql_below, url};
 
 const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
 
@@ -46,7 +46,7 @@ async fn printed_commands_work_without_a_running_migration() -> Result<()> {
     run_as(&user.source, "app", ORDER).await?;
     user.beside(&run, "cutover shop --status")?.expect(0, &["was undone"]).await?;
     assert_eq!(
-        value::<u32>(&user.target, "SELECT COUNT(*) FROM shop.orders").await?,
+        user.target.value::<u32>("SELECT COUNT(*) FROM shop.orders").await?,
         3,
         "--status has resumed the task"
     );
@@ -65,7 +65,7 @@ async fn printed_commands_work_without_a_running_migration() -> Result<()> {
     run_in_client(&user.source, &[], script.as_bytes()).await?;
     run_in_client(&user.source, &[], sql_below(&output, "reopens").as_bytes()).await?;
     run_as(&user.source, "app", ORDER).await?;
-    assert_eq!(value::<u32>(&user.source, "SELECT SUM(HEX(note) = 'C3A90A') FROM shop.orders").await?, 3);
+    assert_eq!(user.source.value::<u32>("SELECT SUM(HEX(note) = 'C3A90A') FROM shop.orders").await?, 3);
     Ok(())
 }
 

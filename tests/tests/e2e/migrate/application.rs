@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{DatabaseOptions, Server};
 
-use super::user::{SECRET, User, value};
+use super::user::{SECRET, User};
 
 fn with_digests() -> DatabaseOptions {
     DatabaseOptions::default().line("performance-schema=ON")
@@ -89,7 +89,7 @@ async fn logged_queries_are_compared_without_changing_data_or_revealing_literals
         ])
         .await?;
     user.wait_until_equal(&["shop"]).await?;
-    let orders = async || value::<u32>(&user.source, "SELECT n FROM shop.totals").await;
+    let orders = async || user.source.value::<u32>("SELECT n FROM shop.totals").await;
     let before = orders().await?;
     let check =
         |file: &str| user.beside(&run, &format!("check-queries shop --compare-results --queries {file}"));
@@ -139,7 +139,7 @@ async fn views_and_programs_keep_their_collations() -> Result<()> {
     let sql = "SELECT (SELECT COUNT(*) FROM shop.mixed), (SELECT COUNT(*) FROM shop.bytes), shop.declared(), \
                (SELECT COUNT(*) FROM shop.t WHERE u = shop.passed('x'))";
     for server in [&user.source, &user.target] {
-        assert_eq!(value::<(u8, u8, u8, u8)>(server, sql).await?, (1, 1, 2, 2));
+        assert_eq!(server.value::<(u8, u8, u8, u8)>(sql).await?, (1, 1, 2, 2));
     }
     Ok(())
 }

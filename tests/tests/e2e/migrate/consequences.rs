@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use dm_tests::{DatabaseOptions, Server};
 
-use super::user::{User, value};
+use super::user::User;
 
 const SWITCH: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root@127.0.0.1"];
 const EVENT_STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'sweep'";
@@ -37,7 +37,7 @@ async fn a_dormant_event_stays_dormant_and_the_way_back_names_a_revoked_right() 
     let output = run.output()?;
     assert_above_prompt(&output, &["stay disabled: `shop`.`sweep`", "collation_server", "no known effect"])?;
     ensure!(!output.contains("error 1267"), "{output}");
-    assert_eq!(value::<String>(&user.target, EVENT_STATUS).await?, "DISABLED");
+    assert_eq!(user.target.value::<String>(EVENT_STATUS).await?, "DISABLED");
 
     user.target
         .run(&[
@@ -55,8 +55,8 @@ async fn a_dormant_event_stays_dormant_and_the_way_back_names_a_revoked_right() 
         ],
     )?;
     ensure!(!output.contains("collation_server"));
-    assert_eq!(value::<String>(&user.source, EVENT_STATUS).await?, "ENABLED");
-    assert_eq!(value::<u32>(&user.source, "SELECT COUNT(*) FROM shop.orders").await?, 3);
+    assert_eq!(user.source.value::<String>(EVENT_STATUS).await?, "ENABLED");
+    assert_eq!(user.source.value::<u32>("SELECT COUNT(*) FROM shop.orders").await?, 3);
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{DatabaseOptions, Server, Workload, WorkloadOptions};
 use serde_json::Value as Json;
 
-use super::user::{User, value};
+use super::user::User;
 
 /// The first round makes the objects visible, and the second covers their definers.
 const MAX_GRANT_ROUNDS: usize = 2;
@@ -39,7 +39,7 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
     grant_as_printed(&user, "shop,work", &["--once"]).await?;
     let tables =
         "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ('shop', 'work', 'dm_meta')";
-    assert_eq!(value::<u32>(&user.target, tables).await?, 0, "a dry run has left tables");
+    assert_eq!(user.target.value::<u32>(tables).await?, 0, "a dry run has left tables");
     assert!(!user.home.path().join(".local").exists(), "a dry run has left state");
 
     let phases = [
@@ -52,7 +52,7 @@ async fn new_accounts_migrate_a_busy_source(source: Server, target: Server, gtid
         "Done",
     ];
     user.migrate_with(&[], ["shop,work", ""], &["--once"])?.expect(0, &phases).await?;
-    assert_eq!(value::<u32>(&user.target, "SELECT n FROM shop.totals").await?, 3);
+    assert_eq!(user.target.value::<u32>("SELECT n FROM shop.totals").await?, 3);
     workload.stop().await?;
     user.source.run(&["CALL shop.place()"]).await?;
     user.migrate_with(&[], ["shop,work", ""], &["--once"])?
@@ -69,7 +69,7 @@ async fn a_target_that_differs_is_neither_done_nor_ready() -> Result<()> {
     user.target
         .run(&["CREATE DATABASE shop", table, "INSERT INTO shop.orders VALUES (1, 'old'), (9, 'extra')"])
         .await?;
-    let note = async || value::<String>(&user.target, "SELECT note FROM shop.orders WHERE id = 1").await;
+    let note = async || user.target.value::<String>("SELECT note FROM shop.orders WHERE id = 1").await;
     user.migrate(&["--once"])?.expect(2, &["already have rows: `shop`.`orders`", "--overwrite"]).await?;
     assert_eq!(note().await?, "old");
 
@@ -181,7 +181,7 @@ mod extended {
             user.migrate(&["--copy-only"])?
                 .expect(0, &["6 rows in 3 tables", "all equal", "not copied"])
                 .await?;
-            assert_eq!(value::<u32>(&user.target, "SELECT n + id FROM shop.totals, shop.legacy").await?, 4);
+            assert_eq!(user.target.value::<u32>("SELECT n + id FROM shop.totals, shop.legacy").await?, 4);
             user.source.run(&["CALL shop.place()"]).await?;
             user.migrate(&["--copy-only"])?.expect(2, &["shop.orders", "stop the writes"]).await?;
         }

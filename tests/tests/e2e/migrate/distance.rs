@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use dm_tests::{DatabaseOptions, Proxy, Server, wait_until};
 use mysql_async::prelude::Queryable;
 
-use super::user::{TIMEOUT, User, run_in_client, url, url_at, value};
+use super::user::{TIMEOUT, User, run_in_client, url, url_at};
 
 /// A lock on the target holds the objects back, while writes on the source keep the end of the binlog moving.
 #[tokio::test(flavor = "multi_thread")]
@@ -19,9 +19,8 @@ async fn the_verification_waits_for_the_views_and_routines() -> Result<()> {
     holder.query_drop(format!("DO GET_LOCK('raft-dm objects {lock:016x}', 0)")).await?;
     let mut run = user.migrate(&["--once"])?;
     run.wait_for(&["Copied", "are still being copied"]).await?;
-    let next = value::<u32>(&user.source, "SELECT MAX(id) + 2 FROM shop.orders").await?;
-    let is_applied =
-        async || value(&user.target, &format!("SELECT MAX(id) >= {next} FROM shop.orders")).await;
+    let next = user.source.value::<u32>("SELECT MAX(id) + 2 FROM shop.orders").await?;
+    let is_applied = async || user.target.value(&format!("SELECT MAX(id) >= {next} FROM shop.orders")).await;
     wait_until(TIMEOUT, "further rows", is_applied).await?;
     ensure!(!run.output()?.contains("Caught up"));
     holder.disconnect().await?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::Server;
 
-use super::user::{User, run_as, run_in_client, sql_below, value};
+use super::user::{User, run_as, run_in_client, sql_below};
 
 const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
 const TWO_SCREENS: usize = 60;
@@ -63,7 +63,7 @@ async fn migrate_in_runs(
         .await?;
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
     run_as(&user.source, "app", ORDER).await?;
-    assert_eq!(value::<u32>(&user.source, "SELECT SUM(note = 'trigger') FROM shop.orders").await?, 2);
+    assert_eq!(user.source.value::<u32>("SELECT SUM(note = 'trigger') FROM shop.orders").await?, 2);
     let finished = user
         .beside(&run, "cutover shop --finish --output table")?
         .expect(0, &["REVOKE", "To restore the settings", "log_bin = OFF"])

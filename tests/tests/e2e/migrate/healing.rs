@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::wait_until;
 
-use super::user::{TIMEOUT, User, value};
+use super::user::{TIMEOUT, User};
 
 const RANDOM_COLUMN: &str = "ALTER TABLE shop.orders ADD token CHAR(36) DEFAULT (UUID())";
 const SWITCH: &str = "cutover shop --reverse --yes --admin root";
@@ -56,7 +56,7 @@ async fn a_switch_waits_for_the_healing_and_the_way_back_survives_ddl() -> Resul
     user.source.run(&["UPDATE shop.orders SET note = 'foreign' WHERE id = 1"]).await?;
     release()?;
     run.wait_for(&["may have foreign writes"]).await?;
-    assert_eq!(value::<String>(&user.source, "SELECT note FROM shop.orders WHERE id = 1").await?, "foreign");
+    assert_eq!(user.source.value::<String>("SELECT note FROM shop.orders WHERE id = 1").await?, "foreign");
     user.beside(&run, "cutover shop --back --yes")?.expect(1, &["--repair"]).await?;
     user.beside(&run, "diff shop_reverse --repair --yes")?.expect(0, &[]).await?;
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;

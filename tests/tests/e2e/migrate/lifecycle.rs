@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value as Json;
 
-use super::user::{Run, SECRET, TIMEOUT, User, is_running, value};
+use super::user::{Run, SECRET, TIMEOUT, User, is_running};
 
 fn master_address(run: &Run) -> Result<String> {
     Ok(run.after("http://")?.split_once('/').context("no URL")?.0.to_owned())
@@ -67,7 +67,7 @@ async fn the_private_cluster_serves_its_owner_and_survives_crashes() -> Result<(
 async fn the_same_command_resumes_a_copy_after_ctrl_c_and_kill() -> Result<()> {
     let user = User::new().await?;
     user.source.run(&["INSERT INTO shop.orders SELECT seq, MD5(seq) FROM shop.seq_10_to_150000"]).await?;
-    let rows = async || value::<u32>(&user.target, "SELECT COUNT(*) FROM shop.orders").await;
+    let rows = async || user.target.value::<u32>("SELECT COUNT(*) FROM shop.orders").await;
     let slow = ["--once", "--max-rows-per-second", "1000"];
     let mut run = user.migrate(&slow)?;
     run.wait_for(&["Copying", " %, ", " rows/s, ", " left"]).await?;
@@ -123,7 +123,7 @@ async fn a_private_run_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
     user.source.run(&["CALL shop.place()"]).await?;
     let on_cluster = ["--master-addr", &masters, "--once"];
     user.migrate(&on_cluster)?.expect(1, &["Resumed", "marker"]).await?;
-    assert_eq!(value::<u32>(&user.target, "SELECT n FROM shop.totals").await?, 4);
+    assert_eq!(user.target.value::<u32>("SELECT n FROM shop.totals").await?, 4);
 
     // The command also moves the migration by itself.
     cluster.dmctl(&["stop-task", "shop"]).await?.success()?;
@@ -141,7 +141,7 @@ async fn a_private_run_moves_to_a_cluster_without_a_new_copy() -> Result<()> {
     run.interrupt(0).await?;
     user.source.run(&["CALL shop.place()"]).await?;
     wait_until(TIMEOUT, "the row", async || {
-        Ok(value::<u32>(&user.target, "SELECT COUNT(*) FROM copy.orders").await? == 5)
+        Ok(user.target.value::<u32>("SELECT COUNT(*) FROM copy.orders").await? == 5)
     })
     .await
 }
@@ -181,7 +181,7 @@ async fn the_advice_for_a_purged_binlog_needs_no_task_file() -> Result<()> {
     // MariaDB keeps a file until its transactions are durable.
     wait_until(TIMEOUT, "the purge", async || {
         user.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-        Ok(value::<(String, u64)>(&user.source, "SHOW BINARY LOGS").await?.0 == "binlog.000002")
+        Ok(user.source.value::<(String, u64)>("SHOW BINARY LOGS").await?.0 == "binlog.000002")
     })
     .await?;
     let mut run = user.migrate(&["--once"])?;

@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use dm_tests::{DatabaseOptions, Server};
 
-use super::user::{User, run_as, value};
+use super::user::{User, run_as};
 
 const SWITCH: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
 const SCRATCH_OBJECTS: &str = "SELECT COUNT(*) FROM (SELECT TABLE_NAME n FROM information_schema.TABLES UNION ALL \
@@ -50,7 +50,7 @@ async fn one_report_names_all_rejections_and_substitutes_and_exclusions_go_there
     ensure!(saved.contains("Error 1064") && saved.contains("'hunter2' RETURNING id"), "{saved}");
     let databases =
         "SELECT COUNT(*) FROM information_schema.SCHEMATA WHERE SCHEMA_NAME IN ('shop', 'dm_meta')";
-    assert_eq!(value::<u32>(&user.target, databases).await?, 0);
+    assert_eq!(user.target.value::<u32>(databases).await?, 0);
     user.migrate(&["--once", "--exclude-objects", "dead,pop,typo"])?
         .expect(2, &["match no object", "shop.typo"])
         .await?;
@@ -74,14 +74,14 @@ async fn one_report_names_all_rejections_and_substitutes_and_exclusions_go_there
         "shop_reverse, 0 s behind",
     ])
     .await?;
-    assert_eq!(value::<u32>(&user.target, SCRATCH_OBJECTS).await?, 0);
+    assert_eq!(user.target.value::<u32>(SCRATCH_OBJECTS).await?, 0);
     run_as(&user.target, "app", "CALL shop.pop()").await?;
 
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
     let originals = "SELECT (SELECT STATUS FROM information_schema.EVENTS), \
         (SELECT COUNT(*) FROM information_schema.TRIGGERS WHERE TRIGGER_SCHEMA = 'shop'), \
         (SELECT COUNT(*) FROM information_schema.ROUTINES WHERE ROUTINE_DEFINITION LIKE '%RETURNING id')";
-    assert_eq!(value::<(String, u32, u32)>(&user.source, originals).await?, ("ENABLED".to_owned(), 2, 1));
+    assert_eq!(user.source.value::<(String, u32, u32)>(originals).await?, ("ENABLED".to_owned(), 2, 1));
     Ok(())
 }
 

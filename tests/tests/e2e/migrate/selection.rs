@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::user::{User, url, value};
+use super::user::{User, url};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_commands_are_rejected_before_anything_changes() -> Result<()> {
@@ -56,11 +56,11 @@ mod extended {
         }
         let tables = async |database: &str| {
             let list = "GROUP_CONCAT(TABLE_NAME ORDER BY BINARY TABLE_NAME)";
-            value::<String>(
-                &user.target,
-                &format!("SELECT {list} FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{database}'"),
-            )
-            .await
+            user.target
+                .value::<String>(&format!(
+                    "SELECT {list} FROM information_schema.TABLES WHERE TABLE_SCHEMA = '{database}'"
+                ))
+                .await
         };
         let migrate = |flags: &[&str]| user.migrate_with(&[], ["shop", "store"], flags);
         let flags =

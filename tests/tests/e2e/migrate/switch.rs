@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use dm_tests::{Database, DatabaseOptions, Server, wait_until};
 use rustix::process::Signal;
 
-use super::user::{TIMEOUT, User, run_as, url, value};
+use super::user::{TIMEOUT, User, run_as, url};
 
 const CUTOVER: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", "root"];
 
@@ -46,7 +46,7 @@ async fn one_command_switches_and_never_copies_over_the_new_data() -> Result<()>
     user.migrate(&flags)?.expect(2, &["nothing was copied", "is finished"]).await?;
     user.migrate(&in_new_container)?.expect(2, &[]).await?;
     assert_eq!(
-        value::<String>(&user.target, "SELECT GROUP_CONCAT(note ORDER BY id) FROM shop.orders").await?,
+        user.target.value::<String>("SELECT GROUP_CONCAT(note ORDER BY id) FROM shop.orders").await?,
         "new,b,trigger"
     );
     Ok(())
@@ -68,7 +68,7 @@ async fn the_target_remembers_the_switch_until_its_tables_are_dropped() -> Resul
         for name in ["shop", "other"] {
             copy_again(&format!("{stage}-{name}"), name)?.expect(2, &["cutover"]).await?;
             assert_eq!(
-                value::<String>(&user.target, "SELECT note FROM shop.orders WHERE id = 1").await?,
+                user.target.value::<String>("SELECT note FROM shop.orders WHERE id = 1").await?,
                 "new"
             );
         }
@@ -104,7 +104,7 @@ async fn the_target_remembers_each_part_of_a_database_that_moves_in_stages() -> 
     }
     for table in parts {
         migrate(table, "copy", &["--once"])?.expect(2, &["has moved the application"]).await?;
-        assert_eq!(value::<String>(&user.target, &format!("SELECT note FROM shop.{table}")).await?, "new");
+        assert_eq!(user.target.value::<String>(&format!("SELECT note FROM shop.{table}")).await?, "new");
     }
     Ok(())
 }
@@ -130,7 +130,7 @@ async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way
     user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
     run.expect(0, &["switched back", "is finished"]).await?;
     let marks = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_NAME = 'shop_switched'";
-    assert_eq!(value::<u32>(&user.target, marks).await?, 0, "the target is no longer in charge");
+    assert_eq!(user.target.value::<u32>(marks).await?, 0, "the target is no longer in charge");
     Ok(())
 }
 
@@ -197,13 +197,13 @@ async fn excluded_table_is_safe_and_a_write_on_the_idle_side_is_shown() -> Resul
         .run(&["DROP TABLE IF EXISTS shop.history", "INSERT INTO shop.orders (id) VALUES (9)"])
         .await?;
     user.source.wait_for_row("SELECT 1 FROM shop.orders WHERE id = 9").await?;
-    assert_eq!(value::<u32>(&user.source, "SELECT id FROM shop.history").await?, 1);
+    assert_eq!(user.source.value::<u32>("SELECT id FROM shop.history").await?, 1);
 
     user.source.run(&["TRUNCATE shop.orders"]).await?;
     run.wait_for(&["51125"]).await?;
     user.beside(&run, "cutover shop --finish")?.expect(1, &["51125", "--allow foreign-writes"]).await?;
     user.target.run(&["DROP DATABASE shop"]).await?;
     user.beside(&run, "cutover shop --finish --allow foreign-writes")?.expect(0, &["has ended"]).await?;
-    assert_eq!(value::<u32>(&user.source, "SELECT id FROM shop.history").await?, 1);
+    assert_eq!(user.source.value::<u32>("SELECT id FROM shop.history").await?, 1);
     run.expect(0, &["is finished"]).await.map(drop)
 }

@@ -217,10 +217,6 @@ pub fn sql_below(output: &str, heading: &str) -> String {
     Vec::from_iter(blocks.map(|(_, statements)| statements)).join("\n")
 }
 
-pub async fn value<T: FromRow + Send + 'static>(server: &Database, sql: &str) -> Result<T> {
-    server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
-}
-
 /// A `dmctl` whose output goes to a file.
 pub struct Run {
     pub process: ChildProcess,

@@ -7,7 +7,6 @@ use dm_tests::{
     ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Server, TaskFile, wait_until,
     wait_until_value,
 };
-use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
 
 pub const TASK: &str = "shop";
@@ -41,10 +40,6 @@ pub async fn start(
 /// Runs the statements in the database `shop`, without autocommit.
 pub async fn commit(server: &Database, statements: &[&str]) -> Result<()> {
     server.run(&[&["USE shop", "SET NAMES utf8mb4, autocommit = 0"], statements, &["COMMIT"]].concat()).await
-}
-
-pub async fn query(server: &Database, sql: &str) -> Result<String> {
-    server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} has returned no row"))
 }
 
 /// Commits both transactions, and returns the failed transaction as `binlog show` prints it.

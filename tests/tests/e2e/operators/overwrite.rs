@@ -2,14 +2,14 @@
 
 use anyhow::Result;
 use dm_tests::{
-    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Server, bin_dir, compare_databases,
-    earliest_programs, wait_until,
+    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Release, Server, bin_dir, compare_databases,
+    wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value as Json, json};
 
 use super::incident::{
-    SOURCE, TASK, TIMEOUT, assert_contains, commit, counts, has_operators, provoke, query, run_remedy, start,
+    SOURCE, TASK, TIMEOUT, assert_contains, commit, counts, has_operators, provoke, run_remedy, start,
     wait_resolved,
 };
 
@@ -49,7 +49,7 @@ async fn overwrite_all_kinds_of_conflicts(servers: [Server; 2]) -> Result<()> {
     f.wait_equal(TIMEOUT, &["shop"]).await?;
     let types = "INSERT INTO types VALUES ('a', 'é', 'b', 'x,z', 1.2345678, 1.5, 257, NOW(2) - INTERVAL 1 DAY, \
                  4000000000, NULL, REPEAT('é', 300))";
-    let now = format!("SET timestamp = {}", query(&f.source, "SELECT UNIX_TIMESTAMP()").await?);
+    let now = format!("SET timestamp = {}", f.source.value::<String>("SELECT UNIX_TIMESTAMP()").await?);
     let on_target = [&now, types, "INSERT INTO `pa``rent é` VALUES (2, 'old', 0), (3, 'ÉÉÉ old', 0)"];
     let on_source = [&now, types, "INSERT INTO `pa``rent é` VALUES (2, 'ééé new', 2)"];
     let failed = overwrite(&f, &on_target, &on_source, &["PRIMARY", "PRIMARY", "by mail"]).await?;
@@ -101,7 +101,7 @@ async fn a_spooled_transaction_is_counted_and_overwritten_once_across_a_failover
     let failed = provoke(&f, &on_target, &on_source).await?;
     assert_eq!(counts(&failed), ["`shop`.`big` 1000/0/0", "`shop`.`log` 1/0/0"]);
     // The rows of the parts that are already applied are no conflicts.
-    assert_eq!(query(&f.target, "SELECT MIN(id) FROM shop.big").await?, "1");
+    assert_eq!(f.target.value::<String>("SELECT MIN(id) FROM shop.big").await?, "1");
     assert!(
         failed["duplicates"][0]["targetRow"][0] == "301" && failed["omittedDuplicates"] == "2",
         "{failed}"
@@ -111,7 +111,7 @@ async fn a_spooled_transaction_is_counted_and_overwritten_once_across_a_failover
     blocker.query_drop("BEGIN; SELECT * FROM shop.big WHERE id = 1000 FOR UPDATE").await?;
     f.cluster.dmctl(&["binlog", "overwrite", TASK]).await?.success()?;
     wait_until(TIMEOUT, "half of the rows", async || {
-        Ok(query(&f.target, "SELECT COUNT(*) FROM shop.log").await? == "1")
+        Ok(f.target.value::<String>("SELECT COUNT(*) FROM shop.log").await? == "1")
     })
     .await?;
     assert_eq!(f.cluster.bound_worker(SOURCE).await?.as_deref(), Some("w1"));
@@ -175,7 +175,7 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn an_overwrite_is_rejected_until_all_members_are_upgraded() -> Result<()> {
-        let earliest = earliest_programs()?;
+        let earliest = Release::V0_1.programs()?;
         let installed = InstalledPrograms::new(&earliest)?;
         let programs = Some(installed.path().to_owned());
         let options = ClusterOptions { masters: 3, workers: 1, programs, ..ClusterOptions::default() };

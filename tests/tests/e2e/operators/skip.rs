@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::Server;
 
-use super::incident::{TASK, assert_contains, counts, provoke, query, run_remedy, start, view};
+use super::incident::{TASK, assert_contains, counts, provoke, run_remedy, start, view};
 
 mod smoke {
     use super::*;
@@ -50,7 +50,7 @@ mod smoke {
             &run_remedy(&f, "skip").await?,
             &["discards the whole transaction", "`shop`.`orders` (2 inserted"],
         );
-        assert_eq!(query(&f.target, "SELECT COUNT(*) FROM shop.orders").await?, "0");
+        assert_eq!(f.target.value::<String>("SELECT COUNT(*) FROM shop.orders").await?, "0");
 
         // The binlog lacks the orders that the foreign key deletes.
         let note = "INSERT INTO notes VALUES (1, '')";

@@ -3,9 +3,7 @@ use anyhow::{Context, Result};
 use dm_tests::{Fixture, Server, SourceFile, TaskFile, call_api, wait_until};
 use serde_json::Value as Json;
 
-use super::migration::{
-    SOURCE, TASK, TIMEOUT, dmctl, has_code, prepare, query, replicate, run, wait_for_status,
-};
+use super::migration::{SOURCE, TASK, TIMEOUT, dmctl, has_code, prepare, replicate, run, wait_for_status};
 
 fn full_task(f: &Fixture) -> TaskFile {
     TaskFile { mode: "full".to_owned(), ..f.task_file(TASK, SOURCE, &["shop"]) }
@@ -58,11 +56,11 @@ async fn load_from_two_snapshots(key: &str) -> Result<(Fixture, Json)> {
     let instance = vec!["loader: {max-rows-per-second: 200}".to_owned()];
     f.cluster.start_task(&TaskFile { instance, ..full_task(&f) }).await?;
     wait_until(TIMEOUT, "the first rows", async || {
-        Ok(query(&f.target, "SELECT COUNT(*) FROM shop.big").await? != "0")
+        Ok(f.target.value::<String>("SELECT COUNT(*) FROM shop.big").await? != "0")
     })
     .await?;
     f.cluster.kill9("w1")?;
-    assert_ne!(query(&f.target, "SELECT COUNT(*) FROM shop.big").await?, "20000");
+    assert_ne!(f.target.value::<String>("SELECT COUNT(*) FROM shop.big").await?, "20000");
     run(
         &f.source,
         "UPDATE shop.big SET v = 1 WHERE id % 1000 = 1; INSERT INTO shop.big (id, v) VALUES (0, 0), (30000, 0)",
@@ -129,7 +127,7 @@ mod smoke {
             let status = finished_status(&mut f).await?;
             assert_eq!(
                 status["load"]["metaBinlogGTID"],
-                query(&f.source, &format!("SELECT @@GLOBAL.{variable}")).await?
+                f.source.value::<String>(&format!("SELECT @@GLOBAL.{variable}")).await?
             );
             assert!(!has_code(&status["findings"], 51147), "{status}");
             run(&f.source, "INSERT INTO shop.log VALUES (1)").await?;

@@ -3,17 +3,17 @@ use anyhow::Result;
 use dm_tests::Server;
 use mysql_async::prelude::Queryable as _;
 
-use super::migration::{
-    SOURCE, TASK, assert_equal_when_synced, dmctl, pause, prepare, query, replicate, run,
-};
+use super::migration::{SOURCE, TASK, assert_equal_when_synced, dmctl, pause, prepare, replicate, run};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_position_is_stored_after_the_first_new_transaction() -> Result<()> {
     let f = prepare(Server::MariaDb, false).await?;
     f.create_source(SOURCE).await?;
     replicate(&f).await?;
-    let stale =
-        query(&f.target, "SELECT HEX(position_proof) FROM dm_meta.shop_checkpoint WHERE stream = 0").await?;
+    let stale = f
+        .target
+        .value::<String>("SELECT HEX(position_proof) FROM dm_meta.shop_checkpoint WHERE stream = 0")
+        .await?;
     f.source.run(&vec!["INSERT INTO shop.log VALUES (1)"; 1000]).await?;
     assert_equal_when_synced(&f).await?;
     pause(&f).await?;

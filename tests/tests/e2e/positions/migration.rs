@@ -6,7 +6,6 @@ use dm_tests::{
     ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Server, compare_databases,
     wait_until_value,
 };
-use mysql_async::prelude::Queryable;
 use serde_json::Value as Json;
 
 pub const TIMEOUT: Duration = Duration::from_secs(90);
@@ -38,10 +37,6 @@ pub async fn replicate(f: &Fixture) -> Result<()> {
 /// Runs statements that are separated by semicolons in a new session.
 pub async fn run(server: &Database, sql: &str) -> Result<()> {
     server.run(&sql.split(';').collect::<Vec<_>>()).await
-}
-
-pub async fn query(server: &Database, sql: &str) -> Result<String> {
-    server.conn().await?.query_first(sql).await?.context("no row")
 }
 
 pub async fn dmctl(f: &Fixture, args: &[&str]) -> Result<Json> {

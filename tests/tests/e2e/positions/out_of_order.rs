@@ -5,7 +5,7 @@ use mysql_async::prelude::Queryable;
 
 use super::migration::{
     SOURCE, TABLES, TASK, TIMEOUT, assert_diff_repairs, assert_equal_when_synced, dmctl, has_code, pause,
-    prepare, query, replicate, run, wait_for_status, wait_validated,
+    prepare, replicate, run, wait_for_status, wait_validated,
 };
 
 const LOWER_GTID: &str = "SET gtid_seq_no = 2; INSERT INTO shop.log VALUES (2)";
@@ -48,7 +48,7 @@ async fn validation_diff_restart_and_cutover_follow_a_lower_gtid() -> Result<()>
     run(&f.source, LOWER_GTID).await?;
     let output = f.cluster.dmctl(&["cutover", TASK, "--yes"]).await?;
     ensure!(output.code == 0, "{}{}", output.stdout, output.stderr);
-    assert_eq!(query(&f.target, "SELECT COUNT(*) FROM shop.log").await?, "5");
+    assert_eq!(f.target.value::<String>("SELECT COUNT(*) FROM shop.log").await?, "5");
     Ok(())
 }
 
@@ -94,7 +94,7 @@ async fn a_lower_gtid_does_not_count_as_loaded() -> Result<()> {
     assert_equal_when_synced(&f).await?;
     run(&f.source, "SET gtid_seq_no = 1; ALTER TABLE more.t ADD v INT; SET gtid_seq_no = 1; INSERT INTO more.t VALUES (1, 5)").await?;
     assert_switched(&f).await?;
-    assert_eq!(query(&f.target, "SELECT v FROM more.t").await?, "5");
+    assert_eq!(f.target.value::<String>("SELECT v FROM more.t").await?, "5");
     Ok(())
 }
 
@@ -108,7 +108,7 @@ async fn a_lower_gtid_is_applied_after_a_reconnect_during_ddl() -> Result<()> {
     holder.query_drop("BEGIN; SELECT * FROM shop.t").await?;
     run(&f.source, "ALTER TABLE shop.t ADD w INT; INSERT INTO shop.log VALUES (1)").await?;
     wait_until(TIMEOUT, "the row after the ALTER", async || {
-        Ok(query(&f.target, "SELECT COUNT(*) FROM shop.log").await? == "2")
+        Ok(f.target.value::<String>("SELECT COUNT(*) FROM shop.log").await? == "2")
     })
     .await?;
     proxy.reset_connections();
@@ -127,7 +127,8 @@ async fn a_lower_gtid_is_applied_after_a_reconnect_during_ddl() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lower_gtid_before_an_applied_transaction_stops_the_task() -> Result<()> {
     let f = prepare(Server::MariaDb, false).await?;
-    let start = query(&f.source, "SELECT CONCAT(@@gtid_binlog_pos, ',7-', @@server_id, '-1')").await?;
+    let start =
+        f.source.value::<String>("SELECT CONCAT(@@gtid_binlog_pos, ',7-', @@server_id, '-1')").await?;
     let applied = "SET gtid_domain_id = 7; INSERT INTO shop.t VALUES (7, 7)";
     let later = "SET gtid_seq_no = 2; INSERT INTO shop.t VALUES (2, 2); INSERT INTO shop.t VALUES (3, 3)";
     run(&f.source, &format!("{later}; {applied}")).await?;

@@ -2,7 +2,7 @@
 use anyhow::Result;
 use dm_tests::{Server, TaskFile};
 
-use super::migration::{SOURCE, TASK, assert_equal_when_synced, dmctl, prepare, query, run, wait_validated};
+use super::migration::{SOURCE, TASK, assert_equal_when_synced, dmctl, prepare, run, wait_validated};
 
 async fn start_before_the_oldest_binlog(server: Server) -> Result<()> {
     let f = prepare(server, true).await?;
@@ -16,7 +16,7 @@ async fn start_before_the_oldest_binlog(server: Server) -> Result<()> {
     f.cluster.start_task(&task).await?;
     assert_equal_when_synced(&f).await?;
     run(&f.target, "UPDATE shop.t SET v = 9 WHERE id = 1").await?;
-    let early = query(&f.source, "SELECT CAST(NOW() - INTERVAL 10 YEAR AS CHAR)").await?;
+    let early = f.source.value::<String>("SELECT CAST(NOW() - INTERVAL 10 YEAR AS CHAR)").await?;
 
     let other = TaskFile { mode: "incremental".to_owned(), ..f.task_file("other", SOURCE, &["shop"]) };
     let file = f.cluster.write("other.yaml", &other.yaml())?.display().to_string();

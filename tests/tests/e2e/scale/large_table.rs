@@ -4,7 +4,7 @@ use anyhow::Result;
 use dm_tests::{Database, pairs};
 use mysql_async::prelude::Queryable as _;
 
-use super::{TIMEOUT, load, logged, numbers, query_number, start};
+use super::{TIMEOUT, load, logged, numbers, start};
 
 /// Returns the number of rows that the server has read in scans of an index.
 async fn scanned_rows(server: &Database) -> Result<u64> {
@@ -51,10 +51,10 @@ mod extended {
         fixture.source.run(&[create, &fill, "ANALYZE TABLE shop.t"]).await?;
         load(&fixture).await?;
         let sql = "SELECT COUNT(*) FROM dm_meta.t_load WHERE pieces = 1 AND row_count >= 50000";
-        assert!(query_number(&fixture.target, sql).await? > 0, "no chunk was committed at once");
+        assert!(fixture.target.value::<u64>(sql).await? > 0, "no chunk was committed at once");
         let sql = "SELECT COUNT(DISTINCT thread_id) FROM mysql.general_log WHERE user_host NOT LIKE 'root%' \
                    AND argument LIKE 'SELECT % FROM `shop`.`t` % WHERE `id` %'";
-        assert!(query_number(&fixture.source, sql).await? > 1, "one connection read all chunks");
+        assert!(fixture.source.value::<u64>(sql).await? > 1, "one connection read all chunks");
         let builder = logged(&fixture.target, "MAX(thread_id)", "ALTER TABLE `shop`.`t` ADD KEY%").await?;
         let of_builder = format!("MAX(thread_id = {builder})");
         assert_eq!(logged(&fixture.target, &of_builder, "SET SESSION innodb_ddl_buffer_size%").await?, 1);

@@ -4,7 +4,7 @@ use anyhow::{Context as _, Result};
 use dm_tests::{Fixture, Pair, pairs, wait_until, wait_until_value};
 use mysql_async::{Conn, prelude::Queryable as _};
 
-use super::{TIMEOUT, load, logged, query_number, start};
+use super::{TIMEOUT, load, logged, start};
 
 const TABLES: u64 = 110;
 const CREATE: &str = "CREATE TABLE IF NOT EXISTS `shop`.";
@@ -37,7 +37,7 @@ async fn load_small_tables(pair: Pair) -> Result<()> {
     let creators = "COUNT(DISTINCT IF(argument LIKE '%intent%', NULL, thread_id))";
     assert_eq!(logged(target, creators, &format!("%{CREATE}%")).await?, 4);
     let sql = "SELECT COUNT(*) FROM information_schema.TABLES WHERE HEX(TABLE_COMMENT) = 'C3A93B'";
-    assert_eq!(query_number(target, sql).await?, TABLES);
+    assert_eq!(target.value::<u64>(sql).await?, TABLES);
     fixture.wait_equal(TIMEOUT, &["shop"]).await?;
     Ok(())
 }
@@ -70,7 +70,7 @@ async fn a_rejected_table_of_a_group_is_named_and_the_resumed_load_copies_each_r
     fixture.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
     fixture.wait_replicating(TIMEOUT, "t", "s").await?;
     let recorded = "SELECT SUM(row_count) FROM dm_meta.t_load WHERE chunk >= 0";
-    assert_eq!(query_number(&fixture.target, recorded).await?, TABLES + 1);
+    assert_eq!(fixture.target.value::<u64>(recorded).await?, TABLES + 1);
     fixture.wait_equal(TIMEOUT, &["shop"]).await
 }
 
@@ -98,11 +98,10 @@ async fn blocked_connection(fixture: &Fixture, except: u64) -> Result<u64> {
 }
 
 async fn count_sessions(fixture: &Fixture, condition: &str) -> Result<u64> {
-    query_number(
-        &fixture.target,
-        &format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE {condition}"),
-    )
-    .await
+    fixture
+        .target
+        .value::<u64>(&format!("SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE {condition}"))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,7 +134,7 @@ async fn an_extra_connection_starts_no_statement_without_the_ddl_connection() ->
     blocker.disconnect().await?;
     wait_for_none(format!("ID = {extra} AND COMMAND <> 'Sleep'")).await?;
     let next = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_NAME = 't009'";
-    assert_eq!(query_number(target, next).await?, 0);
+    assert_eq!(target.value::<u64>(next).await?, 0);
     fixture.cluster.thaw("w1")?;
     fixture.wait_equal(TIMEOUT, &["shop"]).await
 }

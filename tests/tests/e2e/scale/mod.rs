@@ -8,9 +8,8 @@ mod snapshot_connections;
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use dm_tests::{ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Pair};
-use mysql_async::prelude::Queryable as _;
 
 const TIMEOUT: Duration = Duration::from_secs(240);
 
@@ -35,14 +34,10 @@ async fn load(fixture: &Fixture) -> Result<()> {
     fixture.cluster.attach_logs(fixture.wait_replicating(TIMEOUT, "t", "s").await)
 }
 
-async fn query_number(server: &Database, sql: &str) -> Result<u64> {
-    server.conn().await?.query_first(sql).await?.with_context(|| format!("{sql} returned no row"))
-}
-
 /// Computes `aggregate` over the worker's logged statements that match the LIKE pattern.
 async fn logged(server: &Database, aggregate: &str, pattern: &str) -> Result<u64> {
     let condition = format!("user_host NOT LIKE 'root%' AND argument LIKE '{pattern}'");
-    query_number(server, &format!("SELECT {aggregate} FROM mysql.general_log WHERE {condition}")).await
+    server.value::<u64>(&format!("SELECT {aggregate} FROM mysql.general_log WHERE {condition}")).await
 }
 
 /// Returns a derived table whose column `n` counts from 0 to `count - 1`.

@@ -8,7 +8,7 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Fixture, FixtureOptions, Flavor, Flush,
-    Scratch, Server, SourceFile, clocks_can_move, replace_file, wait_until_value,
+    Scratch, Server, SourceFile, replace_file, wait_until_value,
 };
 use mysql_async::prelude::Queryable as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -103,7 +103,7 @@ async fn healthy_cluster_has_no_findings_and_each_fault_is_reported() -> Result<
         workers: 2,
         certificates: Some(files.path().to_owned()),
         master_args: vec![format!("--secret-key-path={}", files.path().join("key").display())],
-        clocks: clocks_can_move(),
+        clocks: true,
         ..ClusterOptions::default()
     };
     let durable = (Server::MariaDb, DatabaseOptions { flush: Flush::Durable, ..Default::default() });
@@ -229,16 +229,14 @@ async fn check_member_faults(cluster: &mut Cluster, authority: &Authority, dir: 
         &["master m1 expires in 10 days", "master m2", "master m3", "worker w1", "worker w2"].map(expires),
     )
     .await?;
-    if clocks_can_move() {
-        let worker = cluster.bound_worker("s1").await?.context("a worker")?;
-        cluster.move_clock(&worker, 600)?;
-        let worker_clock = format!("the clock of worker {worker}");
-        wait_for_findings(
-            cluster,
-            &[&worker_clock, "source s1", "target "].map(|words| ("Warning", "clock", words)),
-        )
-        .await?;
-    }
+    let worker = cluster.bound_worker("s1").await?.context("a worker")?;
+    cluster.move_clock(&worker, 600)?;
+    let worker_clock = format!("the clock of worker {worker}");
+    wait_for_findings(
+        cluster,
+        &[&worker_clock, "source s1", "target "].map(|words| ("Warning", "clock", words)),
+    )
+    .await?;
     let leader = cluster.leader().await?;
     cluster.kill9(&leader)?;
     wait_for_findings(

@@ -10,7 +10,7 @@ use dm_tests::{
 use serde_json::Value as Json;
 
 use crate::cutover::{
-    application::{Client, automation, is_writable, value},
+    application::{Client, automation, is_writable},
     commands::{CutoverCommands as _, SOURCES, TASK, TIMEOUT, between, with_migration},
 };
 
@@ -101,7 +101,7 @@ async fn upgrade_during_a_load(release: &Path) -> Result<()> {
             // The changes reach copied and uncopied ranges.
             let update = "UPDATE shop.large SET n = n + 1 WHERE id % 100 = 1";
             m.source.run(&[update, "DELETE FROM shop.large ORDER BY id LIMIT 1"]).await?;
-            let before: u32 = value(&m.target, COPIED).await?;
+            let before: u32 = m.target.value(COPIED).await?;
             m.target.wait_for_row(&format!("{COPIED} HAVING COUNT(*) > {before}")).await?;
             m.cluster.wait_subtask(TIMEOUT, (TASK, SOURCES[0]), ("Running", "Load")).await.map(drop)
         })
@@ -140,7 +140,7 @@ async fn upgrade_after_a_switch(release: &Path) -> Result<()> {
         m.switch(&["--reverse"]).await?;
         upgrade(m, installed, async |m| {
             client.wait_for_orders_on(&m.target).await?;
-            let last: u32 = value(&m.target, "SELECT MAX(id) FROM shop.orders").await?;
+            let last: u32 = m.target.value("SELECT MAX(id) FROM shop.orders").await?;
             m.source.wait_for_row(&format!("SELECT 1 FROM shop.orders WHERE id > {last}")).await?;
             ensure!(!is_writable(&m.source).await);
             let status = m.cutover(&["--status"]).await?.expect("switched", true)?;

@@ -6,7 +6,7 @@ use dm_tests::{Database, SOURCE_USER, TARGET_USER, wait_until};
 use mysql_async::prelude::Queryable as _;
 
 use super::migration_archive::{ArchivedMigration, Phase};
-use crate::migrate::user::{TIMEOUT, User, run_as, value};
+use crate::migrate::user::{TIMEOUT, User, run_as};
 
 const RELEASE: &str = "f0aa9b84";
 const COPYING: Phase = Phase { name: "copying", port: 11_740 };
@@ -43,9 +43,9 @@ async fn assert_in_charge(user: &User, active: &Database, idle: &Database) -> Re
     ensure!(place_order(idle).await.is_err(), "both sides accept writes");
     place_order(active).await?;
     let recorded = "SELECT COUNT(*) FROM shop.history WHERE id = (SELECT MAX(id) FROM shop.orders)";
-    assert_eq!(value::<u32>(active, recorded).await?, 1);
+    assert_eq!(active.value::<u32>(recorded).await?, 1);
     let events = "SELECT COUNT(*) FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
-    assert_eq!((value::<u32>(active, events).await?, value::<u32>(idle, events).await?), (1, 0));
+    assert_eq!((active.value::<u32>(events).await?, idle.value::<u32>(events).await?), (1, 0));
     user.wait_until_equal(&["shop"]).await
 }
 
@@ -100,7 +100,7 @@ async fn make_fixtures() -> Result<()> {
 async fn an_unfinished_copy_is_resumed_and_switched() -> Result<()> {
     let migration = ArchivedMigration::restore(RELEASE, COPYING).await?;
     let user = &migration.user;
-    let copied: u32 = value(&user.target, "SELECT COUNT(*) FROM shop.large").await?;
+    let copied: u32 = user.target.value("SELECT COUNT(*) FROM shop.large").await?;
     ensure!((1..LARGE_ROWS).contains(&copied), "{copied} rows");
     user.source.run(&["UPDATE shop.large SET n = 0 WHERE id % 100 = 1"]).await?;
     user.target.run(&["SET GLOBAL userstat = 1"]).await?;
@@ -108,7 +108,7 @@ async fn an_unfinished_copy_is_resumed_and_switched() -> Result<()> {
     let run = migration.migrate(&["--max-rows-per-second", "0"])?;
     run.wait_for(&["Resumed", "all equal", "ready to switch"]).await?;
     let changed = "SELECT ROWS_CHANGED FROM information_schema.TABLE_STATISTICS WHERE TABLE_NAME = 'large'";
-    let written: u32 = value(&user.target, changed).await?;
+    let written: u32 = user.target.value(changed).await?;
     ensure!(written < LARGE_ROWS, "the copy has started over, and written {written} rows");
     migration.dmctl(&[&SWITCH[..], &["accounts"]].concat())?.expect(0, &[]).await?;
     assert_in_charge(user, &user.target, &user.source).await

@@ -4,7 +4,6 @@ use dm_proto::worker::Stage;
 use dm_tests::{Pair, Server, pairs};
 
 use super::{FALLBACK, assert_applied_at_once, counter, on_pairs, start_strict};
-use crate::fixture::query_rows;
 
 /// Each row of the table has identical copies, and others that are equal only by the collation.
 async fn a_batch_costs_one_scan_and_keeps_identical_rows(pair: Pair) -> Result<()> {
@@ -68,7 +67,7 @@ async fn a_surplus_copy_does_not_hide_a_missing_row() -> Result<()> {
     fixture.source.run(&["DELETE FROM shop.t WHERE n < 100"]).await?;
     let report = leader.wait_for_stage(Stage::Paused).await?;
     assert!(report.errors[0].message.contains("`shop`.`t`"), "{:?}", report.errors);
-    assert_eq!(query_rows(&fixture.target, "SELECT COUNT(*) FROM shop.t").await?, ["'200'"]);
+    assert_eq!(fixture.target.rows("SELECT COUNT(*) FROM shop.t").await?, ["'200'"]);
     Ok(())
 }
 

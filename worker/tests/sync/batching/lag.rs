@@ -4,7 +4,7 @@ use dm_tests::{Flavor, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
 use super::start_strict;
-use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows};
+use crate::fixture::{CATCH_UP_TIMEOUT, WorkerFixture};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lagging_task_names_the_table_without_a_key() -> Result<()> {
@@ -41,7 +41,7 @@ async fn create_table_does_not_wait_for_the_comparison_of_objects() -> Result<()
     blocker.query_drop("LOCK TABLES mysql.proc WRITE").await?;
     fixture.source.run(&["CREATE VIEW shop.v AS SELECT 1"]).await?;
     let waiting = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table%'";
-    let blocked = async || query_rows(&fixture.source, waiting).await;
+    let blocked = async || fixture.source.rows(waiting).await;
     wait_until(CATCH_UP_TIMEOUT, "a blocked comparison", async || Ok(!blocked().await?.is_empty())).await?;
     let comparison = blocked().await?.remove(0);
     fixture.source.run(&["CREATE TABLE shop.later (id INT PRIMARY KEY)"]).await?;

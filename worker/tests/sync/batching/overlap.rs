@@ -6,7 +6,7 @@ use mysql_async::prelude::Queryable;
 
 use super::{assert_applied_at_once, start_strict};
 use crate::{
-    fixture::{CATCH_UP_TIMEOUT, WorkerFixture, query_rows},
+    fixture::{CATCH_UP_TIMEOUT, WorkerFixture},
     leader::Leader,
 };
 
@@ -32,7 +32,7 @@ async fn start_overlap() -> Result<(WorkerFixture, Leader)> {
     fixture.wait_until_held("before_send").await?;
     fixture.source.run(&["UPDATE shop.t SET v = v + 10"]).await?;
     wait_for_changed_rows(&fixture, 199).await?;
-    assert_eq!(query_rows(&fixture.target, "SELECT SUM(v) FROM shop.t").await?, ["'0'"]);
+    assert_eq!(fixture.target.rows("SELECT SUM(v) FROM shop.t").await?, ["'0'"]);
     Ok((fixture, leader))
 }
 
@@ -104,7 +104,7 @@ async fn overlapping_parts_resume_after_the_last_committed_part() -> Result<()> 
     fixture.release("after_early_statements")?;
     fixture.kill_at("after_send").await?;
     drop(leader);
-    assert_ne!(query_rows(&fixture.target, "SELECT COUNT(*) FROM shop.t").await?, ["'40000'"]);
+    assert_ne!(fixture.target.rows("SELECT COUNT(*) FROM shop.t").await?, ["'40000'"]);
     let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
     assert_applied_at_once(&fixture, "shop").await
 }

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{CheckRequest, LoadLimit, MetaStage, ProcessError, Stage};
-use dm_tests::{SOURCE_USER, TARGET_USER, wait_until, within};
+use dm_tests::{Progress, SOURCE_USER, TARGET_USER, poll, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
@@ -38,7 +38,6 @@ use super::{
 use crate::{healing::AUTO_REPAIR, leader::request_pre_check};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(15);
 const DDL_FAILPOINT: &str = "before_ddl";
 const CASE_USER: &str = "dm_case";
 
@@ -371,16 +370,12 @@ impl<'a> Case<'a> {
     async fn wait_for_first_rows(&mut self, table: &str) -> Result<()> {
         let query = format!("SELECT 'yes' FROM {}.{table} LIMIT 1", if self.routed { "r1" } else { "d1" });
         let servers = &mut *self.servers;
-        let copying = async {
+        poll(STEP_TIMEOUT, &query, async || {
             // The query fails until the load has created the table.
-            while !servers.has_load_ended()
-                && !servers.target.column(&query).await.is_ok_and(|rows| !rows.is_empty())
-            {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            anyhow::Ok(())
-        };
-        within(STEP_TIMEOUT, &query, copying).await
+            let has_rows = servers.target.column(&query).await.is_ok_and(|rows| !rows.is_empty());
+            Ok(if has_rows || servers.has_load_ended() { Progress::Done(()) } else { Progress::Pending })
+        })
+        .await
     }
 
     async fn finish_load(&mut self) -> Result<()> {
@@ -429,16 +424,13 @@ impl<'a> Case<'a> {
         }
         let arrived = format!("SELECT 'yes' FROM marker.m WHERE n = {}", self.marker);
         let servers = &mut *self.servers;
-        let caught_up = async {
-            while servers.target.column(&arrived).await?.is_empty() {
-                if let Some(error) = servers.stop_error() {
-                    return Ok(Some(error));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
+        let caught_up = poll(STEP_TIMEOUT, "the marker row on the target", async || {
+            if !servers.target.column(&arrived).await?.is_empty() {
+                return Ok(Progress::Done(None));
             }
-            anyhow::Ok(None)
-        };
-        let caught_up = within(STEP_TIMEOUT, "the marker row on the target", caught_up).await;
+            Ok(servers.stop_error().map_or(Progress::Pending, |error| Progress::Done(Some(error))))
+        })
+        .await;
         let mut error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
         let mut unverified = Vec::new();
         if self.heals {

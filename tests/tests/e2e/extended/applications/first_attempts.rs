@@ -8,7 +8,7 @@ use dm_tests::{Database, Pair, WriteId, Writer, Writers, pairs};
 use mysql_async::{Conn, Opts, prelude::Queryable};
 
 use super::{filler::fill_empty_tables, packages::Packages};
-use crate::migrate::user::{User, run_in_client, value};
+use crate::migrate::user::{User, run_in_client};
 
 const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
 
@@ -88,9 +88,10 @@ async fn move_there_and_back(name: &str, (source, target): Pair, file: &str) -> 
         user.source.conn().await?.query("SELECT writer, serial FROM app.acknowledged").await?;
     let stored = BTreeSet::from_iter(stored);
     ensure!(acknowledged.iter().all(|id| stored.contains(&(id.writer, id.serial))), "a write is lost");
-    let tables: u32 =
-        value(&user.source, "SELECT COUNT(*) - 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'")
-            .await?;
+    let tables: u32 = user
+        .source
+        .value("SELECT COUNT(*) - 1 FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'app'")
+        .await?;
     let refused = Vec::from_iter(refusals.iter().map(|output| output.lines().count().to_string())).join(", ");
     let [switched, back, finish] = [switched, back, finish].map(|output| output.lines().count());
     println!("| {name} | {source} to {target} | {tables} | {refused} | {switched} | {back} | {finish} |");

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use super::TIMEOUT;
 use super::filler::fill_empty_tables;
 use super::packages::{Packages, run};
-use crate::migrate::user::{PASSWORD, Run, User, value};
+use crate::migrate::user::{PASSWORD, Run, User};
 
 const DATABASE: &str = "app";
 
@@ -101,7 +101,7 @@ async fn wait_until_synced(user: &User, migration: &Run) -> Result<()> {
     user.source.run(&[&format!("CREATE TABLE {DATABASE}.end_marker (id INT PRIMARY KEY)")]).await?;
     let marker = "SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_NAME = 'end_marker'";
     let subtask = wait_until_value(3 * TIMEOUT, "the task to catch up", async || {
-        let has_marker = value::<bool>(&user.target, marker).await?;
+        let has_marker = user.target.value::<bool>(marker).await?;
         let mut query = user.beside(migration, &format!("query-status {DATABASE} --output json"))?;
         query.process.wait_for_exit(TIMEOUT).await?;
         let status: Json = serde_json::from_str(&query.output()?)?;

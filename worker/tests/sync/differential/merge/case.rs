@@ -138,7 +138,7 @@ impl<'a> MergeCase<'a> {
             "follow" => self.follow(&self.status().await?, argument).await?,
             "target-has" => {
                 let target = &self.cluster.fixture.target;
-                let has_row = async || Ok(!crate::fixture::query_rows(target, argument).await?.is_empty());
+                let has_row = async || Ok(!target.rows(argument).await?.is_empty());
                 wait_until(TIMEOUT, line, has_row).await?;
             }
             _ => bail!("unknown step: {line}"),

@@ -1,15 +1,14 @@
 //! The processes of the merge cases: two sources, a target, a master and a worker.
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use dm_tests::{DatabaseOptions, Fixture, FixtureOptions, SourceFile};
+use anyhow::{Context, Result, anyhow};
+use dm_tests::{DatabaseOptions, Fixture, FixtureOptions, Progress, SourceFile, poll};
 use serde_json::Value as Json;
 
 use crate::differential::{Setup, oracle::Oracle, snapshot::Observer};
 
 pub const TASK: &str = "merge";
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-const POLL_INTERVAL: Duration = Duration::from_millis(30);
 /// A source decides again soon after another one has moved, so a wait counts as final only if it lasts. A wait that is
 /// misjudged as final is ended by the advised command.
 pub const FINAL_WAIT: Duration = Duration::from_secs(3);
@@ -80,9 +79,8 @@ impl MergeCluster {
 
     /// Waits until all subtasks are synced, or the others have named an error or a wait for `patience`.
     pub async fn settle(&self, patience: Duration) -> Result<Vec<Subtask>> {
-        let started = Instant::now();
-        let mut unchanged = (Vec::new(), started);
-        loop {
+        let mut unchanged = (Vec::new(), Instant::now());
+        poll(TIMEOUT, "the task to catch up or to name a reason", async || {
             let subtasks = self.subtasks().await?;
             let state =
                 Vec::from_iter(subtasks.iter().map(|s| (s.is_synced(), s.error().is_some(), s.wait())));
@@ -91,12 +89,12 @@ impl MergeCluster {
             }
             let is_named = state.iter().all(|(synced, failed, wait)| *synced || *failed || wait.is_some());
             if subtasks.iter().all(Subtask::is_synced) || (is_named && unchanged.1.elapsed() >= patience) {
-                return Ok(subtasks);
+                return Ok(Progress::Done(subtasks));
             }
             let status = Json::from_iter(subtasks.into_iter().map(|subtask| subtask.0));
-            ensure!(started.elapsed() < TIMEOUT, "the task neither catches up nor names a reason: {status}");
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+            Ok(Progress::PendingBecause(anyhow!("{status}")))
+        })
+        .await
     }
 
     /// Runs a `dmctl` command line, and returns its output.
