@@ -7,6 +7,8 @@
 #   tests/run.sh --full          the lints, and all tests but the extended ones. Needs root
 #   tests/run.sh --extended      further version pairs, old releases' programs, packages, real applications and long
 #                                runs. Needs root. Together with --full: everything
+#   tests/run.sh --part NAME     one part of --extended, which takes less than an hour: worker, cluster, components,
+#                                packages or differential
 #   tests/run.sh --optimise      uses a separate, slower build that includes clippy, and whose tests are faster; CI does
 #   tests/run.sh --lint          formatting and lints only
 #   tests/run.sh --no-lint       with --gate or --full: tests only
@@ -28,15 +30,17 @@ cd "$(dirname "$0")/.."
 
 # The gate divides the tests that it does not always run into parts of at most this many, and runs one part. More tests
 # make more parts, not a longer gate.
-max_tests_in_gate_part=350
+max_tests_in_gate_part=300
 
-lint='' no_lint='' test=1 install=1 gate='' full='' extended='' jobs='' time_limit='' targets=() packages=() filters=()
+lint='' no_lint='' test=1 install=1 gate='' full='' extended='' extended_part='' jobs='' time_limit=''
+targets=() packages=() filters=()
 optimise='' build_profile=dev build_dir=debug build_options=(--locked --workspace)
 while [ $# -gt 0 ]; do
     case $1 in
         --gate) gate=1 lint=1 ;;
         --full) full=1 lint=1 ;;
         --extended) extended=1 ;;
+        --part) extended=1 extended_part=${2:?--part needs a name}; shift ;;
         --optimise) optimise=1 ;;
         --test) targets+=(--test "${2:?--test needs a name}") no_lint=1; shift ;;
         --no-lint) no_lint=1 ;;
@@ -56,6 +60,21 @@ if [ -n "$gate" ] && [ -n "$full$extended${targets[*]}${packages[*]}${filters[*]
     echo '--gate selects its own tests; use --full to choose among them' >&2
     exit 2
 fi
+if [ -n "$extended_part" ] && [ -n "$full${targets[*]}${packages[*]}${filters[*]}" ]; then
+    echo '--part selects its own tests; use --extended to choose among them' >&2
+    exit 2
+fi
+# The last part is the complement of the others, so that every extended test is in exactly one.
+part_filter=()
+case $extended_part in
+    '') ;;
+    worker) part_filter=(--filterset 'binary(sync) & not test(/^differential::/)') ;;
+    differential) part_filter=(--filterset 'binary(sync) & test(/^differential::/)') ;;
+    cluster) part_filter=(--filterset 'binary(e2e) & not test(/^extended::packages::/)') ;;
+    packages) part_filter=(--filterset 'binary(e2e) & test(/^extended::packages::/)') ;;
+    components) part_filter=(--filterset 'not (binary(sync) | binary(e2e))') ;;
+    *) echo "unknown part $extended_part; see --help" >&2; exit 2 ;;
+esac
 case $time_limit in
     '') ;;
     *[!0-9]*? | [!1-9]* | *[!ms]) echo "--time-limit $time_limit is not a duration such as 80m or 90s" >&2; exit 2 ;;
@@ -172,9 +191,7 @@ if [ -n "$install" ]; then
     if [ -n "$test" ] && [ -n "$extended" ]; then
         ./deploy/install-deps.sh --extended
         ./deploy/server-root.sh
-        ./deploy/earlier-build.sh 9d37e4f
-        ./deploy/earlier-build.sh 91dfd19
-        ./deploy/earlier-build.sh f0aa9b84
+        ./deploy/earlier-build.sh 9d37e4f 91dfd19 f0aa9b84 9848eaf5
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
         ./deploy/conda-install.sh helm kubernetes
@@ -220,11 +237,11 @@ if [ -n "$test" ]; then
     fi
     export DM_BIN_DIR=$CARGO_TARGET_DIR/$build_dir
     selection=(--cargo-profile "$build_profile" "${build_options[@]}" "${targets[@]}" "${packages[@]}" "${filters[@]}")
-    selected=$(cargo nextest list --profile "$profile" "${selection[@]}")
+    selected=$(cargo nextest list --profile "$profile" "${part_filter[@]}" "${selection[@]}")
     if [ -z "${RAFT_DM_DIST:-}" ] && [[ $selected == *extended::packages::* ]]; then
         begin 'release'
         export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
-        ./deploy/release.sh --out "$RAFT_DM_DIST"
+        within_time_limit ./deploy/release.sh --out "$RAFT_DM_DIST"
         end
     fi
 
@@ -246,7 +263,7 @@ if [ -n "$test" ]; then
             --test-threads "$jobs" --config "target.'cfg(unix)'.runner = ['tests/times.sh', 'record']" "${selection[@]}"
     }
     begin 'tests'
-    run_tests "$profile"
+    run_tests "$profile" "${part_filter[@]}"
     end
     partition=()
     if [ -n "$gate" ]; then
@@ -267,12 +284,16 @@ if [ -n "$test" ]; then
         end
     fi
     if [ -n "$extended" ] && [ -z "${targets[*]}${packages[*]}${filters[*]}" ]; then
-        begin 'further tests through the stand-in'
-        RAFT_DM_STAND_IN=1 run_tests stand-in-extended
-        end
-        begin 'property tests with more cases'
-        PROPTEST_CASES=${PROPTEST_CASES:-4000} run_tests properties
-        end
+        if [ "${extended_part:-worker}" = worker ]; then
+            begin 'further tests through the stand-in'
+            RAFT_DM_STAND_IN=1 run_tests stand-in-extended
+            end
+        fi
+        if [ "${extended_part:-components}" = components ]; then
+            begin 'property tests with more cases'
+            PROPTEST_CASES=${PROPTEST_CASES:-4000} run_tests properties
+            end
+        fi
     fi
 fi
 green=1

@@ -7,25 +7,36 @@ use anyhow::{Result, ensure};
 
 use crate::{Scratch, cache_dir};
 
-/// Returns the directory with the programs of the first 0.1.0.
-pub fn earliest_programs() -> Result<PathBuf> {
-    programs_of("9d37e4f")
+/// A release whose programs `tests/run.sh --extended` builds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Release {
+    /// The commit, as `deploy/earlier-build.sh` takes it.
+    pub commit: &'static str,
+    /// The highest cluster version of its masters.
+    pub cluster_version: u64,
 }
 
-/// Returns the directory with the programs of 0.2.0.
-pub fn previous_programs() -> Result<PathBuf> {
-    programs_of("91dfd19")
-}
+impl Release {
+    /// The first 0.1.0.
+    pub const V0_1: Self = Self { commit: "9d37e4f", cluster_version: 6 };
+    /// Release 0.2.0.
+    pub const V0_2: Self = Self { commit: "91dfd19", cluster_version: 10 };
+    /// Release 0.3.0.
+    pub const V0_3: Self = Self { commit: "f0aa9b84", cluster_version: 11 };
+    /// Release 0.4.0.
+    pub const V0_4: Self = Self { commit: "9848eaf5", cluster_version: 13 };
 
-/// Returns the directory with the programs of 0.3.0.
-pub fn latest_release_programs() -> Result<PathBuf> {
-    programs_of("f0aa9b84")
-}
-
-fn programs_of(commit: &str) -> Result<PathBuf> {
-    let dir = cache_dir().join(format!("build-{commit}"));
-    ensure!(dir.is_dir(), "directory {} does not exist: run deploy/earlier-build.sh {commit}", dir.display());
-    Ok(dir)
+    /// Returns the directory with the release's `dm-master`, `dm-worker` and `dmctl`.
+    pub fn programs(self) -> Result<PathBuf> {
+        let commit = self.commit;
+        let dir = cache_dir().join(format!("build-{commit}"));
+        ensure!(
+            dir.is_dir(),
+            "directory {} does not exist: run deploy/earlier-build.sh {commit}",
+            dir.display()
+        );
+        Ok(dir)
+    }
 }
 
 /// A directory of symbolic links to programs. As with a package upgrade, replacing a program affects its next

@@ -38,7 +38,7 @@ pub use database::{
     SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER, copy_tree,
 };
 pub use disk::Disk;
-pub use earlier_release::{InstalledPrograms, earliest_programs, latest_release_programs, previous_programs};
+pub use earlier_release::{InstalledPrograms, Release};
 pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
 pub use migration::Migration;
 pub use network::{HOST, Link, Network};

@@ -5,7 +5,7 @@
 //! creates the files.
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, LoadLimit, MetaStage, Stage, SubtaskReport};
-use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
+use dm_tests::{DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
     leader::Leader,
     load_resume::TIMEOUT,
     saved_files::SavedFiles,
-    validation::{configure_validator, validation_report},
+    validation::{configure_validator, validation_report, wait_for_row_errors},
 };
 
 /// The fixture's name, the servers, and whether the source has GTIDs.
@@ -24,7 +24,7 @@ const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
 const MYSQL: Case = ("mysql", Flavor::MySql, true);
 const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
 
-const RELEASES: [&str; 4] = ["9d37e4f", "d56c9fa", "91dfd19", "f0aa9b84"];
+const RELEASES: [&str; 5] = ["9d37e4f", "d56c9fa", "91dfd19", "f0aa9b84", "9848eaf5"];
 
 /// The term of the last leader that the saved worker accepted.
 const TERM: u64 = 3;
@@ -81,6 +81,10 @@ const AFTER_KILL: [&str; 9] = [
 /// Selects a row of a finished chunk. The test changes it on the target to detect whether the chunk is copied
 /// again.
 const COPIED_ROW: &str = "id = 0";
+
+const VALIDATED_TABLE: [&str; 2] =
+    ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(10))"];
+const VALIDATED_ROW: &str = "INSERT INTO shop.t VALUES (1, 'intact')";
 
 /// Starts the servers without a worker, runs the statements on the source, and resets its binlog.
 async fn start_servers((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
@@ -177,7 +181,30 @@ async fn record_dump(release: &str) -> Result<()> {
     fixture.source.save_binlog(&saved.binlog_dir()).await
 }
 
-/// `RAFT_DM_RELEASE=COMMIT DM_BIN_DIR=PROGRAMS cargo test --test sync make_fixtures -- --ignored`
+/// Saves a task of the worker in `DM_BIN_DIR` whose validation has found a row that differs.
+async fn record_row_error(release: &str) -> Result<()> {
+    let mut fixture = start_servers(MARIADB, &VALIDATED_TABLE).await?;
+    configure_validator(&mut fixture, "full");
+    fixture.add_rules("", "ignore-checking-items: [target_triggers]\n");
+    fixture.start_worker()?;
+    let leader = fixture.leader(TERM).await?;
+    leader.assign(fixture.bound_sources(1, MetaStage::MetaNone)).await?;
+    wait_for_sync_unit(&leader, "t1").await?;
+
+    let damage = "CREATE TRIGGER shop.damage BEFORE INSERT ON shop.t FOR EACH ROW SET NEW.v = 'damaged'";
+    fixture.target.run(&[damage]).await?;
+    fixture.source.run(&[VALIDATED_ROW]).await?;
+    wait_for_row_errors(&leader, 1).await?;
+    fixture.target.wait_for_row("SELECT 1 FROM dm_meta.t1_validation_error").await?;
+    fixture.worker().kill9()?;
+
+    let saved = SavedFiles::named(release, "row-error")?;
+    saved.clear()?;
+    saved.save_target(&fixture.target, &["dm_meta", "shop"]).await?;
+    fixture.source.save_binlog(&saved.binlog_dir()).await
+}
+
+/// `docs/internals/changing-formats.md` has the command.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "regenerates the fixtures with the programs of an earlier release"]
 async fn make_fixtures() -> Result<()> {
@@ -186,6 +213,7 @@ async fn make_fixtures() -> Result<()> {
     for case in [MARIADB, MYSQL, POSITIONS] {
         record_fixture(&release, case).await.context(case.0)?;
     }
+    record_row_error(&release).await?;
     record_dump(&release).await
 }
 
@@ -275,9 +303,36 @@ async fn mysql_resumes_by_position() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_row_error_of_the_validation_is_still_reported() -> Result<()> {
+    let mut fixture = start_servers(MARIADB, &[&VALIDATED_TABLE[..], &[VALIDATED_ROW]].concat()).await?;
+    let saved = SavedFiles::named("9848eaf5", "row-error")?;
+    fixture.source.restore_binlog(&saved.binlog_dir()).await?;
+    saved.restore_target(&fixture.target).await?;
+    // The validation could not find the repaired row again, so the error must come from its record.
+    fixture.target.run(&["UPDATE shop.t SET v = 'intact'"]).await?;
+
+    configure_validator(&mut fixture, "full");
+    fixture.start_worker()?;
+    let leader = fixture.leader(TERM + 1).await?;
+    leader.assign(fixture.bound_sources(2, MetaStage::MetaCreated)).await?;
+
+    let report = wait_for_row_errors(&leader, 1).await?;
+    assert_eq!(report.rows[0].source_data, "[1, intact]");
+    assert_eq!(report.rows[0].target_data, "[1, damaged]");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_dump_is_loaded_and_followed_from_its_position() -> Result<()> {
+    for release in ["f0aa9b84", "9848eaf5"] {
+        load_dump(release).await.context(release)?;
+    }
+    Ok(())
+}
+
+async fn load_dump(release: &str) -> Result<()> {
     let mut fixture = start_servers(MARIADB, &TYPES).await?;
-    let saved = SavedFiles::named("f0aa9b84", "dump")?;
+    let saved = SavedFiles::named(release, "dump")?;
     fixture.source.restore_binlog(&saved.binlog_dir()).await?;
     fixture.source.run(&["INSERT INTO `odd names`._old_old (s) VALUES ('later')"]).await?;
     let dir = fixture.scratch.path().join("files");

@@ -211,7 +211,7 @@ async fn the_worker_exits_on_a_later_authority_file() -> Result<()> {
 
 /// Returns the path of the worker binary of commit 9d37e4f.
 fn first_worker() -> Result<PathBuf> {
-    Ok(dm_tests::earliest_programs()?.join("dm-worker"))
+    Ok(dm_tests::Release::V0_1.programs()?.join("dm-worker"))
 }
 
 mod extended {

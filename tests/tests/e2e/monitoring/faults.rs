@@ -6,7 +6,7 @@ use std::{
 };
 
 use anyhow::{Result, ensure};
-use dm_tests::{Disk, SOURCE_USER, TaskFile, bin_dir, previous_programs, replace_file};
+use dm_tests::{Disk, Release, SOURCE_USER, TaskFile, bin_dir, replace_file};
 use mysql_async::prelude::Queryable as _;
 
 use super::{
@@ -281,7 +281,7 @@ async fn check_master_loss_alerts(w: &mut MonitoredCluster) -> Result<()> {
 
 /// Adds a worker of an earlier release, and then upgrades it.
 async fn check_mixed_versions_alert(w: &mut MonitoredCluster) -> Result<()> {
-    w.programs.install("dm-worker", &previous_programs()?)?;
+    w.programs.install("dm-worker", &Release::V0_2.programs()?)?;
     w.cluster.add_worker("w3", &[]).await?;
     w.scrape_all()?;
     w.wait_for_alerts(&["DM_mixed_versions"]).await?;

@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Waits until `dmctl doctor` has a finding of this kind that contains `text`, and returns the finding.
-async fn wait_for_finding(cluster: &Cluster, kind: &str, text: &str) -> Result<Json> {
+pub async fn wait_for_finding(cluster: &Cluster, kind: &str, text: &str) -> Result<Json> {
     wait_until_value(TIMEOUT, format!("the finding {kind} with `{text}`"), async || {
         let report = cluster.dmctl(&["doctor"]).await?.json()?;
         let mut findings = report["findings"].as_array().into_iter().flatten();

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Proxy, Scratch, Server, call_api,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Proxy, Release, Scratch, Server, call_api,
     start_source_and_target, wait_until_value,
 };
 use serde_json::{Value as Json, json};
@@ -27,6 +27,15 @@ pub const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
 pub const ROUNDS: [u8; 2] = [1, 2];
 /// A kind followed by the round number is the name of a task and of its schema.
 pub const TASK_KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
+
+/// The key of the archived configurations.
+pub const SECRET_KEY: char = '5';
+/// The key that `dmctl cluster rotate-key` has replaced, in releases that have that command.
+pub const REPLACED_SECRET_KEY: char = '4';
+/// The cluster version of 0.4.0. From that release on, an archive also has a replaced key, a lost history, a retirement,
+/// the stages of its export, and a file of `dmctl snapshot save`.
+pub const OPERATIONS_VERSION: u64 = Release::V0_4.cluster_version;
+pub const SAVED_SNAPSHOT: &str = "saved.snapshot";
 
 /// What the archived master needs besides a `Fixture`: proxies on its fixed ports, and its configuration.
 pub struct ArchiveEnvironment {
@@ -64,10 +73,11 @@ impl ArchiveEnvironment {
         Ok((Self { scratch, _proxies: proxies }, source, target))
     }
 
-    /// Configures a secret key, which the master uses from its next start.
-    pub fn configure_secret_key(&self) -> Result<()> {
+    /// Configures secret keys, which the master uses from its next start. Each key repeats one digit.
+    pub fn configure_secret_keys(&self, digits: &[char]) -> Result<()> {
         let key = self.scratch.path().join("key");
-        std::fs::write(&key, "5".repeat(64))?;
+        let lines: Vec<String> = digits.iter().map(|digit| digit.to_string().repeat(64)).collect();
+        std::fs::write(&key, lines.join("\n"))?;
         let line = format!("secret-key-path = \"{}\"\n", key.display());
         Ok(std::fs::write(self.scratch.path().join("master.toml"), line)?)
     }

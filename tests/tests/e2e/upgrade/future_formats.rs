@@ -11,7 +11,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use dm_proto::{peer, raft};
-use dm_tests::{Cluster, ClusterOptions, earliest_programs, wait_until_value};
+use dm_tests::{Cluster, ClusterOptions, Release, wait_until_value};
 use prost::Message as _;
 use serde_json::{Value as Json, json};
 
@@ -269,7 +269,7 @@ mod extended {
 
     #[tokio::test]
     async fn the_earliest_release_gives_correct_advice_at_the_barrier() -> Result<()> {
-        let programs = earliest_programs()?;
+        let programs = Release::V0_1.programs()?;
         let mut master = StoppedMaster::new(programs).await?;
         for (change, advice) in FormatChange::ALL {
             master.restore_with_change(change).await?;

@@ -1,5 +1,5 @@
-//! Creates an archive with the master of an earlier release: a master's data directory, its export and
-//! its API responses.
+//! Creates an archive with the master of an earlier release: a master's data directory, its export, a saved snapshot
+//! and its API responses.
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, Fixture, SourceFile, TaskFile, wait_until};
@@ -7,9 +7,10 @@ use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, SOURCE_PORT, TARGET_PORT, TIMEOUT, call_api_ok, master_responses,
-    pack_archive,
+    ACCOUNT, ArchiveEnvironment, REPLACED_SECRET_KEY, SAVED_SNAPSHOT, SECRET_KEY, SOURCE_PORT, TARGET_PORT,
+    TIMEOUT, call_api_ok, master_responses, pack_archive,
 };
+use crate::operations::{run, wait_for_finding};
 
 fn account() -> (String, String) {
     (ACCOUNT.0.to_owned(), ACCOUNT.1.to_owned())
@@ -95,9 +96,48 @@ async fn fill_log_until_snapshot(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Run with `cargo test --test e2e make_fixture -- --ignored`. `RAFT_DM_RELEASE` names the commit, and `DM_BIN_DIR`
-/// a directory with that commit's `dm-master`, a `dm-worker` and a `dmctl`. The archive represents users' data, so
-/// regenerate it only to add more state.
+async fn restart_master(cluster: &mut Cluster) -> Result<()> {
+    cluster.restart("m1")?;
+    cluster.wait_ready().await
+}
+
+/// Replaces the key after the last snapshot, so that the configurations open only if the log is applied correctly.
+async fn rotate_secret_key(environment: &ArchiveEnvironment, cluster: &mut Cluster) -> Result<()> {
+    environment.configure_secret_keys(&[REPLACED_SECRET_KEY, SECRET_KEY])?;
+    restart_master(cluster).await?;
+    run(cluster, &["cluster", "rotate-key"]).await?;
+    environment.configure_secret_keys(&[SECRET_KEY])?;
+    restart_master(cluster).await
+}
+
+/// Sets the master's disk back behind an entry that the worker has seen, and saves a snapshot during the alarm.
+async fn lose_and_accept_history(cluster: &mut Cluster) -> Result<()> {
+    let backup = cluster.spare_host()?;
+    cluster.kill9("m1")?;
+    backup.copy_from(cluster.member("m1")?)?;
+    restart_master(cluster).await?;
+    run(cluster, &["stop-task", "paused1"]).await?;
+    cluster.kill9("m1")?;
+    backup.restore_to(cluster.member("m1")?)?;
+    cluster.restart("m1")?;
+
+    wait_for_finding(cluster, "history-lost", "accept-history").await?;
+    run(cluster, &["snapshot", "save", &cluster.dir().join(SAVED_SNAPSHOT).display().to_string()]).await?;
+    run(cluster, &["cluster", "accept-history"]).await?;
+    cluster.wait_ready().await
+}
+
+async fn retire_and_return(cluster: &mut Cluster) -> Result<()> {
+    let identity: Json = serde_json::from_slice(&std::fs::read(cluster.dir().join("m1/member.json"))?)?;
+    let cluster_id =
+        identity["cluster_id"].as_str().with_context(|| format!("no cluster id in {identity}"))?;
+    run(cluster, &["cluster", "retire", cluster_id]).await?;
+    run(cluster, &["cluster", "retire", cluster_id, "--cancel"]).await?;
+    cluster.wait_ready().await
+}
+
+/// Creates the archive of 0.4.0 or a later release; `docs/internals/changing-formats.md` has the command. The archive
+/// represents users' data, so regenerate it only to add more state.
 #[tokio::test]
 #[ignore = "rewrites the fixture"]
 async fn make_fixture() -> Result<()> {
@@ -109,7 +149,7 @@ async fn make_fixture() -> Result<()> {
     fixture.cluster.add_worker("w1", &[]).await?;
     // The master has no key yet, so this source is stored in plaintext.
     create_source(&fixture, "source1").await?;
-    environment.configure_secret_key()?;
+    environment.configure_secret_keys(&[REPLACED_SECRET_KEY])?;
     // Recovery records a previous cluster in the state.
     fixture.cluster.recover_from("m1").await?;
     fixture.cluster.wait_ready().await?;
@@ -119,10 +159,18 @@ async fn make_fixture() -> Result<()> {
     create_tasks(&fixture, 2).await?;
 
     let cluster = &mut fixture.cluster;
+    rotate_secret_key(&environment, cluster).await?;
+    lose_and_accept_history(cluster).await?;
+    retire_and_return(cluster).await?;
+
     let export = cluster.dir().join("export").display().to_string();
     let exported = cluster.dmctl(&["config", "export", "--path", &export]).await?;
     ensure!(exported.code == 0, "{exported:?}");
     cluster.write("answers.json", &format!("{:#}\n", master_responses(cluster).await?))?;
     cluster.kill9("m1")?;
-    pack_archive(&format!("master-{release}"), cluster.dir(), &["m1", "export", "answers.json"])
+    pack_archive(
+        &format!("master-{release}"),
+        cluster.dir(),
+        &["m1", "export", "answers.json", SAVED_SNAPSHOT],
+    )
 }

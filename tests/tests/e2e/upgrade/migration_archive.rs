@@ -56,15 +56,24 @@ impl ArchivedMigration {
 
     /// Runs a command on the migration's private cluster.
     pub fn dmctl(&self, args: &[&str]) -> Result<Run> {
-        self.user.dmctl(&[], &[args, &["--data-dir", &self.user.path(DATA_DIR)]].concat())
+        self.user.dmctl(&[], &[args, &["--data-dir", &self.data_dir()]].concat())
+    }
+
+    pub fn data_dir(&self) -> String {
+        self.user.path(DATA_DIR)
     }
 
     /// Kills the migration, and writes the archive.
-    pub async fn save(mut self, mut run: Run, release: &str) -> Result<()> {
+    pub async fn save(self, mut run: Run, release: &str) -> Result<()> {
         let members = run.children()?;
         run.process.kill9()?;
         wait_until(TIMEOUT, "the cluster to exit", async || Ok(!members.iter().copied().any(is_running)))
             .await?;
+        self.save_stopped(release).await
+    }
+
+    /// Writes the archive of a migration that has exited.
+    pub async fn save_stopped(mut self, release: &str) -> Result<()> {
         let home = self.user.home.path();
         for (side, server) in [("source", &mut self.user.source), ("target", &mut self.user.target)] {
             save_server(server, &home.join(side)).await?;

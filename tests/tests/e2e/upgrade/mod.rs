@@ -1,5 +1,4 @@
-//! Tests compatibility with the data and programs of earlier releases (commits 9d37e4f, d56c9fa, 91dfd19 and
-//! f0aa9b84), and with future formats.
+//! Tests compatibility with the data and programs of earlier releases, and with future formats.
 
 mod archive;
 mod future_formats;

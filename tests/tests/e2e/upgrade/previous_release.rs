@@ -1,11 +1,9 @@
-//! Rolling upgrades from 0.2.0 and 0.3.0 in each phase of a migration, while the application writes.
-
-use std::path::Path;
+//! Rolling upgrades from 0.2.0 and later releases in each phase of a migration, while the application writes.
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    InstalledPrograms, Migration, Pair, Workload, WorkloadOptions, bin_dir, call_http, check_workload,
-    latest_release_programs, pairs, previous_programs, wait_until,
+    InstalledPrograms, Migration, Pair, Release, Workload, WorkloadOptions, bin_dir, call_http,
+    check_workload, pairs, wait_until,
 };
 use serde_json::Value as Json;
 
@@ -14,17 +12,18 @@ use crate::cutover::{
     commands::{CutoverCommands as _, SOURCES, TASK, TIMEOUT, between, with_migration},
 };
 
-/// Runs `scenario` on three masters and two workers of the release whose programs are in `release`.
+/// Runs `scenario` on three masters and two workers of `release`.
 async fn with_release(
-    release: &Path,
+    release: Release,
     pair: Pair,
     scenario: impl AsyncFnOnce(&mut Migration, &InstalledPrograms) -> Result<()>,
 ) -> Result<()> {
-    let installed = InstalledPrograms::new(release)?;
+    let installed = InstalledPrograms::new(&release.programs()?)?;
     let mut options = between(pair);
     options.cluster.masters = 3;
     options.cluster.programs = Some(installed.path().to_owned());
     with_migration(options, async |m| {
+        ensure!(cluster_version(m).await? == release.cluster_version);
         m.grant_everything().await?;
         scenario(m, &installed).await
     })
@@ -42,7 +41,6 @@ async fn upgrade(
     for program in ["dm-master", "dm-worker", "dmctl"] {
         installed.install(program, &bin_dir()?)?;
     }
-    ensure!(cluster_version(m).await?.as_u64().is_some_and(|version| version < dm_state::CLUSTER_VERSION));
     for (are_masters, last) in [(true, m.cluster.leader().await?), (false, m.bound_worker().await?)] {
         let mut members = m.cluster.names(are_masters);
         members.sort_by_key(|member| *member == last);
@@ -83,7 +81,7 @@ async fn verify_and_switch(m: &Migration, ledger: Workload) -> Result<()> {
     Ok(())
 }
 
-async fn upgrade_during_a_load(release: &Path) -> Result<()> {
+async fn upgrade_during_a_load(release: Release) -> Result<()> {
     const COPIED: &str = "SELECT COUNT(*) FROM shop.large";
     with_release(release, pairs::MYSQL_80_TO_84, async |m, installed| {
         let mut fill = vec![
@@ -112,7 +110,7 @@ async fn upgrade_during_a_load(release: &Path) -> Result<()> {
     .await
 }
 
-async fn upgrade_during_replication(release: &Path) -> Result<()> {
+async fn upgrade_during_replication(release: Release) -> Result<()> {
     with_release(release, pairs::MARIADB_TO_MARIADB, async |m, installed| {
         let ledger = start_ledger(m).await?;
         m.start_task().await?;
@@ -133,7 +131,7 @@ async fn upgrade_during_replication(release: &Path) -> Result<()> {
     .await
 }
 
-async fn upgrade_after_a_switch(release: &Path) -> Result<()> {
+async fn upgrade_after_a_switch(release: Release) -> Result<()> {
     with_release(release, pairs::MYSQL_57_TO_80, async |m, installed| {
         m.start_task().await?;
         let client = Client::start(&m.source, &m.target);
@@ -164,31 +162,46 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_2_during_a_load_from_mysql_80_to_84() -> Result<()> {
-        upgrade_during_a_load(&previous_programs()?).await
+        upgrade_during_a_load(Release::V0_2).await
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_3_during_a_load_from_mysql_80_to_84() -> Result<()> {
-        upgrade_during_a_load(&latest_release_programs()?).await
+        upgrade_during_a_load(Release::V0_3).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn release_0_4_during_a_load_from_mysql_80_to_84() -> Result<()> {
+        upgrade_during_a_load(Release::V0_4).await
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_2_during_replication_on_mariadb() -> Result<()> {
-        upgrade_during_replication(&previous_programs()?).await
+        upgrade_during_replication(Release::V0_2).await
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_3_during_replication_on_mariadb() -> Result<()> {
-        upgrade_during_replication(&latest_release_programs()?).await
+        upgrade_during_replication(Release::V0_3).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn release_0_4_during_replication_on_mariadb() -> Result<()> {
+        upgrade_during_replication(Release::V0_4).await
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_2_after_a_switch_with_a_way_back_from_mysql_57_to_80() -> Result<()> {
-        upgrade_after_a_switch(&previous_programs()?).await
+        upgrade_after_a_switch(Release::V0_2).await
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn release_0_3_after_a_switch_with_a_way_back_from_mysql_57_to_80() -> Result<()> {
-        upgrade_after_a_switch(&latest_release_programs()?).await
+        upgrade_after_a_switch(Release::V0_3).await
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn release_0_4_after_a_switch_with_a_way_back_from_mysql_57_to_80() -> Result<()> {
+        upgrade_after_a_switch(Release::V0_4).await
     }
 }

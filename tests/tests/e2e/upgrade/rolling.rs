@@ -4,8 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Workload, WorkloadOptions, bin_dir,
-    call_http, check_workload, earliest_programs, wait_until,
+    ClusterOptions, Fixture, FixtureOptions, InstalledPrograms, Release, Workload, WorkloadOptions, bin_dir,
+    call_http, check_workload, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
@@ -13,8 +13,6 @@ use serde_json::Value as Json;
 const TIMEOUT: Duration = Duration::from_secs(120);
 /// Each name is used for a schema, its source and its task.
 const NAMES: [&str; 2] = ["one", "two"];
-/// The cluster version of the earliest release.
-const EARLIEST_CLUSTER_VERSION: u64 = 6;
 
 #[derive(Clone, Copy, Debug)]
 enum Build {
@@ -169,7 +167,7 @@ impl RollingUpgrade {
         // A rollback is still possible, even after the current build has written entries as the leader.
         self.restart_on_build(first, Build::Earliest).await?;
         for master in [first, &followers[1], &leader] {
-            ensure!(self.cluster_version(master).await? == EARLIEST_CLUSTER_VERSION);
+            ensure!(self.cluster_version(master).await? == Release::V0_1.cluster_version);
             self.restart_on_build(master, Build::Current).await?;
         }
         let raised = async || Ok(self.cluster_version(first).await? == dm_state::CLUSTER_VERSION);
@@ -234,15 +232,24 @@ mod extended {
 
     #[tokio::test]
     async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
-        let mut rolling = RollingUpgrade::start(earliest_programs()?).await?;
+        let mut rolling = RollingUpgrade::start(Release::V0_1.programs()?).await?;
         let outcome = rolling.upgrade().await;
         rolling.fixture.cluster.attach_logs(outcome)
     }
 
-    #[tokio::test]
-    async fn a_cluster_of_the_latest_release_is_upgraded_without_an_alarm() -> Result<()> {
-        let mut rolling = RollingUpgrade::start(dm_tests::latest_release_programs()?).await?;
+    async fn upgrade_masters_first(release: Release) -> Result<()> {
+        let mut rolling = RollingUpgrade::start(release.programs()?).await?;
         let outcome = rolling.upgrade_masters_first().await;
         rolling.fixture.cluster.attach_logs(outcome)
+    }
+
+    #[tokio::test]
+    async fn a_cluster_of_release_0_3_is_upgraded_without_an_alarm() -> Result<()> {
+        upgrade_masters_first(Release::V0_3).await
+    }
+
+    #[tokio::test]
+    async fn a_cluster_of_release_0_4_is_upgraded_without_an_alarm() -> Result<()> {
+        upgrade_masters_first(Release::V0_4).await
     }
 }

@@ -11,7 +11,8 @@ use dm_tests::{Cluster, Fixture, Scratch, wait_until};
 use serde_json::Value as Json;
 
 use super::archive::{
-    ACCOUNT, ArchiveEnvironment, ROUNDS, TIMEOUT, call_api_ok, master_responses, unpack_archive,
+    ACCOUNT, ArchiveEnvironment, OPERATIONS_VERSION, ROUNDS, SAVED_SNAPSHOT, SECRET_KEY, TIMEOUT,
+    call_api_ok, master_responses, unpack_archive,
 };
 
 /// Reads the cluster state from a master's data directory, as `dm-master recover` does.
@@ -22,10 +23,16 @@ fn read_stored_state(dir: &Path) -> Result<State> {
     Ok(found.machine.state().clone())
 }
 
-/// Asserts that `state` contains everything that `make_fixture` created.
-fn assert_state_complete(state: &State) {
+/// Asserts that `state` contains everything that `make_fixture` created with a master of `cluster_version`.
+fn assert_state_complete(state: &State, cluster_version: u64) {
     assert_eq!((state.former_clusters.len(), state.workers.len()), (1, 1));
-    assert!(state.sources["source1"].config.contains(ACCOUNT.1));
+    // This source was created without a key, and only the rotation of the key has encrypted it.
+    let first_config = &state.sources["source1"].config;
+    if cluster_version >= OPERATIONS_VERSION {
+        assert!(first_config.starts_with("sealed:"), "{first_config}");
+    } else {
+        assert!(first_config.contains(ACCOUNT.1), "{first_config}");
+    }
     assert!(state.sources["source2"].config.starts_with("sealed:"));
     assert_eq!(state.tasks.len(), 8);
     for round in ROUNDS {
@@ -43,7 +50,9 @@ fn assert_state_complete(state: &State) {
         let validation = format!("{:?}", running.validation);
         assert!(validation.contains("fast") && validation.contains("mysql-bin.999999"), "{validation}");
         assert!(format!("{:?}", merged.shards).contains("ADD COLUMN"), "{:?}", merged.shards);
-        assert!(state.meta_to_remove.contains(&(format!("deleted{round}"), id)));
+        // `accept-history` ends the alarm, and keeps the checkpoints of deleted tasks.
+        let has_accepted_history = cluster_version >= OPERATIONS_VERSION && state.lost_entry.is_none();
+        assert_eq!(state.meta_to_remove.contains(&(format!("deleted{round}"), id)), !has_accepted_history);
     }
     assert!(state.documents.get("topology", "cluster").is_some());
     assert!(state.audit.iter().len() > 10 && state.requests.iter().next().is_some());
@@ -102,13 +111,15 @@ async fn assert_schemas_replicate(fixture: &Fixture, schemas: &[&str], id: u32) 
 }
 
 /// Starts the master on the archived data directory, checks its state, and runs two of its tasks.
-async fn check_archived_data_dir(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
+async fn check_archived_data_dir(fixture: &mut Fixture, unpacked: &Path, cluster_version: u64) -> Result<()> {
     let cluster = &mut fixture.cluster;
     let dir = cluster.dir().join("m1");
     cluster.kill9("m1")?;
     fs::remove_dir_all(&dir)?;
     fs::rename(unpacked.join("m1"), &dir)?;
-    assert_state_complete(&read_stored_state(&dir)?);
+    let state = read_stored_state(&dir)?;
+    assert_state_complete(&state, cluster_version);
+    assert!(state.lost_entry.is_none() && state.retirement.is_empty());
     // Make the current master write a snapshot of this state.
     cluster.member_mut("m1")?.set_env("RAFT_DM_SNAPSHOT_EVERY", "3");
     let newest = || fs::read_dir(dir.join("snapshots"))?.map(|e| Ok(e?.path())).collect::<Result<Vec<_>>>();
@@ -123,7 +134,7 @@ async fn check_archived_data_dir(fixture: &mut Fixture, unpacked: &Path) -> Resu
     };
     wait_until(TIMEOUT, "a snapshot", async || Ok(newest()?.iter().any(is_new))).await?;
     cluster.kill9("m1")?;
-    assert_state_complete(&read_stored_state(&dir)?);
+    assert_state_complete(&read_stored_state(&dir)?, cluster_version);
 
     // The databases are new, so tasks that had run have no checkpoint there. Use the tasks that were never
     // started.
@@ -140,7 +151,7 @@ async fn check_archived_data_dir(fixture: &mut Fixture, unpacked: &Path) -> Resu
 }
 
 /// Imports the archived export into an empty cluster, and checks that its tasks replicate.
-async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
+async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path, cluster_version: u64) -> Result<()> {
     let cluster = &mut fixture.cluster;
     fixture.target.run(&["DROP DATABASE dm_meta", "DROP DATABASE kept1", "DROP DATABASE kept2"]).await?;
     cluster.add_worker("w1", &[]).await?;
@@ -148,8 +159,35 @@ async fn check_archived_export(fixture: &mut Fixture, unpacked: &Path) -> Result
     let imported = cluster.dmctl(&["config", "import", "--path", &export]).await?;
     ensure!(imported.code == 0 && imported.stdout.matches(": done").count() == 10, "{imported:?}");
     assert_export_unchanged(cluster, unpacked).await?;
+
+    // An export without `stages.json` starts all its tasks.
+    if cluster_version >= OPERATIONS_VERSION {
+        let [archived, current] =
+            [unpacked, cluster.dir()].map(|dir| fs::read(dir.join("export/stages.json")));
+        let archived: Json = serde_json::from_slice(&archived?)?;
+        assert_eq!(archived["tasks"]["paused1"]["source1"], "Paused");
+        assert_json_preserved(&archived, &serde_json::from_slice(&current?)?, "stages");
+        for round in ROUNDS {
+            cluster.dmctl(&["resume-task", &format!("paused{round}")]).await?.success()?;
+            call_api_ok(cluster, "POST", &format!("/tasks/kept{round}/start"), Json::Null).await?;
+        }
+    }
     assert_schemas_replicate(fixture, &["running1", "running2", "paused1", "paused2", "kept1", "kept2"], 20)
         .await
+}
+
+/// Recovers a cluster from the file of `dmctl snapshot save`, and checks its sources and tasks.
+async fn check_saved_snapshot(cluster: &mut Cluster, unpacked: &Path, cluster_version: u64) -> Result<()> {
+    let snapshot = unpacked.join(SAVED_SNAPSHOT);
+    let saved = SurvivingState::read_file(&snapshot, ClusterMachine::default())?;
+    assert_state_complete(saved.machine.state(), cluster_version);
+    assert!(saved.machine.state().lost_entry.is_some());
+
+    cluster.lose_disk("m1")?;
+    cluster.member("m1")?.recover(&snapshot).await?;
+    cluster.restart("m1")?;
+    cluster.wait_ready().await?;
+    assert_export_unchanged(cluster, unpacked).await
 }
 
 async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
@@ -157,18 +195,29 @@ async fn check_archive(release: &str, cluster_version: u64) -> Result<()> {
     let unpacked = environment.scratch.path();
     unpack_archive(&format!("master-{release}"), unpacked)?;
     assert_eq!(read_stored_state(&unpacked.join("m1"))?.cluster_version, cluster_version);
-    environment.configure_secret_key()?;
-    // The two clusters run one after the other, because both need the archive's ports.
+    environment.configure_secret_keys(&[SECRET_KEY])?;
+
+    // The clusters run one after the other, because all need the archive's ports.
     let mut fixture = Fixture::start_between(source, target, environment.cluster_options(None)).await?;
-    check_archived_data_dir(&mut fixture, unpacked).await.with_context(|| fixture.cluster.log_tails())?;
+    let checked = check_archived_data_dir(&mut fixture, unpacked, cluster_version).await;
+    fixture.cluster.attach_logs(checked)?;
+
     let mut fixture = fixture.replace_cluster(environment.cluster_options(None)).await?;
-    check_archived_export(&mut fixture, unpacked).await.with_context(|| fixture.cluster.log_tails())
+    let checked = check_archived_export(&mut fixture, unpacked, cluster_version).await;
+    fixture.cluster.attach_logs(checked)?;
+
+    if cluster_version >= OPERATIONS_VERSION {
+        let mut fixture = fixture.replace_cluster(environment.cluster_options(None)).await?;
+        let checked = check_saved_snapshot(&mut fixture.cluster, unpacked, cluster_version).await;
+        fixture.cluster.attach_logs(checked)?;
+    }
+    Ok(())
 }
 
 #[tokio::test]
 async fn the_archives_of_older_releases_are_read_completely_and_their_tasks_run() -> Result<()> {
     // The archives use the same ports, so they are checked one after the other.
-    for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10)] {
+    for (release, cluster_version) in [("9d37e4f", 6), ("d56c9fa", 8), ("91dfd19", 10), ("f0aa9b84", 11)] {
         Box::pin(check_archive(release, cluster_version)).await.context(release)?;
     }
     Ok(())
@@ -179,6 +228,6 @@ mod smoke {
 
     #[tokio::test]
     async fn an_archived_data_directory_and_export_are_read_completely_and_their_tasks_run() -> Result<()> {
-        Box::pin(check_archive("f0aa9b84", 11)).await
+        Box::pin(check_archive("9848eaf5", 13)).await
     }
 }

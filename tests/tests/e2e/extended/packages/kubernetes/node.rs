@@ -2,7 +2,7 @@
 use std::{env, fs, path::PathBuf, time::Duration};
 
 use anyhow::{Result, bail, ensure};
-use dm_tests::{ChildProcess, Database, Program, Scratch, cache_dir, latest_release_programs, wait_until};
+use dm_tests::{ChildProcess, Database, Program, Release, Scratch, cache_dir, wait_until};
 use tokio::process::Command;
 
 use crate::{
@@ -130,7 +130,7 @@ async fn prepare_files(scratch: &Scratch) -> Result<()> {
         tarball = dist.tarball().display(),
         image = dist.image().display(),
         hooks = dist.hooks_image().display(),
-        previous = latest_release_programs()?.display(),
+        previous = Release::V0_3.programs()?.display(),
     );
     run_shell(scratch.path(), &script).await.map(drop)
 }
