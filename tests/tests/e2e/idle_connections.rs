@@ -77,7 +77,8 @@ async fn flood_ports(options: ClusterOptions, payloads: &[&[u8]]) -> Result<()> 
             let log = member.log_text()?;
             ensure!(log.contains(&format!("[limit={HARD_LIMIT}]")), "{name} has not raised its limit");
             ensure!(log.contains("a port has reached its connection limit"), "{name} never hit the limit");
-            ensure!(!log.contains("Too many open files"), "{name} ran out of descriptors");
+            let no_descriptor = std::io::Error::from(rustix::io::Errno::MFILE).to_string();
+            ensure!(!log.contains(&no_descriptor), "{name} ran out of descriptors");
             ensure!(log.lines().count() < CLIENTS / 2, "the clients have filled the log of {name}");
             let open = std::fs::read_dir(format!("/proc/{}/fd", member.pid()?))?.count();
             ensure!(open < HARD_LIMIT * 3 / 4, "{name} has {open} descriptors");

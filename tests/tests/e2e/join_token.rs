@@ -13,6 +13,7 @@ use serde_json::{Value as Json, json};
 
 const OLD: &str = "0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld";
 const NEW: &str = "n3wn3wn3wn3wn3wn3wn3wn3wn3wn3wn3w";
+const TOKEN_REFUSED: &str = "code=51054";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Writes `text` to the file `name`, and returns a `--join-token-path` flag that points to it.
@@ -77,6 +78,7 @@ async fn check_member_access(cluster: &mut Cluster, other: &str) -> Result<()> {
     cluster.kill9("none")?;
     cluster.start_worker("wrong", &[other.into()])?;
     logged(cluster, &["wrong", "m1"], "has a different join token").await?;
+    logged(cluster, &["none", "m1"], TOKEN_REFUSED).await?;
     cluster.kill9("wrong")?;
     cluster.add_master("m3")?;
     cluster.wait_ready().await?;
@@ -193,7 +195,7 @@ mod extended {
             }
             for name in [cluster.names(true), cluster.names(false)].concat() {
                 let log = cluster.member(&name)?.log_text()?;
-                ensure!(!log.contains("code=51054"), "{name} logged a rejected join token");
+                ensure!(!log.contains(TOKEN_REFUSED), "{name} logged a rejected join token");
             }
             let rejected = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
             ensure!((rejected.stdout + &rejected.stderr).contains("has a different join token"));

@@ -78,7 +78,7 @@ async fn assert_narrower_columns_checked(flavor: Flavor) -> Result<()> {
     fixture.wait_caught_up().await?;
     const ROWS: &str = "SELECT id, CAST(price AS DECIMAL(10,4)), CAST(at AS DATETIME), CONVERT(w USING utf8mb4), CAST(n AS CHAR), f FROM shop.d";
     assert_same_rows(&fixture, ROWS, ROWS).await?;
-    let mut widened = Vec::new();
+
     for (statement, column, wider) in [
         ("UPDATE shop.d SET price = 1.2345 WHERE id = 3", "price", "DECIMAL(12,4)"),
         ("UPDATE shop.d SET at = '2024-01-01 10:00:00.5' WHERE id = 3", "at", "DATETIME(6)"),
@@ -87,6 +87,7 @@ async fn assert_narrower_columns_checked(flavor: Flavor) -> Result<()> {
         ("UPDATE shop.d SET f = 0.1 WHERE id = 3", "f", "DOUBLE"),
         ("INSERT INTO shop.d VALUES (70000, 1, NULL, 'b', 1, 1)", "id", "INT"),
     ] {
+        let rows_before = fixture.target.rows("SELECT * FROM shop.d").await?;
         fixture.source.run(&[statement]).await?;
         let named = format!("column {column} (");
         let stops = |s: &dm_proto::worker::SubtaskReport| {
@@ -96,13 +97,16 @@ async fn assert_narrower_columns_checked(flavor: Flavor) -> Result<()> {
         let error = format!("{:?}", seen.errors[0]);
         assert_eq!(seen.errors[0].code, 51013, "{error}");
         assert!(error.contains("`shop`.`d`") && error.contains("startLocation"), "{error}");
+        assert_eq!(fixture.target.rows("SELECT * FROM shop.d").await?, rows_before, "{column} was written");
+
         // Follow the workaround.
         fixture.target.run(&[&format!("ALTER TABLE shop.d MODIFY {column} {wider}")]).await?;
-        widened.push(column);
         leader.update_subtask(|s| s.resume_serial += 1).await?;
         fixture.wait_caught_up().await?;
+        let widened_values = format!("SELECT id, {column} FROM shop.d");
+        assert_same_rows(&fixture, &widened_values, &widened_values).await?;
     }
-    assert_eq!(widened.len(), 6);
+
     assert_same_rows(&fixture, "SELECT * FROM shop.d", "SELECT * FROM shop.d").await?;
     assert_same_rows(&fixture, "SELECT * FROM shop.ok", "SELECT * FROM shop.ok").await
 }

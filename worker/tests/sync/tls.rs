@@ -48,7 +48,9 @@ async fn load_and_sync(source: Flavor, target: Flavor) -> Result<()> {
     let copied = fixture.target.rows(sql).await?;
     assert!(copied.len() > 700 && copied == fixture.source.rows(sql).await?);
     let log = std::fs::read_to_string(fixture.log_path())?;
-    assert!(!log.contains("PRIVATE KEY") && !log.contains("45,45,45"), "{log}");
+    // `Debug` and JSON would print a key as a list of bytes, which begins with the dashes of its header.
+    let dashes_as_bytes = [b'-'; 3].map(|byte| byte.to_string()).join(",");
+    assert!(!log.contains("PRIVATE KEY") && !log.replace(' ', "").contains(&dashes_as_bytes), "{log}");
     Ok(())
 }
 

@@ -1,6 +1,7 @@
-//! Checks that the documents match the code, and that the code keeps its structure.
+//! Checks that the documents match the code, that the code keeps its structure, and that negative assertions can fail.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod excluded_texts;
 mod reference;
 mod structure;
 

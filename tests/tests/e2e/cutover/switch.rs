@@ -87,8 +87,9 @@ async fn there_and_back(m: &Migration) -> Result<()> {
         .await?;
         ensure!(left.as_deref() == mark, "{left:?}");
     }
-    let sources = m.cluster.dmctl(&["operate-source", "show"]).await?.stdout;
-    ensure!(sources.contains(SOURCES[0]) && !sources.contains("shop_target"), "{sources}");
+    // The source of the reverse task is removed.
+    let shown = m.cluster.dmctl(&["operate-source", "show"]).await?.success()?;
+    ensure!(shown["sources"][0]["source"] == SOURCES[0] && shown["sources"][1].is_null(), "{shown}");
     for name in [m.cluster.names(true), m.cluster.names(false)].concat() {
         let log = m.cluster.member(&name)?.log_text()?;
         ensure!(

@@ -105,7 +105,10 @@ async fn the_pre_check_names_the_large_tables_of_an_affected_source() -> Result<
             for expected in ["the application's queries on `shop`.`t`", "MySQL 5.7.37"] {
                 ensure!(output.contains(expected) == is_affected, "{output}");
             }
-            ensure!(!output.contains("on `shop`.`n`") && !output.contains(", `shop`.`n`"), "{output}");
+            let is_listed = |table: &str| {
+                ["on", ","].iter().any(|before| output.contains(&format!("{before} `shop`.`{table}`")))
+            };
+            ensure!(is_listed("t") == is_affected && !is_listed("n"), "{output}");
             Ok(())
         })
         .await?;

@@ -54,6 +54,12 @@ mod extended {
         );
         run_shell(dir, &prepare).await.unwrap();
 
+        // Even with `--locked`, cargo only prints this warning, and then selects the latest versions.
+        const CARGO_MISSES_LOCK_FILE: &str = "no Cargo.lock file published";
+        let find_warning =
+            format!("grep -q '{CARGO_MISSES_LOCK_FILE}' '{}'", std::env::var("CARGO").unwrap());
+        run_shell(dir, &find_warning).await.expect("cargo has reworded its warning");
+
         let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
         for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
             // Given an unknown program, cargo resolves the lock file and lists the crate's programs.
@@ -62,7 +68,7 @@ mod extended {
                  cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
             );
             let output = run_shell(dir, &install).await.unwrap_err().to_string();
-            assert!(!output.contains("no Cargo.lock"), "{output}");
+            assert!(!output.contains(CARGO_MISSES_LOCK_FILE), "{output}");
             let listed = output.split_once("available bin targets:").unwrap_or_else(|| panic!("{output}")).1;
             assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{output}");
         }

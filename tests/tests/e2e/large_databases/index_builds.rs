@@ -11,6 +11,8 @@ const BUILDS: &str = "FROM information_schema.PROCESSLIST WHERE STATE = 'alterin
 const READ_DELAY: Duration = Duration::from_millis(100);
 /// Few of these entries fill the online log, although the worker expects room for 256.
 const LONG_ENTRIES: &str = "INSERT INTO big SELECT 100000 + seq, 0, REPEAT('z', 3000) FROM seq_1_to_100";
+/// One test waits for this message, so the test that excludes it notices a new wording.
+const BUILD_IS_RETRIED: &str = "retrying the index build without concurrent writes";
 
 async fn slow_shop(target: Server, statements: &[&str]) -> Result<Shop> {
     let options = DatabaseOptions::default()
@@ -32,7 +34,7 @@ impl Shop {
         self.wait_equal().await?;
         let sql = "SELECT COUNT(*) FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = 'shop' AND INDEX_NAME <> 'PRIMARY'";
         assert_eq!(self.fixture.target.value::<u64>(sql).await?, indexes);
-        assert!(!self.log()?.contains("ALGORITHM=COPY"));
+        assert!(!self.log()?.contains("retrying with ALGORITHM=COPY"));
         Ok(())
     }
 }
@@ -48,7 +50,7 @@ async fn the_stream_waits_before_it_overflows_the_log_of_a_deferred_index() -> R
     shop.write(&["INSERT INTO big SELECT 100000 + seq, 0, '' FROM seq_1_to_20000"]).await?;
     shop.wait_for_log("replication is waiting for an index build").await?;
     shop.finish_builds(1).await?;
-    assert!(!shop.log()?.contains("retrying"));
+    assert!(!shop.log()?.contains(BUILD_IS_RETRIED));
     Ok(())
 }
 
@@ -61,7 +63,7 @@ async fn a_build_that_overflows_all_the_same_is_repeated_in_place() -> Result<()
     shop.write(&[LONG_ENTRIES]).await?;
     shop.fixture.target.wait_for_row("SELECT 1 FROM shop.big WHERE id = 100100").await?;
     shop.finish_builds(1).await?;
-    shop.wait_for_log("retrying the index build without concurrent writes").await?;
+    shop.wait_for_log(BUILD_IS_RETRIED).await?;
 
     shop.write(&["DELETE FROM big WHERE id > 100000", "DROP INDEX body ON big"]).await?;
     shop.finish_builds(0).await?;

@@ -36,7 +36,9 @@ async fn a_dormant_event_stays_dormant_and_the_way_back_names_a_revoked_right() 
     run.wait_for(&["shop_reverse, 0 s behind"]).await?;
     let output = run.output()?;
     assert_above_prompt(&output, &["stay disabled: `shop`.`sweep`", "collation_server", "no known effect"])?;
-    ensure!(!output.contains("error 1267"), "{output}");
+    // The checklist quotes the server's own message.
+    const MIXED_COLLATIONS: &str = "Illegal mix of collations";
+    ensure!(!output.contains(MIXED_COLLATIONS), "{output}");
     assert_eq!(user.target.value::<String>(EVENT_STATUS).await?, "DISABLED");
 
     user.target

@@ -6,6 +6,7 @@ use dm_tests::Server;
 use super::user::{User, run_as, run_in_client, sql_below};
 
 const FLAGS: [&str; 7] = ["--objects", "all", "--cutover", "--reverse", "--yes", "--admin", "root"];
+const CONVERSION: &str = "\nConvert ";
 const TWO_SCREENS: usize = 60;
 const ORDER: &str = "INSERT INTO shop.orders VALUES ()";
 
@@ -34,20 +35,24 @@ async fn migrate_in_runs(
         user.source.run(&[&format!("CREATE TABLE shop.search_{n} LIKE shop.search")]).await?;
     }
     let (run, refusals) = user.follow_scripts("shop", &FLAGS, max_runs).await?;
-    ensure!(
-        refusals[1..]
-            .iter()
-            .all(|output| !output.lines().any(|line| line.contains("GRANT ") && line.contains("mover"))),
-        "a second round of grants"
-    );
+    let grants_to_mover =
+        |output: &str| output.lines().any(|line| line.contains("GRANT ") && line.contains("mover"));
+    ensure!(grants_to_mover(&refusals[0]), "{}", refusals[0]);
+    ensure!(!refusals[1..].iter().any(|output| grants_to_mover(output)), "a second round of grants");
+
+    // The conversion blocks writes, so it must not be among the statements that an administrator runs without a thought.
+    let advises_conversion = refusals.iter().any(|output| output.contains(CONVERSION));
+    ensure!(advises_conversion == (engine != "InnoDB"), "{refusals:?}");
     for output in &refusals {
-        let before_conversion = output.split("\nConvert ").next().unwrap_or_default();
+        let (scripts, _) = output.split_once(CONVERSION).unwrap_or((output, ""));
         ensure!(
-            !before_conversion.contains("ALTER TABLE")
-                && !output.contains("Run the script")
-                && output.lines().count() <= TWO_SCREENS
+            scripts.contains("Run as an administrator") || output.contains(CONVERSION),
+            "no remedy: {output}"
         );
+        ensure!(!scripts.contains("ALTER TABLE"), "{output}");
+        ensure!(output.lines().count() <= TWO_SCREENS, "{output}");
     }
+
     run.wait_for(&["has switched", "task shop_reverse, 0 s behind"]).await?;
     let output = run.output()?;
     println!("{output}");
@@ -55,7 +60,11 @@ async fn migrate_in_runs(
     let is_progress =
         |line: &&str| ["Copying ", "Following ", "Verifying "].iter().any(|phase| line.starts_with(phase));
     ensure!(output.lines().filter(|line| !is_progress(line)).count() <= TWO_SCREENS);
-    ensure!(!output.contains("shop_barrier"), "a dedicated server needs no write barrier: {output}");
+    let barriers = "SELECT 1 FROM information_schema.TABLES WHERE TABLE_NAME = 'shop_barrier'";
+    ensure!(
+        user.source.rows(barriers).await?.is_empty(),
+        "a dedicated server needs no write barrier: {output}"
+    );
     run_as(&user.target, "app", ORDER).await?;
     // The application has used no default database, so any statement there would be ours.
     user.beside(&run, "check-queries shop --output table")?

@@ -9,7 +9,7 @@ use dm_tests::{
     ChildProcess, Database, DatabaseOptions, Flavor, Flush, Program, Scratch, Server, bin_dir,
     check_printed_commands, compare_databases, wait_until, within,
 };
-use mysql_async::prelude::{FromRow, Queryable};
+use mysql_async::prelude::Queryable;
 use rustix::process::Signal;
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -289,7 +289,7 @@ impl Run {
         let mut data_dir =
             self.words.iter().find_map(|word| word.strip_prefix("DM_DATA_DIR=")).map(str::to_owned);
         if has("migrate") && !has("--print-config") {
-            for text in ["block-allow-list", "Restart dm-worker", "short_error", "rpc-timeout` on"] {
+            for text in ["block-allow-list", "Restart dm-worker", "short_error"] {
                 ensure!(!output.contains(text), "{text:?} is of no use with migrate:\n{output}");
             }
             // The advice of a run that follows the binlog was valid while it did.

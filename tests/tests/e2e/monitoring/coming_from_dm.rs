@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_proto::config::TaskConfig;
+use dm_proto::pb::UnitType;
 use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, wait_until, within};
 use mysql_async::{Row, prelude::Queryable as _};
 
@@ -77,7 +78,8 @@ impl DmSwitchover {
         self.write_to_sources(100).await?;
         self.wait_equal().await?;
         let log = self.cluster.member("w1")?.log_text()?;
-        ensure!(log.contains("unit=Sync") && !log.contains("unit=Load"), "tables were copied again");
+        let has_run = |unit: UnitType| log.contains(&format!("unit={}", unit.as_str_name()));
+        ensure!(has_run(UnitType::Sync) && !has_run(UnitType::Load), "tables were copied again");
         self.run_shell_blocks(back).await?;
         ensure!(self.returned == TASKS.len(), "not all tasks were handed back to DM");
         Ok(())

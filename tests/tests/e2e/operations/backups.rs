@@ -125,7 +125,8 @@ async fn a_lost_stop_task_does_not_make_the_task_write() -> Result<()> {
     ensure!(inspect(&file)?.contains("tasks: active, halted\n"));
 
     let accepted = run(&cluster, &["cluster", "accept-history"]).await?;
-    ensure!(accepted.contains("paused task halted") && !accepted.contains("task active"), "{accepted}");
+    let has_paused = |task: &str| accepted.contains(&format!("paused task {task}"));
+    ensure!(has_paused("halted") && !has_paused("active"), "{accepted}");
     cluster.attach_logs(databases.assert_resumable(&cluster).await)
 }
 

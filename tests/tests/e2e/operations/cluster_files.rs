@@ -144,7 +144,10 @@ async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
         &output,
         &["\nca.pem dm-worker.toml node.key node.pem\n", "\"dm1:8261,dm2.example:8261,[fd00::3]:8261\""],
     );
-    ensure!(!output.contains("connect(") && !output.contains("AF_INET"), "{output}");
+    // The trace is complete, and has neither a connection nor a datagram to an IP address.
+    const IP_ADDRESS_FAMILY: &str = "AF_INET";
+    assert_contains_all(&output, &["+++ exited with 0 +++"]);
+    ensure!(!output.contains("connect(") && !output.contains(IP_ADDRESS_FAMILY), "{output}");
 
     let before = shell(dir, CHECKSUMS).await?;
     for (command, reason) in [

@@ -8,6 +8,8 @@ use super::{
     tmux::{Terminal, display_width, find_line},
 };
 
+const GREEN: &str = "\u{1b}[32m";
+
 async fn check_terminal_is_restored(terminal: &Terminal) -> Result<()> {
     let modes = terminal.run("stty -g").await?;
     for exit_method in ["q", "C-c", "SIGTERM"] {
@@ -95,6 +97,8 @@ mod smoke {
 
         find_line(&screen, &["Duplicate"])?;
 
+        ensure!(terminal.screen_with_colours().await?.contains(GREEN), "healthy members must be green");
+
         fixture.cluster.kill9(&leader)?;
         terminal.wait_for_line(&["2/3 masters"]).await?;
         check_resize_and_scroll(&terminal).await?;
@@ -112,10 +116,7 @@ mod smoke {
             screen.contains("TASK") && screen.contains("MASTER"),
             "the last data must remain visible:\n{screen}"
         );
-        ensure!(
-            !terminal.screen_with_colours().await?.contains("\u{1b}[32m"),
-            "stale data must not be green"
-        );
+        ensure!(!terminal.screen_with_colours().await?.contains(GREEN), "stale data must not be green");
         fixture.cluster.thaw(&second)?;
         terminal.wait_for_line(&["2/3 masters"]).await?;
         terminal.press("q").await?;

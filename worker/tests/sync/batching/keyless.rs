@@ -83,7 +83,10 @@ async fn a_scan_that_misses_a_row_is_repeated_row_by_row() -> Result<()> {
     fixture.wait_caught_up().await?;
     assert!(fixture.compare(&["shop"]).await?.is_equal());
     let log = std::fs::read_to_string(fixture.log_path())?;
-    assert!(log.contains(FALLBACK) && !log.contains("after an error"), "{log}");
+    assert!(
+        log.contains(FALLBACK) && !log.contains("closing all connections to the target after an error"),
+        "{log}"
+    );
     Ok(())
 }
 
