@@ -301,9 +301,13 @@ groups:
             The side in charge does not have this write. `dmctl cutover '{{ $labels.task }}' --status` shows its tables
             and binlog position. Stop the client, and repeat the change on the side in charge if it is needed.
 
-      # The delay leaves time for a daily diff to verify the tables.
+      # The delay leaves time for a daily diff to verify the tables. A longer background pass gets the time that it needs.
       - alert: DM_verification_outdated
-        expr: max without (instance, state) (max_over_time(dm_verification_tables{state="outdated"}[5m])) > 0
+        expr: >-
+          max without (instance, state) (max_over_time(dm_verification_tables{state="outdated"}[5m])) > 0
+          unless max without (instance) (
+            time() - dm_verification_all_equal_timestamp_seconds - 2 * dm_verification_pass_seconds < 0
+            and dm_verification_pass_seconds > 12 * 3600)
         for: 36h
         labels: {severity: warning, level: warning}
         annotations:
@@ -312,6 +316,19 @@ groups:
             A transaction was skipped, a row change matched no row, or DDL converted values.
             `dmctl diff '{{ $labels.task }}'` compares the tables, and `dmctl query-status '{{ $labels.task }}'` shows
             the reasons.
+
+      # A row can be read at the beginning of one pass, and count as verified only at the end of the next.
+      - alert: DM_verification_overdue
+        expr: >-
+          max without (instance) (
+            time() - dm_verification_all_equal_timestamp_seconds - 2 * dm_verification_pass_seconds) > 6 * 3600
+        for: 5m
+        labels: {severity: warning, level: warning}
+        annotations:
+          summary: The background verification of task {{ $labels.task }} on source {{ $labels.source_id }} is overdue
+          description: >-
+            A wrong row would go unnoticed. `dmctl query-status '{{ $labels.task }}'` shows what the verification is
+            waiting for, and `dmctl diff '{{ $labels.task }}'` compares the tables now.
 
   - name: raft-dm-relay
     rules:

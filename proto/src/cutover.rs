@@ -33,17 +33,19 @@ pub enum Risk {
     Objects,
     /// A forced switch abandons a target that still responds.
     LiveTarget,
-    /// `--finish` discards the report of writes on the idle side.
+    /// `--finish` or `--back` discards the report of writes on the idle side.
     ForeignWrites,
     /// Accounts cannot log in to the new side, or lack privileges there.
     Accounts,
     /// Triggers may fail on the new side.
     Application,
+    /// The background verification has found differences, which no diff has confirmed.
+    BackgroundDiff,
 }
 
 impl Risk {
     /// The values of `--allow`, in the order of the variants.
-    pub const NAMES: [&str; 10] = [
+    pub const NAMES: [&str; 11] = [
         "old-side-role",
         "new-side-role",
         "shared-accounts",
@@ -54,6 +56,7 @@ impl Risk {
         "foreign-writes",
         "accounts",
         "application",
+        "background-diff",
     ];
 
     /// Returns the value of `--allow` for this risk.

@@ -181,6 +181,8 @@ wire_enum! {
         DiskLow = "disk-low",
         /// `dmctl doctor` could not check a member or a database.
         NotExamined = "not-examined",
+        /// A task does not verify some or all of its tables in the background.
+        NotVerified = "not-verified",
         /// The loss of one more master would cost the quorum.
         NoSpareMaster = "no-spare-master",
         /// The number of masters is even.

@@ -17,6 +17,12 @@ use crate::{
     },
 };
 
+impl crate::pb::BackgroundVerification {
+    pub fn is_off(&self) -> bool {
+        self.state == "off"
+    }
+}
+
 /// Explains that `synced` is false because the current binlog end position of `source` could not be read.
 pub fn unconfirmed_sync_message(source: &str, end: Option<&SourceEnd>, report_age: Duration) -> String {
     let end = end.cloned().unwrap_or_default();

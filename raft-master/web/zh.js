@@ -358,7 +358,9 @@ export const zh = {
   Diff: "全量比对",
   "Table verification": "表的验证状态",
   Verified: "已验证",
-  "Oldest result": "最早的结果",
+  "Every row last seen equal": "所有行最近一次一致的时间",
+  "Background verification": "后台验证",
+  Resting: "休息中",
   Reason: "原因",
   "Unknown for {sources}: the load has not finished, or no worker reports it.":
     "{sources} 的状态未知：全量导入尚未完成，或没有 worker 上报。",

@@ -6,6 +6,7 @@
 //! harness waits by polling with a timeout, never by sleeping for a guessed time.
 
 mod api;
+mod background;
 mod certificates;
 mod cluster;
 mod compare;
@@ -27,6 +28,7 @@ mod workload;
 mod writers;
 
 pub use api::{call_api, call_http, send_http};
+pub use background::{BACKGROUND_REST, BackgroundLog};
 pub use certificates::{Authority, Certificate, replace_file};
 pub use cluster::{
     Cluster, ClusterOptions, DmctlOutput, Hold, Member, SourceFile, SpareHost, TaskFile, bin_dir,

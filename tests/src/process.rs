@@ -96,6 +96,8 @@ impl Program {
         // unsafe code of ours.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]).arg(&self.program).args(&self.args);
+        // A pass of the background verification would otherwise begin at some point of any test that is slow enough.
+        command.env(crate::BACKGROUND_REST, "86400000");
         command.envs(self.env.iter().map(|(k, v)| (k, v))).stdin(Stdio::null());
         match &self.output {
             Some(file) => {

@@ -17,6 +17,8 @@ use crate::diff::{DiffCommand, DiffReport, Stage, TableState, find_disagreements
 
 /// The pause between diffs, which leaves most of a small machine to the writers and to replication.
 const DIFF_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause after every other diff. The background verification gives way to a diff, and skips the tables that it has read.
+const BACKGROUND_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The counts and findings of the diffs of a run.
 #[derive(Debug, Clone, Default, Serialize)]
@@ -31,6 +33,8 @@ pub struct DiffSummary {
     pub tables_not_compared: usize,
     /// The tables of the final diffs.
     pub final_tables: usize,
+    /// The passes of the background verification that have ended.
+    pub background_passes: usize,
     /// Each disagreement with the checker is also a finding of the run.
     pub disagreements: Vec<String>,
 }
@@ -40,12 +44,13 @@ impl fmt::Display for DiffSummary {
         write!(
             f,
             "dmctl diff: {} finished and {} failed under writes ({} tables equal, {} not compared), {} tables at \
-             the end, {} disagreements with the checker",
+             the end, {} background passes, {} disagreements with the checker",
             self.finished,
             self.failed,
             self.tables_equal,
             self.tables_not_compared,
             self.final_tables,
+            self.background_passes,
             self.disagreements.len()
         )
     }
@@ -104,7 +109,8 @@ impl DiffHistory {
         let outcome = self.command.run(TASK).await;
         let interrupted = outcome.is_err();
         self.record_outcome(outcome);
-        tokio::time::sleep(DIFF_INTERVAL).await;
+        let is_turn_of_background = !interrupted && self.summary.finished.is_multiple_of(2);
+        tokio::time::sleep(if is_turn_of_background { BACKGROUND_INTERVAL } else { DIFF_INTERVAL }).await;
         if interrupted {
             // The diff may have ended without its `dmctl`, and the next diff would replace the result.
             self.record_outcome(self.command.status(TASK).await);
@@ -154,6 +160,15 @@ impl DiffHistory {
                 self.summary.disagreements.push(message);
             } else {
                 self.timeline.record(message);
+            }
+        }
+        match system.cluster.background_log() {
+            Ok(log) => {
+                self.summary.background_passes = log.passes;
+                self.differences.extend(log.alarms.into_iter().map(|line| (line.clone(), line)));
+            }
+            Err(error) => {
+                self.summary.disagreements.push(format!("cannot read the workers' logs: {error:#}"))
             }
         }
         // In a run with real damage, a later write may have removed a difference that a diff rightly reported.

@@ -3,8 +3,9 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Network, Proxy, Server, SourceFile, StandIn,
-    Switch, TARGET_USER, TaskFile, Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
+    BACKGROUND_REST, Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Network, Proxy, Server,
+    SourceFile, StandIn, Switch, TARGET_USER, TaskFile, Workload, WorkloadOptions, clocks_can_move,
+    free_port, wait_until, within,
 };
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
@@ -142,6 +143,7 @@ impl System {
             disks: disks.then_some(DISK_MIB),
             clocks,
             holds: options.force_duplicate,
+            env: vec![(BACKGROUND_REST.to_owned(), "1000".to_owned())],
             network,
             ..ClusterOptions::default()
         };

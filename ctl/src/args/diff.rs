@@ -17,7 +17,7 @@ pub struct DiffArgs {
     #[arg(conflicts_with_all = ["status", "stop"])]
     pub tables: Vec<String>,
     /// Start the diff without waiting for its result
-    #[arg(long, conflicts_with_all = ["status", "stop", "fix_sql"])]
+    #[arg(long, conflicts_with_all = ["status", "stop", "fix_sql", "acknowledge", "show_repairs"])]
     pub detach: bool,
     /// Show the progress of the running diff, or the result of the last one
     #[arg(long, group = "action")]
@@ -30,11 +30,17 @@ pub struct DiffArgs {
     #[arg(long, group = "action")]
     pub repair: bool,
     /// With `--repair`: do not ask for confirmation
-    #[arg(long, requires = "repair", conflicts_with_all = ["status", "stop", "fix_sql"])]
+    #[arg(long, requires = "repair", conflicts_with_all = ["status", "stop", "fix_sql", "acknowledge", "show_repairs"])]
     pub yes: bool,
     /// Write the statements that would repair the target to this file, which is overwritten
     #[arg(long, group = "action", value_name = "FILE")]
     pub fix_sql: Option<PathBuf>,
+    /// Accept the differences that are known in the target tables, so that they raise no finding and block no switch
+    #[arg(long, group = "action")]
+    pub acknowledge: bool,
+    /// Print the target rows that repairs have deleted or overwritten in the last 30 days, as they were before
+    #[arg(long, group = "action")]
+    pub show_repairs: bool,
 }
 
 pub(super) fn parse_table(name: &str) -> Result<String, &'static str> {

@@ -51,6 +51,9 @@ pub struct MigrateArgs {
     /// Stop at DDL whose result may differ on the target, instead of verifying and healing the table
     #[arg(long)]
     pub no_auto_repair: bool,
+    /// Share of the time in which the tables are compared in the background, or `off` (`diff.background`). Default: 5%.
+    #[arg(long, value_name = "SHARE", value_parser = parse_share, conflicts_with = "copy_only")]
+    pub background_diff: Option<String>,
     /// Name of the task. Default: the name of the first database on the target.
     #[arg(long)]
     pub name: Option<String>,
@@ -224,6 +227,14 @@ fn parse_position(text: &str) -> Result<(String, u32), &'static str> {
 fn parse_gtids(text: &str) -> Result<String, &'static str> {
     let gtids = String::from_iter(text.replace("\\n", "").split_whitespace());
     if gtids.is_empty() { Err("expected the GTID set of the backup") } else { Ok(gtids) }
+}
+
+fn parse_share(text: &str) -> Result<String, String> {
+    use dm_proto::config::BackgroundShare;
+    match BackgroundShare::parse(text) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err(format!("expected {}", BackgroundShare::SYNTAX)),
+    }
 }
 
 fn parse_age(text: &str) -> Result<Duration, &'static str> {

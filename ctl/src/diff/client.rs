@@ -9,7 +9,7 @@ use crate::terminal::Progress;
 use dm_proto::error::Code;
 use dm_proto::pb::{
     DiffMode, DiffOp, DiffStage, GetDiffRequest, GetDiffResponse, GetDiffSqlRequest, GetDiffSqlResponse,
-    OperateDiffRequest, OperateDiffResponse,
+    GetRepairedRowsRequest, OperateDiffRequest, OperateDiffResponse, RepairedRow,
 };
 use std::time::{Duration, Instant};
 
@@ -53,6 +53,10 @@ impl DiffClient {
 
     pub async fn stop(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
         self.operate(DiffOp::Stop, scope, DiffMode::DiffCompare).await
+    }
+
+    pub async fn acknowledge(&mut self, scope: &DiffScope) -> Result<OperateDiffResponse, Failure> {
+        self.operate(DiffOp::Acknowledge, scope, DiffMode::DiffCompare).await
     }
 
     async fn operate(
@@ -130,6 +134,32 @@ impl DiffClient {
             other => other,
         };
         fetched.map_or_else(PollOutcome::Unavailable, PollOutcome::Received)
+    }
+
+    /// Fetches the rows that the repairs of one source have deleted or overwritten.
+    pub async fn fetch_repaired_rows(
+        &mut self,
+        scope: &DiffScope,
+        source: &str,
+    ) -> Result<Vec<RepairedRow>, Failure> {
+        let mut rows = Vec::new();
+        let mut page = 0;
+        loop {
+            let DiffScope { task, tables, .. } = scope.clone();
+            let request = GetRepairedRowsRequest { task, source: source.to_owned(), tables, page };
+            let call = self.masters.call(request, self.options(), async |mut c, r| {
+                none_if_unimplemented(c.get_repaired_rows(r).await)
+            });
+            let response = call.await?.ok_or_else(unsupported_error)?;
+            if !response.result {
+                return Err(Failure::message(response.msg));
+            }
+            rows.extend(response.rows);
+            page = response.next_page;
+            if page == 0 {
+                return Ok(rows);
+            }
+        }
     }
 
     /// Fetches one page of the script that the finished diff has stored for `source`.

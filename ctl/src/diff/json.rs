@@ -72,6 +72,7 @@ fn table_json(table: &DiffTable) -> Value {
         "notCompared": table.not_compared,
         "repaired": table.repaired,
         "definitionDifferences": table.definition_differences,
+        "otherOwners": table.other_owners,
         "notes": table.notes,
         "samples": table.samples.iter().map(row_json).collect::<Value>(),
     })

@@ -159,6 +159,9 @@ impl Plan {
             let selection = &self.args.selection;
             file["online-ddl"] = json!(!selection.tables.is_empty() || !selection.exclude.is_empty());
         }
+        if let Some(share) = &self.args.background_diff {
+            file["diff"]["background"] = json!(share);
+        }
         if let Some(start) = self.backup_position() {
             file["task-mode"] = json!("incremental");
             file["mysql-instances"][0]["meta"] = start;

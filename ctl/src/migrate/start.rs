@@ -96,6 +96,7 @@ impl Migration {
         paths.extend(wanted.get("definers").map(|_| vec!["definers"]));
         let args = &self.plan.args;
         paths.extend((args.no_auto_repair || args.large.auto_repair).then(|| vec!["diff", "auto-repair"]));
+        paths.extend(args.background_diff.is_some().then(|| vec!["diff", "background"]));
         if args.large.threads.is_some() {
             let blocks = ["mydumper", "mydumper-config-name", "syncer", "syncer-config-name"];
             paths.extend(blocks.map(|key| vec!["mysql-instances", "0", key]));

@@ -16,7 +16,7 @@ const DIFF_COLUMNS: [Column; 6] = [
 const VERIFICATION_COLUMNS: [Column; 4] = [
     Column::text("VERIFICATION", 0),
     Column::text("TABLES", 0),
-    Column::number("OLDEST RESULT", 2),
+    Column::number("ALL EQUAL", 2),
     Column::text("REASON", 1),
 ];
 
@@ -32,7 +32,22 @@ pub fn render_verification(overview: &GetOverviewResponse, max_tables: usize, sc
     progress.extend(waits.flat_map(|text| paragraph(Tone::Warning, &text, screen)));
 
     let rows = overview.subtasks.iter().flat_map(|s| verification_rows(s, max_tables, overview.now_ms));
-    join_blocks([progress, Grid::new(VERIFICATION_COLUMNS, rows).render(screen)])
+    let mut states = Grid::new(VERIFICATION_COLUMNS, rows).render(screen);
+    let notes = overview.subtasks.iter().filter(|_| max_tables > 0).filter_map(background_note);
+    states.extend(notes.flat_map(|text| paragraph(Tone::Faint, &text, screen)));
+    join_blocks([progress, states])
+}
+
+/// Explains why a subtask is not verified in the background, if it is not.
+fn background_note(subtask: &SubtaskView) -> Option<String> {
+    let background = subtask.verification.as_ref()?.background.as_ref()?;
+    let SubtaskView { task, source, .. } = subtask;
+    background.is_off().then(|| {
+        format!(
+            "{task} on {source} is not verified in the background: {}. {}",
+            background.reason, background.advice
+        )
+    })
 }
 
 fn subtask_name(subtask: &SubtaskView) -> Line {
@@ -55,20 +70,31 @@ fn diff_row(subtask: &SubtaskView, diff: &DiffProgress, screen: &Screen) -> [Lin
 
 fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> Vec<[Line; 4]> {
     let Some(verification) = &subtask.verification else { return Vec::new() };
-    let age = Line::plain(format_age(verification.oldest_verified_at_ms, now_ms));
+    let age = match verification.all_equal_at_ms {
+        0 => Line::default(),
+        at_ms => Line::plain(format!("{} ago", format_age(at_ms, now_ms))),
+    };
     let mut rows = vec![[subtask_name(subtask), state_counts(verification), age, Line::default()]];
     // Before the first diff all tables are in the same state, so a few of their names would add nothing.
-    let is_uniform = verification.verified + verification.outdated + verification.different == 0;
+    let is_uniform =
+        verification.verified + verification.outdated + verification.different + verification.not_compared
+            == 0;
     if max_tables == 0 || (is_uniform && max_tables < usize::MAX) {
         return rows;
     }
     let detail = |name: &str, state: &str, reason: &str| {
         [&format!("  {name}"), state, "", reason].map(|text| Line::styled(Tone::Faint, text))
     };
-    let tables = verification.tables.iter().take(max_tables);
-    let unverified = verification.never_verified + verification.outdated + verification.different;
+    let tables =
+        Vec::from_iter(verification.tables.iter().chain(&verification.not_compared_tables).take(max_tables));
+    let unverified = verification.never_verified
+        + verification.outdated
+        + verification.different
+        + verification.not_compared;
     let omitted = (unverified as usize).saturating_sub(tables.len());
-    rows.extend(tables.map(|table| detail(&table.table, &table.state.replace('-', " "), &table.reason)));
+    rows.extend(
+        tables.iter().map(|table| detail(&table.table, &table.state.replace('-', " "), &table.reason)),
+    );
     rows.extend((omitted > 0).then(|| detail(&format!("and {}", pluralise(omitted, "more table")), "", "")));
     rows
 }
@@ -85,6 +111,13 @@ fn state_counts(verification: &Verification) -> Line {
     for (count, state, tone) in states.into_iter().filter(|(count, ..)| *count > 0) {
         let comma = if line.width() == 0 { "" } else { ", " };
         line = line.with_span(Tone::Plain, comma).with_span(tone, format!("{} {state}", format_count(count)));
+    }
+    for (count, detail) in
+        [(verification.not_compared, "not compared"), (verification.acknowledged, "acknowledged")]
+    {
+        if count > 0 {
+            line = line.with_span(Tone::Plain, format!(" ({} {detail})", format_count(count)));
+        }
     }
     if line.width() == 0 { Line::styled(Tone::Faint, "none") } else { line }
 }

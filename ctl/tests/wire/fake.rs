@@ -416,6 +416,7 @@ master! {
         }
     }
     get_overview(pb::GetOverviewRequest) -> pb::GetOverviewResponse;
+    get_repaired_rows(pb::GetRepairedRowsRequest) -> pb::GetRepairedRowsResponse;
     get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
     inspect_source(pb::InspectSourceRequest) -> pb::InspectSourceResponse;
     get_failed_transactions(pb::GetFailedTransactionsRequest) -> pb::GetFailedTransactionsResponse;

@@ -18,12 +18,53 @@ pub struct DiffConfig {
     pub after_load: bool,
     /// Whether the task verifies and heals the tables that DDL or a missed row may have made differ.
     pub auto_repair: bool,
+    /// The share of the time for the background verification.
+    pub background: BackgroundShare,
     /// The time from the end of one diff to the start of the next.
     pub interval: Option<Duration>,
     /// The number of connections that read rows, on each of source and target.
     pub connections: u32,
     /// How rows are compared.
     pub method: DiffMethod,
+}
+
+/// The value of `background`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BackgroundShare {
+    /// The key is absent. The task verifies with the default share, except where reading can hurt.
+    #[default]
+    Default,
+    Off,
+    /// The task verifies all that it can, for this many thousandths of the time.
+    PerMille(u32),
+}
+
+impl BackgroundShare {
+    const DEFAULT_PER_MILLE: u32 = 50;
+    /// Describes the valid values.
+    pub const SYNTAX: &str = "`off`, or a share from 0.1% to 100%";
+
+    /// Parses `off` or a percentage such as `2.5%`.
+    pub fn parse(text: &str) -> Option<Self> {
+        // Tools that follow YAML 1.1 rewrite `off` as `false`.
+        if ["off", "false"].iter().any(|word| text.eq_ignore_ascii_case(word)) {
+            return Some(Self::Off);
+        }
+        let percent: f64 = text.strip_suffix('%')?.trim_end().parse().ok()?;
+        if percent == 0.0 {
+            return Some(Self::Off);
+        }
+        (0.1..=100.0).contains(&percent).then(|| Self::PerMille((percent * 10.0).round() as u32))
+    }
+
+    /// Returns the share in thousandths, or `None` if the verification is off.
+    pub fn per_mille(self) -> Option<u32> {
+        match self {
+            Self::Default => Some(Self::DEFAULT_PER_MILLE),
+            Self::Off => None,
+            Self::PerMille(share) => Some(share),
+        }
+    }
 }
 
 /// How a diff finds out that a range of rows is equal.
@@ -43,6 +84,7 @@ impl Default for DiffConfig {
         Self {
             after_load: false,
             auto_repair: false,
+            background: BackgroundShare::Default,
             interval: None,
             connections: 4,
             method: DiffMethod::Auto,
@@ -59,6 +101,9 @@ pub(crate) struct DiffYaml {
     /// Verify each table after DDL or a missed row, and repair or copy it again if it differs, instead of
     /// stopping. Only for tables whose rows all come from this task. Default: `false`.
     auto_repair: Option<bool>,
+    /// Share of the time in which a replicating task compares its tables in the background, from `0.1%` to `100%`, or
+    /// `off`. Setting a share also includes the servers, tables and tasks that are excluded by default. Default: `5%`.
+    background: Option<String>,
     /// Time from the end of one diff to the automatic start of the next, such as `24h`; at least `1s`. `0s`
     /// disables periodic diffs. Default: `0s`.
     interval: Option<String>,
@@ -101,7 +146,15 @@ impl DiffYaml {
         if auto_repair && !mode.syncs() {
             return Err(conflicts_with_mode("auto-repair", mode, "does not replicate"));
         }
-        Ok(DiffConfig { after_load, auto_repair, interval, connections, method })
+        let background = match non_empty(self.background) {
+            None => BackgroundShare::Default,
+            Some(text) => BackgroundShare::parse(&text)
+                .ok_or_else(|| invalid_value("background", &text, BackgroundShare::SYNTAX))?,
+        };
+        if matches!(background, BackgroundShare::PerMille(_)) && !mode.syncs() {
+            return Err(conflicts_with_mode("background", mode, "does not replicate"));
+        }
+        Ok(DiffConfig { after_load, auto_repair, background, interval, connections, method })
     }
 }
 
@@ -142,11 +195,22 @@ mod tests {
             DiffConfig {
                 after_load: true,
                 auto_repair: false,
+                background: BackgroundShare::Default,
                 interval,
                 connections: 32,
                 method: DiffMethod::Checksum
             }
         );
+    }
+
+    #[test]
+    fn the_background_share_is_read() {
+        for (value, per_mille) in
+            [("off", None), ("false", None), ("0%", None), ("2.5%", Some(25)), ("", Some(50))]
+        {
+            let config = parse("all", &format!("{{background: {value}}}")).unwrap();
+            assert_eq!(config.background.per_mille(), per_mille, "{value}");
+        }
     }
 
     #[test]
@@ -163,6 +227,11 @@ mod tests {
             ("dump", "after-load", "true"),
             ("dump", "interval", "1h"),
             ("full", "auto-repair", "true"),
+            ("full", "background", "5%"),
+            ("all", "background", "5"),
+            ("all", "background", "0.01%"),
+            ("all", "background", "101%"),
+            ("all", "background", "NaN%"),
         ] {
             let error = parse(mode, &format!("{{{key}: {value}}}")).unwrap_err();
             assert!(error.to_string().contains(key), "{error}");

@@ -38,7 +38,7 @@ pub mod worker;
 mod yaml;
 
 pub use consistency::Consistency;
-pub use diff::{DiffConfig, DiffMethod};
+pub use diff::{BackgroundShare, DiffConfig, DiffMethod};
 pub use dump_arguments::{CopiedTables, CopyRule};
 pub use edit::with_values;
 pub use effective::effective_config;

@@ -546,10 +546,10 @@ codes! {
         "The diff cannot be started or shown as requested.",
         "Correct the request as the message describes. A task has one diff at a time: the flag `--status` shows it, and `--stop` stops it.";
     TablesDiffer 51112 "validator" Downstream High NeedsPerson,
-        "The last diff found differences between the source and the target.",
+        "A diff or the background verification has found differences between the source and the target.",
         "If a table's definition differs, alter the table on the target. If rows differ, run `dmctl diff --repair`.";
     VerificationNeeded 51113 "validator" Downstream Medium NeedsPerson,
-        "Tables may differ after a skipped transaction, a missed row, converted values, a failover or a crash.",
+        "Tables may differ after a skipped transaction, a missed row, converted values, changed rules, a failover or a restart.",
         "Run `dmctl diff` to compare the rows, or `dmctl diff --repair` to also make them equal.";
     ObjectNotMigrated 51120 "sync-unit" Downstream Medium NeedsPerson,
         "A view, stored program or account could not be migrated exactly. Replication is not affected.",
@@ -596,6 +596,12 @@ codes! {
     LoadPositionInexact 51147 "load-unit" Internal Medium NeedsPerson,
         "The loaded rows are from several binlog positions, so a new incremental task would apply some changes twice.",
         "To replicate from this load, run `dmctl stop-task`, set `task-mode: all` in the same task file, and start the task again.";
+    BinlogGap 51148 "sync-unit" Upstream High Retryable,
+        "Events are missing from the binlog stream, and nothing explains their absence.",
+        "The task reads that part of the binlog again, and stops if the gap remains. Inspect the position with mysqlbinlog. If a proxy or a managed service omits events that change no rows, add `binlog_continuity` to `ignore-checking-items`.";
+    SourceHasLocalWrite 51149 "sync-unit" Upstream High NeedsPerson,
+        "The new source server has a transaction of its own that is older than the task's checkpoint. Applying it could overwrite newer rows.",
+        "Run `dmctl binlog skip`, and then `dmctl diff --repair`, which writes the rows as the source has them now. To apply all such transactions instead, add `source_history` to `ignore-checking-items`.";
     ServerMoved 51150 "database" Internal Medium Retryable,
         "The address of a source or a target leads to another server than before, as it does after a failover.",
         "No action is needed. The task reconnects, and checks that it can continue on that server.";
@@ -611,6 +617,12 @@ codes! {
     NoProgress 51162 "dm-worker" Internal Medium NeedsPerson,
         "A running task has made no progress for 30 s, or keeps copying a table again.",
         "The task continues by itself when the cause ends. Keep the source's binlog until then.";
+    DdlDestroysRows 51163 "sync-unit" Downstream High NeedsPerson,
+        "A replicated statement would destroy rows or values that only the target has. It has not been executed.",
+        "To keep the target's rows, run `dmctl binlog skip`. To execute the statement, pass it to `dmctl binlog replace`.";
+    UncountedRebuild 51164 "sync-unit" Downstream Medium NeedsPerson,
+        "Healing has copied a table again without being able to check that the target had only the source's rows.",
+        "If only the task writes to the target table, run `dmctl diff --acknowledge`. Otherwise restore the other client's rows first.";
     HistoryLost 51170 "dm-master" Internal High NeedsPerson,
         "The masters lack a change that a worker has seen, because a master's disk was restored from an earlier copy. Running tasks continue, but the cluster accepts no changes.",
         "If a master still has the lost changes, stop all masters and run `dm-master recover` on its data directory. To continue without those changes, run `dmctl cluster accept-history`.";

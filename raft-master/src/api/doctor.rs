@@ -7,7 +7,11 @@ use std::{
 
 use dm_proto::{
     FindingKind,
-    pb::{DiagnoseRequest, DiagnoseResponse, Finding, GetOverviewResponse, Severity},
+    error::shell_word,
+    pb::{
+        BackgroundVerification, DiagnoseRequest, DiagnoseResponse, Finding, GetOverviewResponse, Severity,
+        SubtaskView,
+    },
 };
 use futures::{StreamExt, future::join_all, stream};
 use tokio::time::Instant;
@@ -40,7 +44,8 @@ pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseRe
     probe_masters(&ctx.node, MASTER_PROBE_TIMEOUT).await;
     let overview = overview::build_overview(&ctx).await;
     let (members, databases) = tokio::join!(check_members(&ctx, &overview), check_databases(&ctx, &overview));
-    let mut findings = [overview.findings, members.0, databases.0].concat();
+    let unverified = overview.subtasks.iter().filter_map(unverified_finding).collect();
+    let mut findings = [overview.findings, members.0, databases.0, unverified].concat();
     let mut examined = [members.1, databases.1].concat();
     // Tasks share sources and sources share targets, so findings can repeat. Keep the most severe copy.
     findings.sort_by_key(|finding| Reverse(finding.severity));
@@ -109,6 +114,27 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
     // This order puts the sources before the targets.
     examined.sort();
     (findings, examined)
+}
+
+/// Names what a subtask does not verify in the background.
+fn unverified_finding(subtask: &SubtaskView) -> Option<Finding> {
+    let SubtaskView { task, source, .. } = subtask;
+    let tables = subtask.verification.as_ref()?;
+    let background = tables.background.as_ref()?;
+    let notice = |predicate: &str, cause: String, advice: String| {
+        let summary = format!("task {task} on source {source} {predicate}");
+        let finding = Finding::with_advice(Severity::Notice, FindingKind::NotVerified, summary, advice);
+        Finding { task: task.clone(), source: source.clone(), cause, ..finding }
+    };
+    if background.is_off() {
+        let BackgroundVerification { reason, advice, .. } = background.clone();
+        return Some(notice("is not verified in the background", reason, advice));
+    }
+
+    let first = tables.not_compared_tables.first()?;
+    let predicate = format!("has tables that are not compared ({})", tables.not_compared);
+    let advice = format!("`dmctl query-status {}` lists them, each with its reason.", shell_word(task));
+    Some(notice(&predicate, format!("{}: {}", first.table, first.reason), advice))
 }
 
 /// Builds the finding for an object that could not be checked.

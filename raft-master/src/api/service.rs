@@ -134,6 +134,7 @@ rpcs! {
         update_validation(UpdateValidationRequest) -> UpdateValidationResponse, operator("validation update"), validation::update;
         operate_diff(OperateDiffRequest) -> OperateDiffResponse, operator("diff"), diff::operate;
         get_diff_sql(GetDiffSqlRequest) -> GetDiffSqlResponse, operator("diff --fix-sql"), diff::get_sql;
+        get_repaired_rows(GetRepairedRowsRequest) -> GetRepairedRowsResponse, operator("diff --show-repairs"), diff::get_repaired_rows;
 
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
         operate_cutover(OperateCutoverRequest) -> OperateCutoverResponse, cutover("cutover"), cutover::operate;

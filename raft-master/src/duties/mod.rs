@@ -15,6 +15,7 @@ mod sessions;
 mod stability;
 mod stream_state;
 mod throttle;
+mod verification_shares;
 mod versions;
 
 use std::{sync::Arc, time::Duration};
@@ -81,6 +82,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(balance::run(node.clone(), leader.clone()));
     duties.spawn(cutovers::run(node.clone(), leader.clone()));
     duties.spawn(diffs::run(node.clone(), leader.clone()));
+    duties.spawn(verification_shares::run(node.clone(), leader.clone()));
     duties.spawn(offline_workers::run(node.clone(), leader.clone()));
     duties.spawn(handover::run(node.clone(), leader.clone()));
     duties.spawn(versions::run(node.clone(), leader.clone()));

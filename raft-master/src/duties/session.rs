@@ -6,7 +6,10 @@ use std::{
 
 use dm_proto::{
     error::Code,
-    worker::{Authority, Down, Hello, Ping, Up, down, up, worker_session_client::WorkerSessionClient},
+    worker::{
+        Authority, Down, Hello, Ping, Up, VerificationShares, down, up,
+        worker_session_client::WorkerSessionClient,
+    },
 };
 use prost::Message;
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -202,6 +205,7 @@ impl Session {
                 _ = tick.tick() => {
                     self.send_assignment(&down, &mut sent);
                     self.send_binlog_end_requests(&down, &sent, &questions);
+                    self.send_verification_shares(&down, &mut sent);
                     self.send_ping(&down, &mut sent);
                 }
             }
@@ -338,6 +342,28 @@ impl Session {
         if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_ok() {
             questions.mark_sent(&question);
         }
+    }
+
+    /// Sends the shares of the background verification if they have changed. If the queue is full, the next tick retries.
+    fn send_verification_shares(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
+        let shares = self.leader.verification_shares.lock().get(&self.worker).cloned().unwrap_or_default();
+        if Arc::ptr_eq(&shares, &sent.shares) || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
+            return;
+        }
+        if shares != sent.shares {
+            let body = match shares.to_message(&self.node.settings.vault) {
+                Ok(message) if message.encoded_len() < MAX_MESSAGE_BYTES / 2 => message,
+                // Without the files, the extra rows of merged tables count as not compared.
+                Ok(message) => VerificationShares { tasks: Default::default(), ..message },
+                // The assignment has the same error, and reports it.
+                Err(_) => return,
+            };
+            let body = Some(down::Body::VerificationShares(body));
+            if down.try_send(Down { authority: self.authority(sent, sent.revision), body }).is_err() {
+                return;
+            }
+        }
+        sent.shares = shares;
     }
 
     /// Sends a ping if one is due, the worker has an assignment and this leader has a quorum.

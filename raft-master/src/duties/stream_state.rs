@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::leader::{PingState, WorkerAssignment};
+use crate::leader::{PingState, WorkerAssignment, WorkerShares};
 
 #[derive(Default)]
 pub struct StreamState {
@@ -20,6 +20,8 @@ pub struct StreamState {
     pub computed_index: u64,
     /// The masters' addresses that were sent last.
     pub masters: Vec<String>,
+    /// The shares of the background verification that were sent last.
+    pub shares: Arc<WorkerShares>,
     pings: u64,
     last_ping: Option<Instant>,
     /// The ID and send time of the oldest unacknowledged ping.

@@ -64,6 +64,8 @@ impl SourceAssignment {
             shards: shard_order(state, task, id),
             drain: state.cutover_of(task).and_then(|cutover| cutover.drain_for(task, id)).cloned(),
             switched: state.is_switched(task),
+            switching: state.cutover_of(task).is_some_and(|cutover| !cutover.stage().is_settled()),
+            task_sources: state.tasks.get(*task).iter().flat_map(|t| t.subtasks.keys()).cloned().collect(),
             start_position: s.start_position.clone(),
             ..Subtask::default()
         });

@@ -21,6 +21,7 @@ mod reserved_sources;
 mod shards;
 mod state;
 mod unreachable;
+mod verification_shares;
 mod workers;
 
 pub use answered_requests::AnsweredRequests;
@@ -39,4 +40,5 @@ pub use probes::{ProbedWorker, probe_worker, probe_workers, query_master};
 pub use reports::{WorkerReport, owner_reports};
 pub use shards::{UNLOCK_MARKER_KIND, listed_locks, oversized_shards_message, unlock_marker};
 pub use state::LeaderState;
+pub use verification_shares::{ShareRequest, WorkerShares};
 pub use workers::ObservedWorkers;

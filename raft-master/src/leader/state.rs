@@ -8,7 +8,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    OfflineCause, answered_requests::AnsweredRequests, assignment::Assignments,
+    OfflineCause, WorkerShares, answered_requests::AnsweredRequests, assignment::Assignments,
     config_summaries::ConfigSummaries, move_limit::MoveLimit, operation_locks::OperationLocks,
     reserved_sources::ReservedSources, unreachable::UnreachableSources, workers::ObservedWorkers,
 };
@@ -46,6 +46,8 @@ pub struct LeaderState {
     pub config_summaries: ConfigSummaries,
     /// The options of the switch that `dmctl migrate` was given, by task. dmctl repeats them for each new leader.
     pub proposed_switches: Mutex<BTreeMap<String, CutoverOptions>>,
+    /// The shares of the background verification, by worker.
+    pub verification_shares: Mutex<BTreeMap<String, Arc<WorkerShares>>>,
     /// Cancelled when this master stops leading.
     pub cancel: CancellationToken,
 }
@@ -73,6 +75,7 @@ impl LeaderState {
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),
             proposed_switches: Mutex::default(),
+            verification_shares: Mutex::default(),
             cancel: CancellationToken::new(),
         }
     }

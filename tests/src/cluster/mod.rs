@@ -1,5 +1,6 @@
 //! A cluster of real `dm-master` and `dm-worker` processes.
 
+mod background;
 mod dmctl;
 mod files;
 mod hold;

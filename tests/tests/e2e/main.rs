@@ -39,6 +39,7 @@ mod reload_limits;
 mod replication_loops;
 mod reports;
 mod rules;
+mod safety_nets;
 mod scale;
 mod servers;
 mod shard_ddl;

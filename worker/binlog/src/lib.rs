@@ -8,6 +8,7 @@
 
 mod checksum;
 mod column;
+mod continuity;
 mod decimal;
 mod decoder;
 mod error;
@@ -47,6 +48,7 @@ mod value_text;
 
 pub use checksum::ChecksumAlgorithm;
 pub use column::{ColumnMeta, ColumnType};
+pub use continuity::{Gap, StreamContinuity};
 pub use decimal::Decimal;
 pub use decoder::Decoder;
 pub use error::{DecodeError, DecodeErrorKind};

@@ -57,6 +57,23 @@ impl BinlogPosition {
         file_number(&self.file)
     }
 
+    /// Returns whether both files have the same base name. A server that restarts with another `log-bin` numbers its files
+    /// from 1 again, so the order of positions with different base names means nothing.
+    pub fn is_comparable_with(&self, other: &Self) -> bool {
+        let base_name = |file| split_file_name(file).map(|(base, _)| base);
+        self.is_none() || other.is_none() || base_name(&self.file) == base_name(&other.file)
+    }
+
+    /// Returns whether this position is known to be at or after `other`.
+    pub fn has_reached(&self, other: &Self) -> bool {
+        self >= other && self.is_comparable_with(other)
+    }
+
+    /// Returns whether this position is known to be after `other`.
+    pub fn is_after(&self, other: &Self) -> bool {
+        self > other && self.is_comparable_with(other)
+    }
+
     /// Parses `file:pos`, which [`fmt::Display`] writes, and `(file, pos)`, the form of [`Self::text`].
     pub fn parse(text: &str) -> Option<Self> {
         let inner = text.strip_prefix('(').and_then(|text| text.strip_suffix(')'));

@@ -24,6 +24,7 @@ mod loops;
 mod other_objects;
 mod profile;
 mod sequences;
+mod server_settings;
 mod session;
 mod source;
 mod source_history;
@@ -37,6 +38,7 @@ mod truncated_scans;
 
 pub use columns::describe_full_text_change;
 pub use definitions::trial::print_on_target;
+pub use server_settings::check_server_settings;
 
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},

@@ -101,7 +101,7 @@ fn source_check_failure(message: String, remedy: &str) -> Failure {
 }
 
 /// Warns about an untested source version, and reports a failure if `server_id` is 0.
-fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
+pub fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
     let oldest = if identity.is_mariadb() { [10, 2] } else { [5, 7] };
     if !identity.version_at_least(oldest) {
         items.warn(
@@ -119,7 +119,7 @@ fn check_version_and_server_id(identity: &ServerInfo, items: &mut CheckItems) {
 
 /// Checks that the source writes binlog files in row format, with a usable row image. Without a `subtask`, a
 /// wrong `binlog_format` is only a warning.
-fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
+pub fn check_binlog_settings(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items: &mut CheckItems) {
     let on = identity.is_on("log_bin");
     items.require("binlog_enable", on, || {
         source_check_failure(
@@ -201,7 +201,7 @@ fn check_row_image(identity: &ServerInfo, subtask: Option<&SubtaskConfig>, items
 }
 
 /// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
-fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut CheckItems) {
+pub fn check_gtid_mode(source: &SourceConfig, identity: &ServerInfo, items: &mut CheckItems) {
     const ITEM: &str = "gtid_mode";
     if !source.enable_gtid || identity.enforces_gtids() {
         return items.pass(ITEM);

@@ -32,7 +32,11 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
     };
     match reading.await {
         Ok((target, has_innodb)) => {
-            check_target_settings(&target, has_innodb, items);
+            items.require("target_engine", has_innodb, || {
+                let message = "the InnoDB storage engine is not available on the target";
+                target_check_failure(message.to_owned(), "Enable InnoDB on the target.")
+            });
+            check_target_settings(&target, items);
             check_target_privileges(subtask, &target, items);
             Some((conn, target))
         }
@@ -46,19 +50,15 @@ pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Op
     }
 }
 
-fn check_target_settings(target: &ServerInfo, has_innodb: bool, items: &mut CheckItems) {
-    let failed = |message: String, remedy: &str| {
-        Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy)
-    };
-    items.require("target_engine", has_innodb, || {
-        failed(
-            "the InnoDB storage engine is not available on the target".to_owned(),
-            "Enable InnoDB on the target.",
-        )
-    });
+fn target_check_failure(message: String, remedy: &str) -> Failure {
+    Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy)
+}
+
+/// Checks the target's binlog format and role.
+pub fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
     let logs_statements = target.has_binlog() && target.variable("binlog_format") == "STATEMENT";
     items.require("target_binlog_format", !logs_statements, || {
-        failed(
+        target_check_failure(
             "binlog_format of the target is STATEMENT, so its replicas could diverge from it".to_owned(),
             &format!("{}.", target.setting_advice(Scope::Downstream, "binlog_format", "ROW")),
         )

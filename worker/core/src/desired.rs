@@ -47,6 +47,10 @@ pub struct DesiredSubtask {
     pub drain: Option<DrainRequest>,
     /// A cutover has put the subtask's target in charge.
     pub switched: bool,
+    /// A switch of the task is running.
+    pub switching: bool,
+    /// The sources on which the task exists, or none if that is unknown. The task file also names the stopped ones.
+    pub task_sources: Vec<String>,
     /// After a switch, the subtask replicates from this position without a load.
     pub start_position: Option<CutoverPosition>,
 }
@@ -74,6 +78,8 @@ impl DesiredSubtask {
             other_sources: Arc::new(subtask.other_sources.clone()),
             drain: subtask.drain.clone(),
             switched: subtask.switched,
+            switching: subtask.switching,
+            task_sources: subtask.task_sources.clone(),
             start_position: subtask.start_position.clone(),
         }
     }

@@ -15,6 +15,8 @@ use anyhow::{anyhow, bail};
 use dm_schema::{BrokenTokens, RowWriter};
 use dm_target::Broken;
 
+use crate::transaction::spool::SpooledRows;
+
 static BROKEN: OnceLock<Broken> = OnceLock::new();
 static HOLD_DIR: OnceLock<PathBuf> = OnceLock::new();
 static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
@@ -48,6 +50,50 @@ pub async fn hold(point: &str) {
     while file.exists() && file.with_extension("held").exists() {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
+}
+
+/// Returns whether the file `DIR/WORKER/FAULT` asks for a fault, and removes the file, so that the fault occurs once.
+pub fn takes_fault(fault: &str) -> bool {
+    HOLD_DIR.get().is_some_and(|dir| std::fs::remove_file(dir.join(fault)).is_ok())
+}
+
+/// Returns whether a binlog event is lost on its way. The fault `drop_events` loses those of one transaction.
+pub(crate) fn drops_event(event: &[u8]) -> bool {
+    use dm_binlog::{EventHeader, type_code};
+    static IS_DROPPING: AtomicBool = AtomicBool::new(false);
+
+    let Some(header) = HOLD_DIR.get().and_then(|_| EventHeader::parse(event).ok()) else { return false };
+    match header.type_code {
+        type_code::GTID | type_code::ANONYMOUS_GTID | type_code::MARIA_GTID if takes_fault("drop_events") => {
+            IS_DROPPING.store(true, Ordering::Relaxed);
+            true
+        }
+        type_code::XID => IS_DROPPING.swap(false, Ordering::Relaxed),
+        _ => IS_DROPPING.load(Ordering::Relaxed),
+    }
+}
+
+/// Returns the row events that the stream applies for one event. The faults `lose_rows`, `repeat_rows` and `change_value`
+/// stand for bugs that no other check notices. The last one turns the text "right" into "wrong".
+pub fn sabotage_rows(mut rows: SpooledRows) -> Vec<SpooledRows> {
+    if takes_fault("lose_rows") {
+        return Vec::new();
+    }
+    if takes_fault("repeat_rows") {
+        let copy = SpooledRows { table: rows.table.clone(), event: rows.event.clone(), ..rows };
+        return vec![copy, rows];
+    }
+    if takes_fault("change_value")
+        && let Some(at) = rows.event.windows(5).position(|bytes| bytes == b"right")
+    {
+        rows.event = [&rows.event[..at], b"wrong", &rows.event[at + 5..]].concat().into();
+    }
+    vec![rows]
+}
+
+/// Returns the time that `RAFT_DM_REST_MS` sets for every rest of the background verification.
+pub fn background_rest() -> Option<std::time::Duration> {
+    std::env::var("RAFT_DM_REST_MS").ok()?.parse().ok().map(std::time::Duration::from_millis)
 }
 
 /// Returns the guarantees of the target protocol that `RAFT_DM_BROKEN` disables.
@@ -130,6 +176,7 @@ fn parse_switches(names: &str) -> anyhow::Result<Broken> {
             }
             "no_epoch" => &mut broken.no_epoch,
             "no_seq" => &mut broken.no_seq,
+            "no_other_lanes" => &mut broken.no_other_lanes,
             "done_forgotten" => &mut broken.done_forgotten,
             "no_kill" => &mut broken.no_kill,
             "no_ddl_kill" => &mut broken.no_ddl_kill,

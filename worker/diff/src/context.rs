@@ -5,12 +5,14 @@ use dm_proto::worker::DesiredDiff;
 use dm_target::DiffWriter;
 use dm_worker_core::scan::{ReaderCount, TRIAL_TIME};
 use dm_worker_db::failure::Failure;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, MutexGuard, OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::{
+    background::Pacer,
     compare::{MethodChooser, repair::ScriptGuard},
     error::TableResult,
     progress::Progress,
+    repair_record::RecordUpkeep,
     servers::Servers,
     snapshots::{Pair, PairHistory, Unsettled},
 };
@@ -26,8 +28,14 @@ pub struct DiffContext {
     pub servers: Servers,
     pub pairs: PairHistory,
     pub progress: Progress,
-    pub writer: Mutex<DiffWriter>,
+    /// `None` for the background verification, which therefore cannot change a row.
+    writer: Option<Mutex<DiffWriter>>,
+    /// Set only for the background verification.
+    pub pacer: Option<Arc<Pacer>>,
     pub script_guard: Mutex<Option<ScriptGuard>>,
+    pub record_upkeep: RecordUpkeep,
+    /// Set once this diff has read who else has written to the target tables.
+    pub history_read: OnceCell<()>,
     pub method: MethodChooser,
     /// The seed of all hashes. It is random, so that no difference cancels out in every diff.
     pub seed: u64,
@@ -39,21 +47,60 @@ pub struct DiffContext {
 impl DiffContext {
     pub fn new(desired: DesiredDiff, servers: Servers, progress: Progress, writer: DiffWriter) -> Self {
         let subtask = &servers.context.subtask;
-        let settings = &subtask.diff;
-        let max_readers = if subtask.adapts_readers { subtask.max_readers() } else { settings.connections };
-        *servers.throttle.readers.lock() = ReaderCount::new(settings.connections, max_readers);
+        let connections = subtask.diff.connections;
+        let max_readers = if subtask.adapts_readers { subtask.max_readers() } else { connections };
+        let readers = ReaderCount::new(connections, max_readers);
+        Self { writer: Some(Mutex::new(writer)), ..Self::read_only(desired, servers, progress, readers) }
+    }
+
+    /// Creates the context of a comparison that the task has started to heal a table.
+    pub fn for_healing(desired: DesiredDiff, servers: Servers, writer: DiffWriter) -> Self {
+        Self { is_healing: true, ..Self::new(desired, servers, Progress::unreported(), writer) }
+    }
+
+    /// Creates the context of the background verification, which reads over one connection to each server.
+    pub fn for_background(servers: Servers, pacer: Arc<Pacer>) -> Self {
+        let sources = servers.sources.iter().map(|source| source.config.source_id.clone()).collect();
+        let desired = DesiredDiff { sources, ..DesiredDiff::default() };
+        let readers = ReaderCount::new(1, 1);
+        Self { pacer: Some(pacer), ..Self::read_only(desired, servers, Progress::unreported(), readers) }
+    }
+
+    fn read_only(desired: DesiredDiff, servers: Servers, progress: Progress, readers: ReaderCount) -> Self {
+        let connections = readers.get();
+        *servers.throttle.readers.lock() = readers;
         Self {
             pairs: PairHistory::new(&servers),
-            writer: Mutex::new(writer),
+            writer: None,
+            pacer: None,
             script_guard: Mutex::default(),
-            method: MethodChooser::new(settings.method),
+            record_upkeep: RecordUpkeep::default(),
+            history_read: OnceCell::new(),
+            method: MethodChooser::new(servers.context.subtask.diff.method),
             seed: rand::random(),
             inspections: Arc::new(Semaphore::new(MAX_CONCURRENT_INSPECTIONS)),
-            readers: Arc::new(Semaphore::new(settings.connections as usize)),
+            readers: Arc::new(Semaphore::new(connections)),
             desired,
             is_healing: false,
             servers,
             progress,
+        }
+    }
+
+    /// Waits for the connection that writes to the target.
+    pub async fn writer(&self) -> Result<MutexGuard<'_, DiffWriter>, Failure> {
+        match &self.writer {
+            Some(writer) => Ok(writer.lock().await),
+            None => Err(Failure::internal("the background verification must not write to the target")),
+        }
+    }
+
+    /// Waits until the limits allow the next read. The caller must hold no snapshot.
+    pub async fn wait_for_turn(&self) {
+        let limits = self.servers.throttle.wait();
+        match &self.pacer {
+            Some(pacer) => pacer.pause(limits).await,
+            None => limits.await,
         }
     }
 

@@ -1,4 +1,7 @@
 //! Why the comparison of a table stops early.
+use dm_proto::error::Code;
+use dm_target::DiffWriter;
+use dm_worker_core::target_server::errors::classify_target_error;
 use dm_worker_db::failure::Failure;
 
 /// An event that ends the current comparison of a table.
@@ -22,3 +25,16 @@ impl From<Failure> for Interruption {
 
 /// The result of work on one table.
 pub type TableResult<T> = Result<T, Interruption>;
+
+/// Fails if a cutover has put the target in charge. Its extra and different rows are then the application's.
+pub async fn ensure_not_sealed(writer: &mut DiffWriter, task: &str) -> Result<(), Failure> {
+    if !writer.is_sealed().await.map_err(|error| classify_target_error(&error))? {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot repair the target: task {task} has been switched according to its checkpoint, so the application may be \
+         writing there"
+    );
+    Err(Failure::new(Code::DiffRejected, message)
+        .workaround("Run `dmctl stop-task`. The differences are the application's writes since the switch."))
+}

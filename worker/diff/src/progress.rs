@@ -9,19 +9,18 @@ use dm_proto::{
     pb::{DiffProgress, DiffRow, DiffTable, DiffTableState},
 };
 use dm_schema::TableName;
-use dm_target::DiffWriter;
+use dm_table_state::{Difference, DifferingRows};
 use dm_worker_core::{
-    context::SubtaskContext,
     status::SubtaskStatus,
-    target_server::errors::classify_target_error,
-    verification::{self, Outcome, TableResult},
+    verification::{Outcome, TableResult, unix_time_ms},
 };
 use dm_worker_db::failure::Failure;
 use parking_lot::Mutex;
 use prost::Message;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    compare::{Findings, MAX_SAMPLES},
+    compare::{Findings, MAX_SAMPLES, RowDigests},
     plan::{TableGroup, listing::plain_name},
     servers::Servers,
 };
@@ -64,6 +63,11 @@ pub struct TableRecord {
     /// The fields of the summary that describe objects other than tables.
     #[prost(message, optional, boxed, tag = "11")]
     objects: Option<Box<DiffProgress>>,
+    /// The Unix time at which the comparison began. It is 0 in a record of an earlier release.
+    #[prost(uint64, tag = "12")]
+    pub began_at_ms: u64,
+    #[prost(message, optional, tag = "13")]
+    digests: Option<RowDigests>,
 }
 
 impl TableRecord {
@@ -104,6 +108,22 @@ impl TableRecord {
         }
     }
 
+    /// Returns the table's result for the ledger, or its differences so far if its comparison has not ended.
+    pub fn to_result(&self, outcome: Outcome) -> TableResult {
+        let report = &self.report;
+        let digests = self.digests.unwrap_or_default();
+        let difference = Difference {
+            missing: DifferingRows { count: report.missing, digest: digests.missing },
+            extra: DifferingRows { count: report.extra, digest: digests.extra },
+            changed: DifferingRows { count: report.different, digest: digests.changed },
+            definitions: report.definition_differences.iter().map(|text| xxh3_64(text.as_bytes())).collect(),
+            is_complete: self.outcome().is_some() && report.not_compared == 0,
+        };
+        let began_at_ms = if self.began_at_ms == 0 { unix_time_ms() } else { self.began_at_ms };
+        let result = TableResult::new(self.name(), outcome, self.serial, began_at_ms);
+        TableResult { difference, reason: report.reason.clone(), ..result }
+    }
+
     /// Discards the cursor and the results, except for the repairs.
     pub fn restart(&mut self, serial: u64) {
         let DiffTable { table, source_tables, sources, estimated_rows, repaired, .. } =
@@ -112,12 +132,15 @@ impl TableRecord {
             DiffTable { table, source_tables, sources, estimated_rows, repaired, ..DiffTable::default() };
         self.report.set_state(DiffTableState::DiffTableRunning);
         (self.serial, self.checksum_rows, self.walk, self.last_key) = (serial, 0, 0, Vec::new());
+        self.began_at_ms = unix_time_ms();
+        self.digests = None;
     }
 
     /// Adds the results of a chunk, except for its repairs.
     pub fn add(&mut self, findings: &Findings) {
         let (total, chunk) = (&mut self.report, &findings.report);
         self.checksum_rows += findings.checksum_rows;
+        self.digests.get_or_insert_default().merge(findings.digests);
         total.rows += chunk.rows;
         total.missing += chunk.missing;
         total.extra += chunk.extra;
@@ -171,6 +194,15 @@ struct State {
     sample_bytes: usize,
     checksum_rows: u64,
     objects: Option<Box<DiffProgress>>,
+}
+
+/// What has changed since the progress was last stored.
+#[derive(Default)]
+pub struct ProgressChanges {
+    /// The encoded records by their names. `None` deletes a record.
+    pub items: Vec<(String, Option<Vec<u8>>)>,
+    /// The results of the tables that have finished.
+    pub results: Vec<TableResult>,
 }
 
 /// The records of all tables of a diff.
@@ -237,7 +269,7 @@ impl Progress {
         self.state.lock().objects = Some(Box::new(result));
     }
 
-    /// Shows a record in the status, and includes it in the next [`Self::save`].
+    /// Shows a record in the status, and includes it in the next [`Self::take_changes`].
     pub fn update(&self, record: &TableRecord) {
         self.show(record.clone());
         self.state.lock().unsaved.insert(record.name());
@@ -253,37 +285,24 @@ impl Progress {
         }
     }
 
-    /// Stores the changed records, and marks the diff as finished if `finished_at_ms` is set.
-    pub async fn save(
-        &self,
-        context: &SubtaskContext,
-        writer: &tokio::sync::Mutex<DiffWriter>,
-        finished_at_ms: Option<u64>,
-    ) -> Result<(), Failure> {
-        let (mut items, mut results) = (Vec::new(), Vec::new());
-        {
-            let mut state = self.state.lock();
-            for table in std::mem::take(&mut state.unsaved) {
-                let record = state.records.get(&table);
-                items.push((table.quoted(), record.map(Message::encode_to_vec)));
-                let record = record.filter(|record| !record.report.source_tables.is_empty());
-                results.extend(record.and_then(|record| {
-                    Some(TableResult { table, outcome: record.outcome()?, serial: record.serial })
-                }));
+    /// Returns the changes to store, which mark the diff as finished if `finished_at_ms` is set.
+    pub fn take_changes(&self, finished_at_ms: Option<u64>) -> ProgressChanges {
+        let mut changes = ProgressChanges::default();
+        let mut state = self.state.lock();
+        for table in std::mem::take(&mut state.unsaved) {
+            let record = state.records.get(&table);
+            changes.items.push((table.quoted(), record.map(Message::encode_to_vec)));
+            if let Some(record) = record.filter(|record| !record.report.source_tables.is_empty()) {
+                changes.results.extend(record.outcome().map(|outcome| record.to_result(outcome)));
             }
         }
-        items.extend(finished_at_ms.map(|finished_at_ms| {
-            let objects = self.state.lock().objects.clone();
-            (
-                END_ITEM.to_owned(),
-                Some(TableRecord { finished_at_ms, objects, ..TableRecord::default() }.encode_to_vec()),
-            )
-        }));
-        // A table that is stored as finished is not compared again, so its verification is recorded first.
-        if !results.is_empty() {
-            verification::record_results(context, &results).await?;
+
+        if let Some(finished_at_ms) = finished_at_ms {
+            let end =
+                TableRecord { finished_at_ms, objects: state.objects.clone(), ..TableRecord::default() };
+            changes.items.push((END_ITEM.to_owned(), Some(end.encode_to_vec())));
         }
-        writer.lock().await.store(&items).await.map_err(|error| classify_target_error(&error))
+        changes
     }
 }
 

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     compare::{repair::finish_script, survey_small_tables},
     context::{DiffContext, acquire, spawn},
+    error::ensure_not_sealed,
     error::{Interruption, TableResult},
     objects::compare_objects,
     plan::{
@@ -62,6 +63,7 @@ pub async fn run_diff(
         return Ok(finished_at_ms);
     }
     if desired.mode() != DiffMode::DiffCompare {
+        ensure_not_sealed(&mut writer, &context.task).await?;
         writer.delete_script().await.map_err(|error| classify_target_error(&error))?;
     }
     if desired.mode() == DiffMode::DiffFixSql {
@@ -104,7 +106,7 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
     };
     let saving = async {
         while tokio::time::timeout(SAVE_INTERVAL, finished.cancelled()).await.is_err() {
-            Box::pin(diff.progress.save(context, &diff.writer, None)).await?;
+            Box::pin(save_progress(diff, None)).await?;
         }
         Ok(())
     };
@@ -113,7 +115,17 @@ async fn compare_and_save(diff: &Arc<DiffContext>, groups: Vec<TableGroup>) -> R
         Box::pin(finish_script(diff)).await?;
     }
     let now = verification::unix_time_ms();
-    Box::pin(diff.progress.save(context, &diff.writer, Some(now))).await.map(|()| now)
+    Box::pin(save_progress(diff, Some(now))).await.map(|()| now)
+}
+
+/// Stores the changed records, and marks the diff as finished if `finished_at_ms` is set.
+async fn save_progress(diff: &DiffContext, finished_at_ms: Option<u64>) -> Result<(), Failure> {
+    let changes = diff.progress.take_changes(finished_at_ms);
+    // A table that is stored as finished is not compared again, so its verification is recorded first.
+    if !changes.results.is_empty() {
+        verification::record_results(&diff.servers.context, &changes.results).await?;
+    }
+    diff.writer().await?.store(&changes.items).await.map_err(|error| classify_target_error(&error))
 }
 
 /// Compares the selected tables, then those that were created or put at risk meanwhile, and then the other objects.
@@ -210,7 +222,8 @@ async fn pending_tables(
 }
 
 /// Compares a batch of tables: the small and equal ones together, and the others one by one.
-async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<(), Failure> {
+pub async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Result<(), Failure> {
+    let began_at_ms = verification::unix_time_ms();
     let serial = verification::current_serial(&diff.servers.context).await?;
     let mut surveyed = match Box::pin(plan_and_survey(&diff, &groups)).await {
         Ok(surveyed) => surveyed,
@@ -224,7 +237,7 @@ async fn compare_batch(diff: Arc<DiffContext>, groups: Vec<TableGroup>) -> Resul
             (surveyed.remove(&group.target), TableRun::new(Arc::clone(&diff), group, diff.desired.mode()));
         match found {
             Some((plan, Some(rows))) if plan.definition_report.differences.is_empty() => {
-                table.finish_as_equal(&plan, serial, rows)
+                table.finish_as_equal(&plan, serial, began_at_ms, rows)
             }
             // A plan that waits for its turn could miss columns that are added meanwhile.
             found => runs.push(

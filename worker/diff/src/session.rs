@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_worker_core::scan::{SHORT_RESULT_READS, Throttle, may_truncate_scans};
+use dm_worker_core::scan::{SHORT_RESULT_READS, Throttle, may_truncate_other_queries, may_truncate_scans};
 use dm_worker_db::{
     connection::{self, QueryTimeout},
     failure::{Failure, RetryPolicy, from_mysql, server_role},
@@ -207,6 +207,11 @@ impl Session<'_> {
     /// Returns whether the server needs [`Self::stream_confirmed`].
     pub fn may_truncate_scans(&self) -> bool {
         self.conn.as_ref().is_some_and(may_truncate_scans)
+    }
+
+    /// Returns whether a scan on this server can truncate the result of another client.
+    pub fn may_truncate_other_queries(&self) -> bool {
+        self.conn.as_ref().is_some_and(may_truncate_other_queries)
     }
 
     /// Works like [`Self::stream`], but repeats the queries that return fewer than two rows, which the server may have

@@ -20,7 +20,7 @@ use futures::future::BoxFuture;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use super::run::run_diff;
+use super::{repair_record::prune_periodically, run::run_diff};
 
 /// A diff fails after this many errors without progress, or if a server stays unreachable for this long.
 const MAX_FAILURES: u32 = 10;
@@ -53,7 +53,8 @@ pub fn supervise_diffs(
     mut desired: watch::Receiver<Option<DesiredSubtask>>,
     loaded: watch::Receiver<Option<Arc<LoadedSubtask>>>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
+    let pruning = prune_periodically(loaded.clone());
+    let supervising = Box::pin(async move {
         let diff_of =
             |desired: &Option<DesiredSubtask>| desired.as_ref().and_then(|desired| desired.diff.clone());
         let mut supervisor = Supervisor { status, desired: desired.clone(), loaded };
@@ -87,6 +88,12 @@ pub fn supervise_diffs(
             if desired.wait_for(|now| diff_of(now).map(|now| now.id) != id).await.is_err() {
                 return;
             }
+        }
+    });
+    Box::pin(async move {
+        tokio::select! {
+            () = supervising => {}
+            never = Box::pin(pruning) => match never {},
         }
     })
 }

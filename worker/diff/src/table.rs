@@ -2,11 +2,14 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::pb::DiffMode;
+use dm_table_state::Obstacle;
+use dm_worker_core::tables::provenance::{find_other_owners, read_history};
 use dm_worker_core::{scan::KeyBound, target_server::errors::classify_target_error, verification};
 use dm_worker_db::failure::Failure;
 use futures::{StreamExt, stream::FuturesOrdered};
 
 use super::{
+    background::exclude_harmful_read,
     compare::{Action, Collisions, Comparison, Findings, repair_together, split_off_chunk},
     context::{DiffContext, acquire, spawn},
     error::{Interruption, TableResult},
@@ -44,9 +47,10 @@ impl TableRun {
         Self { diff, group, mode, record, has_repaired, collisions: Collisions::default() }
     }
 
-    /// Records the result of a table whose `rows` a survey has found equal. `serial` is from before that survey.
-    pub fn finish_as_equal(mut self, plan: &TablePlan, serial: u64, rows: u64) {
+    /// Records the result of a table whose `rows` a survey has found equal. `serial` and `began_at_ms` are from before that survey.
+    pub fn finish_as_equal(mut self, plan: &TablePlan, serial: u64, began_at_ms: u64, rows: u64) {
         self.record.restart(serial);
+        self.record.began_at_ms = began_at_ms;
         self.record.report.rows = rows;
         self.conclude(plan);
     }
@@ -95,6 +99,7 @@ impl TableRun {
             None => self.plan().await?,
         };
         let Some(plan) = plan.map(Arc::new) else { return Ok(()) };
+        exclude_harmful_read(&self.diff, &plan).await?;
         if !plan.definition_report.differences.is_empty() || !plan.comparison.uncompared_columns().is_empty()
         {
             self.confirm_definitions(&plan.definitions).await?;
@@ -110,6 +115,7 @@ impl TableRun {
             }
             self.resolve_collisions(&plan).await?;
             if !std::mem::take(&mut self.has_repaired) {
+                Box::pin(self.name_other_owners()).await?;
                 self.conclude(&plan);
                 return Ok(());
             }
@@ -168,7 +174,7 @@ impl TableRun {
     /// Starts a new pass at the first row.
     async fn restart(&mut self) -> Result<(), Failure> {
         if self.action() == Action::WriteScript {
-            let deleted = self.diff.writer.lock().await.delete_script_item(&self.group.target.quoted()).await;
+            let deleted = self.diff.writer().await?.delete_script_item(&self.group.target.quoted()).await;
             deleted.map_err(|error| classify_target_error(&error))?;
         }
         self.record.restart(verification::current_serial(&self.diff.servers.context).await?);
@@ -250,6 +256,26 @@ impl TableRun {
         // After an interruption, another pass finds the collisions again.
         self.has_repaired |= outcome.is_err();
         outcome
+    }
+
+    /// Finds out who else may have written the extra rows, so that the user can decide about a repair.
+    async fn name_other_owners(&mut self) -> Result<(), Failure> {
+        let is_users_diff = self.diff.pacer.is_none() && !self.diff.is_healing;
+        if !is_users_diff || self.record.report.extra == 0 {
+            return Ok(());
+        }
+
+        let context = &self.diff.servers.context;
+        self.diff.history_read.get_or_try_init(|| read_history(context)).await?;
+        let mut owners = Vec::from_iter(
+            find_other_owners(context, &self.group.target).await?.iter().map(Obstacle::to_string),
+        );
+        let is_sealed = self.diff.writer().await?.is_sealed().await;
+        if is_sealed.map_err(|error| classify_target_error(&error))? {
+            owners.push("a cutover has moved the application to the target".to_owned());
+        }
+        self.record.report.other_owners = owners;
+        Ok(())
     }
 
     /// Records the result after the last chunk.

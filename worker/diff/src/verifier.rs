@@ -22,7 +22,6 @@ use crate::{
     context::DiffContext,
     error::{Interruption, TableResult},
     plan::{Definitions, TableGroup, TablePlan, definitions::with_exact_members, listing::list_groups},
-    progress::Progress,
     servers::Servers,
     table::TableRun,
 };
@@ -66,8 +65,7 @@ impl TableVerifier {
                 sources: vec![context.source_id.clone()],
                 ..DesiredDiff::default()
             };
-            let diff = DiffContext::new(desired, servers, Progress::unreported(), writer);
-            Ok(Self { diff: Arc::new(DiffContext { is_healing: true, ..diff }) })
+            Ok(Self { diff: Arc::new(DiffContext::for_healing(desired, servers, writer)) })
         })
     }
 

@@ -2,13 +2,13 @@
 use std::collections::BTreeSet;
 
 use dm_schema::{TableName, quote_string};
-use dm_table_state::TargetHistory;
+use dm_table_state::{Obstacle, OtherOrigins, TargetHistory};
 use dm_target::{MetaTable, RULES_ROW};
 use dm_worker_core::{
     checkpoint::{rule_history::StoredRules, stored_format::checkpoint_tables_sql},
     context::SubtaskContext,
     guards::switched_tables::SwitchedTables,
-    rules::stored::parse_rules_text,
+    rules::{Rules, stored::parse_rules_text},
     tables::other_sources::OtherSources,
 };
 use dm_worker_db::{connection::BatchQuery, failure::Failure};
@@ -29,33 +29,81 @@ struct OtherRun {
     id: String,
     /// The folded target tables.
     tables: BTreeSet<TableName>,
+    /// Those of the tables that it has copied from another source table than this subtask does.
+    foreign_tables: BTreeSet<TableName>,
+}
+
+impl OtherRun {
+    /// Returns whether a load of this subtask has found a table empty after the run's last write.
+    fn has_ended(&self, manifest: &LoadManifest, table: &TableName) -> bool {
+        manifest.ended_runs.get(&self.id).is_some_and(|names| names.contains(&table.quoted()))
+    }
 }
 
 pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<TargetHistory, Failure>> {
     Box::pin(async move {
-        let sql = format!(
-            "SELECT bounds FROM {} WHERE source_id = {} AND chunk < 0",
-            MetaTable::Load.quoted(&context.subtask.meta_schema, &context.task),
-            quote_string(&context.source_id)
-        );
-        let stored: Vec<Vec<u8>> =
-            TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
-        let manifest = stored.first().and_then(|text| LoadManifest::parse(text).ok()).unwrap_or_default();
+        let manifest = read_manifest(context).await?;
+        let has_load = manifest.is_some();
+        let manifest = manifest.unwrap_or_default();
+        let removed_sources = read_removed_sources(context).await?;
         let mut history = TargetHistory {
-            has_removed_sources: !list_removed_sources(context).await?.is_empty(),
+            has_removed_sources: !removed_sources.is_empty(),
+            tables_of_removed_sources: read_tables_of(context, &removed_sources).await?,
+            has_load,
             shared_targets: manifest.all_shared_targets().iter().map(|name| name.to_lowercase()).collect(),
             ..TargetHistory::default()
         };
         for run in read_other_runs(context, None).await? {
-            let emptied = manifest.ended_runs.get(&run.id);
-            let remaining = run
-                .tables
-                .into_iter()
-                .filter(|table| emptied.is_none_or(|names| !names.contains(&table.quoted())));
-            history.other_tasks.extend(remaining.map(|table| (table, run.task.clone())));
+            let remaining = run.tables.iter().filter(|table| !run.has_ended(&manifest, table));
+            history.other_tasks.extend(remaining.map(|table| (table.clone(), run.task.clone())));
         }
         Ok(history)
     })
+}
+
+/// Finds the target tables that hold the rows of another task or of an absent source of this task. With `targets`,
+/// the result may lack other tables. An earlier task that has copied the same source table does not count.
+pub fn read_other_origins<'a>(
+    context: &'a SubtaskContext,
+    targets: Option<&'a [&'a TableName]>,
+) -> BoxFuture<'a, Result<OtherOrigins, Failure>> {
+    Box::pin(async move {
+        let mut origins = OtherOrigins::new();
+        for source in read_other_sources(context).await? {
+            if !is_absent(context, &source.0) {
+                continue;
+            }
+            let tables = read_tables_of(context, std::slice::from_ref(&source)).await?.unwrap_or_default();
+            let obstacle =
+                Obstacle::OtherOrigin(format!("source {}, which the task no longer reads", source.0));
+            origins.extend(tables.into_iter().map(|table| (table, obstacle.clone())));
+        }
+
+        let mut runs = read_other_runs(context, targets).await?;
+        runs.retain(|run| !run.foreign_tables.is_empty());
+        if runs.is_empty() {
+            return Ok(origins);
+        }
+        let manifest = read_manifest(context).await?.unwrap_or_default();
+        for run in runs {
+            let remaining = run.foreign_tables.iter().filter(|table| !run.has_ended(&manifest, table));
+            let obstacle = Obstacle::OtherOrigin(format!("task {}", run.task));
+            origins.extend(remaining.map(|table| (table.clone(), obstacle.clone())));
+        }
+        Ok(origins)
+    })
+}
+
+/// Returns the manifest of the subtask's load, if it has had one. That of a load from dump files is empty.
+async fn read_manifest(context: &SubtaskContext) -> Result<Option<LoadManifest>, Failure> {
+    let sql = format!(
+        "SELECT bounds FROM {} WHERE source_id = {} AND chunk < 0",
+        MetaTable::Load.quoted(&context.subtask.meta_schema, &context.task),
+        quote_string(&context.source_id)
+    );
+    let stored: Vec<Vec<u8>> =
+        TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
+    Ok(stored.first().map(|text| LoadManifest::parse(text).unwrap_or_default()))
 }
 
 /// Notes which other tasks have written so far. Call it before checking which tables are empty.
@@ -125,6 +173,7 @@ async fn read_other_runs(
     let tasks: Vec<&str> = tasks.filter(|task| !task.eq_ignore_ascii_case(&context.task)).collect();
     let statements = Vec::from_iter(tasks.iter().map(|task| rules_sql(schema, task)));
     let reading = conn.query_each::<(String, Vec<u8>)>(&statements);
+    let own_rules = Rules::new(&context.subtask)?;
     let mut runs = Vec::new();
     for (task, sources) in tasks.into_iter().zip(TARGET_SCAN_TIMEOUT.query(READ_ERROR, reading).await?) {
         for (source_id, rules) in sources {
@@ -140,13 +189,19 @@ async fn read_other_runs(
                 continue;
             };
             let mut tables = BTreeSet::new();
+            let mut foreign_tables = BTreeSet::new();
             for table in OtherSources::of_task(context, task, &source_id).read_known_tables().await? {
-                tables.extend(rules.target_of(&table)?.map(|target| target.folded()));
+                let Some(target) = rules.target_of(&table)? else { continue };
+                if source_id != context.source_id || own_rules.target_of(&table)?.as_ref() != Some(&target) {
+                    foreign_tables.insert(target.folded());
+                }
+                tables.insert(target.folded());
             }
             runs.push(OtherRun {
                 task: task.to_owned(),
                 id: format!("{task} {source_id} {progress}"),
                 tables,
+                foreign_tables,
             });
         }
     }
@@ -154,8 +209,56 @@ async fn read_other_runs(
 }
 
 /// Lists the sources that have written to the target but are no longer part of the task, each with its last
-/// epoch and attempt. It is unknown which tables they wrote to.
+/// epoch and attempt.
 pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
+    Ok(read_removed_sources(context).await?.into_iter().map(|(_, last_run)| last_run).collect())
+}
+
+/// Returns the folded target tables of removed sources, or `None` if the rules of one of them are unknown.
+async fn read_tables_of(
+    context: &SubtaskContext,
+    removed_sources: &[(String, String)],
+) -> Result<Option<BTreeSet<TableName>>, Failure> {
+    let mut tables = BTreeSet::new();
+    if removed_sources.is_empty() {
+        return Ok(Some(tables));
+    }
+
+    let sql = rules_sql(&context.subtask.meta_schema, &context.task);
+    let stored: Vec<(String, Vec<u8>)> =
+        TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
+    for (source_id, _) in removed_sources {
+        let Some((_, rules)) = stored.iter().find(|(id, _)| id == source_id) else { return Ok(None) };
+        let Some(rules) = StoredRules::parse(rules)? else { return Ok(None) };
+        let rules = parse_rules_text(&rules.rules)?;
+        for table in OtherSources::of_task(context, &context.task, source_id).read_known_tables().await? {
+            tables.extend(rules.target_of(&table)?.map(|target| target.folded()));
+        }
+    }
+    Ok(Some(tables))
+}
+
+/// Returns the ID and the last run of each source that the task file no longer names.
+async fn read_removed_sources(context: &SubtaskContext) -> Result<Vec<(String, String)>, Failure> {
+    let mut sources = read_other_sources(context).await?;
+    sources.retain(|(id, _)| !is_configured(context, id));
+    Ok(sources)
+}
+
+fn is_configured(context: &SubtaskContext, source_id: &str) -> bool {
+    context.other_subtasks.iter().any(|other| other.source_id == source_id)
+}
+
+/// Returns whether the user has stopped the task on another source, or has removed that source from the task file.
+fn is_absent(context: &SubtaskContext, source_id: &str) -> bool {
+    let desired = context.desired.borrow();
+    let present = desired.as_ref().map_or(&[][..], |desired| &desired.task_sources);
+    let is_stopped = !present.is_empty() && !present.iter().any(|id| id == source_id);
+    is_stopped || !is_configured(context, source_id)
+}
+
+/// Returns the ID and the last run of each other source that has taken over the target for this task.
+async fn read_other_sources(context: &SubtaskContext) -> Result<Vec<(String, String)>, Failure> {
     let message = "cannot read the task's previous sources from the target's meta schema";
     let lanes = TableName::new(context.subtask.meta_schema.as_str(), MetaTable::Lane.name(&context.task));
     let sql = format!(
@@ -164,7 +267,5 @@ pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String
     );
     let found: Vec<(String, String)> =
         TARGET_SCAN_TIMEOUT.query(message, context.target_connection.clone().query_rows(sql)).await?;
-    let known =
-        |id: &str| id == context.source_id || context.other_subtasks.iter().any(|o| o.source_id == id);
-    Ok(found.into_iter().filter(|(id, _)| !known(id)).map(|(_, last_run)| last_run).collect())
+    Ok(found.into_iter().filter(|(id, _)| *id != context.source_id).collect())
 }

@@ -59,8 +59,12 @@ use self::{
     start_location::report_start_location,
 };
 pub use self::{
-    dump::dump, history::read_target_history, ledger::compact_finished_load, prepare::has_unfinished_load,
-    reload::Reload, start_location::report_finished_load,
+    dump::dump,
+    history::{read_other_origins, read_target_history},
+    ledger::compact_finished_load,
+    prepare::has_unfinished_load,
+    reload::Reload,
+    start_location::report_finished_load,
 };
 
 /// The pure parts of the rounds, which the simulation drives.

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{error::Code, worker::DefinitionResponse};
 use dm_schema::TableName;
-use dm_table_state::{Consent, Obstacle, Permit, action::Empty};
+use dm_table_state::{Consent, Obstacle, Permit, TableRecord, action::Empty};
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::{SubtaskContext, foreign_key_checks},
@@ -75,7 +75,16 @@ impl Reload {
                 );
                 facts.is_empty = reload.empty.contains(&target);
                 if !facts.is_empty {
-                    facts.extend(verification::stored_row_obstacles(context, &target).await?);
+                    let records = verification::stored_records(context, &target).await?;
+                    facts.extend(records.iter().filter_map(TableRecord::row_obstacle));
+
+                    // The user who names a table has decided about its extra rows, but may not think of its children.
+                    let table = ManifestTable::new(&source, &target);
+                    let is_named = entries.iter().any(|entry| selects(entry, &table));
+                    facts.add_if(
+                        !is_named && records.iter().any(TableRecord::has_extra_rows),
+                        Obstacle::ExtraRows,
+                    );
                 }
                 reload.allow(
                     facts.permit(Consent::Reload).map_err(|obstacle| refusal(context, &target, &obstacle))?,
@@ -320,6 +329,13 @@ fn refusal(context: &SubtaskContext, target: &TableName, obstacle: &Obstacle) ->
             &format!("the confirmation has not listed {target}, which would now be emptied too"),
         )
         .workaround("Repeat the command, and check its new list of tables.");
+    }
+    if *obstacle == Obstacle::ExtraRows {
+        let reason = format!("the child table {target} would be emptied too, although {obstacle}");
+        return rejection(context, &reason).workaround(format!(
+            "Run `dmctl diff` to see those rows. If they need not be kept, add {} to the tables to reload.",
+            listed_name(target)
+        ));
     }
     let failure = rejection(
         context,

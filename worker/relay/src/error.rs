@@ -42,6 +42,9 @@ pub enum RelayError {
     /// The requested binlog file is not in the relay log.
     #[error("the relay log has no file {0}")]
     FileNotFound(String),
+    /// A reader has reached the start of a file that is missing or incomplete. The source can continue from there.
+    #[error("the relay log file {0} is missing or has been truncated")]
+    FileDamaged(String),
     /// This reader or writer cannot continue. A new one may succeed.
     #[error("cannot continue to use the relay log: {0}")]
     Unavailable(&'static str),

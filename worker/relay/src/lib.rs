@@ -28,5 +28,5 @@ pub use abandoned::remove_abandoned;
 pub use error::RelayError;
 pub use log::{RelayAvailability, RelayHead, RelayLog, StoredEvent};
 pub use purge::{DiskSpace, PurgePolicy, PurgeSummary};
-pub use reader::RelayReader;
+pub use reader::{Omissions, RelayReader};
 pub use writer::RelayWriter;

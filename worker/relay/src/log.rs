@@ -64,6 +64,8 @@ pub struct RelayLog {
     pub(crate) dir: RelayDir,
     pub(crate) head: watch::Sender<RelayHead>,
     pub(crate) flavor: Flavor,
+    /// The paths of the files in which a reader has found an error.
+    damaged: parking_lot::Mutex<std::collections::BTreeSet<std::path::PathBuf>>,
 }
 
 impl RelayLog {
@@ -74,7 +76,12 @@ impl RelayLog {
     /// Fails on an I/O error, if another process uses the directory, or if a newer release wrote it.
     pub fn open(path: &Path, flavor: Flavor) -> Result<Arc<Self>, RelayError> {
         let dir = RelayDir::open(path)?;
-        Ok(Arc::new(Self { dir, head: watch::Sender::new(RelayHead::default()), flavor }))
+        Ok(Arc::new(Self {
+            dir,
+            head: watch::Sender::new(RelayHead::default()),
+            flavor,
+            damaged: parking_lot::Mutex::default(),
+        }))
     }
 
     /// Returns the relay directory.
@@ -160,8 +167,30 @@ impl RelayLog {
         head: &RelayHead,
         at: &BinlogPosition,
     ) -> Result<bool, RelayError> {
+        Ok(self.is_intact(head, &at.file)? && at.pos <= self.durable_size(head, &at.file)?)
+    }
+
+    /// Returns whether the current subdirectory has a file, with all that was written to it as far as that is known.
+    pub(crate) fn is_intact(&self, head: &RelayHead, file: &str) -> Result<bool, RelayError> {
         let files = self.dir.list_files(&head.subdir)?;
-        Ok(files.iter().any(|f| f.name == at.file) && at.pos <= self.durable_size(head, &at.file)?)
+        let Some(found) = files.iter().find(|found| found.name == file) else { return Ok(false) };
+        let is_complete = if head.end.file == file {
+            found.size >= head.end.pos
+        } else {
+            self.final_size(head, file)?.is_none_or(|size| size == found.size)
+        };
+        Ok(is_complete && !self.damaged.lock().contains(&self.dir.path().join(&head.subdir).join(file)))
+    }
+
+    /// Returns the size that a file had when the next one began, unless an earlier release has written it.
+    pub(crate) fn final_size(&self, head: &RelayHead, file: &str) -> Result<Option<u64>, RelayError> {
+        let meta = crate::meta::RelayMeta::read(&self.dir.path().join(&head.subdir))?;
+        Ok(meta.and_then(|meta| meta.file_sizes.get(file).copied()))
+    }
+
+    /// Keeps readers out of a file, so that they get its events from the source.
+    pub(crate) fn mark_damaged(&self, path: std::path::PathBuf) {
+        self.damaged.lock().insert(path);
     }
 
     /// Returns the offset up to which a file in the current subdirectory may be read.

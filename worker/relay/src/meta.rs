@@ -1,6 +1,6 @@
 //! `relay.meta` records the server whose binlog a subdirectory holds and, for operators and for DM, the
 //! position reached.
-use std::{fs, io::ErrorKind, path::Path};
+use std::{collections::BTreeMap, fs, io::ErrorKind, path::Path};
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -20,6 +20,9 @@ pub(crate) struct RelayMeta {
     pub binlog_gtid: String,
     /// The identity of the server, which is more precise than the name of the subdirectory.
     pub server: String,
+    /// The final size of each file but the newest. Earlier releases drop this key, and their files have no entry.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub file_sizes: BTreeMap<String, u64>,
 }
 
 impl RelayMeta {

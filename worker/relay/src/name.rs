@@ -12,6 +12,11 @@ pub(crate) fn is_next_file(file: &str, next: &str) -> bool {
     matches!((parse(file), parse(next)), (Some((a, m)), Some((b, n))) if a == b && n == m + 1)
 }
 
+/// Returns the name of the binlog file that directly follows `file`.
+pub(crate) fn next_file(file: &str) -> Option<String> {
+    parse(file).map(|(base, number)| format!("{base}.{:06}", number + 1))
+}
+
 /// Returns the name of a relay subdirectory, such as `UUID.000001`.
 pub(crate) fn subdir_name(server: &str, number: u64) -> String {
     format!("{server}.{number:06}")

@@ -104,9 +104,29 @@ pub struct RelayReader {
     preamble: VecDeque<Bytes>,
     /// Tracks the checksum algorithm of the current file.
     decoder: Decoder,
+    omissions: Omissions,
+}
+
+/// Why a reader has returned no events for a part of the binlog.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Omissions {
+    /// The bytes that stand for transactions which the source did not send to the relay log.
+    pub padding_bytes: u64,
+    /// Whether a file has ended at its recorded size.
+    pub has_completed_file: bool,
 }
 
 impl RelayReader {
+    /// Returns what the reader has stepped over since the last call, before the event that it has just returned.
+    pub fn take_omissions(&mut self) -> Omissions {
+        std::mem::take(&mut self.omissions)
+    }
+
+    /// Keeps all later readers out of one file of this subdirectory.
+    pub fn mark_damaged(&self, file: &str) {
+        self.log.mark_damaged(self.dir.join(file));
+    }
+
     /// Opens a reader at `at`. Like a server, it starts with a ROTATE event and the file's format
     /// description.
     fn open(log: Arc<RelayLog>, head: RelayHead, at: &BinlogPosition) -> Result<Self, RelayError> {
@@ -131,6 +151,7 @@ impl RelayReader {
             events: Some(BinlogFileReader::open(&dir.join(&at.file), at.pos)?),
             decoder: Decoder::new(log.flavor),
             preamble: VecDeque::new(),
+            omissions: Omissions::default(),
             subdir: head.subdir,
             file: at.file.clone(),
             dir,
@@ -159,6 +180,14 @@ impl RelayReader {
     /// # Errors
     /// Returns [`RelayError::Unavailable`] when the relay log can no longer replace the source.
     pub async fn next(&mut self) -> Result<Bytes, RelayError> {
+        let event = self.read_next().await;
+        if let Err(RelayError::Corrupt(_)) = &event {
+            self.mark_damaged(&self.file);
+        }
+        event
+    }
+
+    async fn read_next(&mut self) -> Result<Bytes, RelayError> {
         loop {
             if let Some(event) = self.preamble.pop_front() {
                 return Ok(event);
@@ -180,14 +209,16 @@ impl RelayReader {
                 let header = EventHeader::parse(&event)
                     .map_err(RelayError::corrupt_event(&self.file, FIRST_EVENT_POS))?;
                 if artificial::is_filler(&header) {
+                    self.omissions.padding_bytes += event.len() as u64;
                     continue;
                 }
                 self.decoder.observe_format_description(&event);
                 return Ok(event);
             }
             let writing = head.end.file == self.file;
+            let written = head.end.pos;
             let (read, back) = run_blocking(move || {
-                let end = if writing { head.end.pos } else { events.file_size()? };
+                let end = if writing { written } else { events.file_size()? };
                 Ok((events.fill_buffer(end)?, events))
             })
             .await?;
@@ -197,7 +228,9 @@ impl RelayReader {
                 continue;
             }
             if !writing {
-                self.open_next_file()?;
+                self.open_next_file(&head, pos)?;
+            } else if pos < written {
+                return Err(self.truncation_error(pos, written));
             } else if self.head.borrow().availability == RelayAvailability::Inactive {
                 return Err(RelayError::Unavailable("the relay is paused, is stopped or has failed"));
             } else if timeout(HEARTBEAT_INTERVAL, self.head.changed()).await.is_err() {
@@ -207,13 +240,27 @@ impl RelayReader {
         }
     }
 
-    /// Moves to the start of the next binlog file and queues a ROTATE event. Fails if that file was purged.
-    fn open_next_file(&mut self) -> Result<(), RelayError> {
-        let files = self.log.dir.list_files(&self.subdir)?;
-        let next = files.into_iter().find(|f| name::is_next_file(&self.file, &f.name));
-        self.file = next.ok_or(RelayError::Unavailable("the next file was purged"))?.name;
+    /// Moves from the `end` of the current file to the start of the next one, and queues a ROTATE event.
+    fn open_next_file(&mut self, head: &RelayHead, end: u64) -> Result<(), RelayError> {
+        match self.log.final_size(head, &self.file)? {
+            Some(size) if size != end => return Err(self.truncation_error(end, size)),
+            size => self.omissions.has_completed_file = size.is_some(),
+        }
+
+        let next = name::next_file(&self.file).ok_or(RelayError::Unavailable("a file has no number"))?;
+        if !self.log.is_intact(head, &next)? {
+            return Err(RelayError::FileDamaged(next));
+        }
+        self.file = next;
         self.events = Some(BinlogFileReader::open(&self.dir.join(&self.file), FIRST_EVENT_POS)?);
         self.preamble.push_back(artificial::rotate_event(&self.file, FIRST_EVENT_POS));
         Ok(())
+    }
+
+    fn truncation_error(&self, end: u64, written: u64) -> RelayError {
+        RelayError::Corrupt(format!(
+            "the events of the relay log file {} end at {end} instead of {written}",
+            self.file
+        ))
     }
 }

@@ -52,6 +52,8 @@ pub struct RelayWriter {
     /// Events that are not written yet.
     buffer: Vec<u8>,
     meta_written: Instant,
+    /// The final sizes of the subdirectory's earlier files.
+    file_sizes: std::collections::BTreeMap<String, u64>,
     // The remaining fields describe the current stream.
     decoder: Decoder,
     verifier: EventVerifier,
@@ -79,7 +81,8 @@ impl RelayWriter {
         let last = log.dir.list_subdirs()?.pop();
         let dir = |name: &String| log.dir.path().join(name);
         let meta = last.as_ref().map(|name| RelayMeta::read(&dir(name))).transpose()?.flatten();
-        let last = last.filter(|_| meta.is_some_and(|meta| meta.server == server));
+        let meta = meta.filter(|meta| meta.server == server);
+        let last = last.filter(|_| meta.is_some());
         let found = last.as_ref().map(|name| recover_tail(&dir(name), flavor)).transpose()?.flatten();
         let (tail, gtids) =
             found.map_or((None, GtidTracker::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
@@ -88,6 +91,7 @@ impl RelayWriter {
             uuid: uuid.to_owned(),
             subdir: last.filter(|_| tail.is_some()).unwrap_or_default(),
             gtids,
+            file_sizes: meta.map(|meta| meta.file_sizes).unwrap_or_default(),
             file: None,
             buffer: Vec::new(),
             meta_written: Instant::now(),
@@ -290,6 +294,11 @@ impl RelayWriter {
         if self.subdir.is_empty() || has_gap {
             self.subdir = self.log.dir.create_subdir(&self.uuid)?;
             info!(server = %self.server, folder = %self.subdir, file = %self.stream_file, "created a relay log subdirectory");
+            self.file_sizes.clear();
+        } else if let Some(tail) = &self.tail {
+            let kept = self.log.dir.list_files(&self.subdir)?;
+            self.file_sizes.retain(|name, _| kept.iter().any(|file| file.name == *name));
+            self.file_sizes.insert(tail.file.clone(), tail.end);
         }
         let path = self.subdir_path().join(&self.stream_file);
         self.file = Some(File::create(&path).map_err(RelayError::io("create", &path))?);
@@ -375,6 +384,7 @@ impl RelayWriter {
             binlog_pos: tail.end,
             binlog_gtid: self.gtids.set.to_string(),
             server: self.server.clone(),
+            file_sizes: self.file_sizes.clone(),
         };
         meta.write(&self.subdir_path())
     }

@@ -46,8 +46,8 @@ pub use filter::{
 pub use merge::{
     AlterClauses, ColumnReset, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge,
     ShardMergeState, ShardSourceState, added_columns, column_name_after, describe_table_mismatch,
-    is_staging_column, recreated_column, remaining_ddl, resolve_numbered_foreign_keys, shard_load_problems,
-    split_alter,
+    is_staging_column, lost_values, recreated_column, remaining_ddl, resolve_numbered_foreign_keys,
+    shard_load_problems, split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,

@@ -8,6 +8,7 @@
 //! | `definition` | compares a target table with the table that the load would create |
 //! | `rebuild` | checks that tables may be dropped, and passes them to the load |
 //! | `surplus` | finds rows of other clients in a table that can no longer be compared |
+mod cascades;
 mod decision;
 mod definition;
 mod rebuild;

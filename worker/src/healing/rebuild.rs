@@ -2,14 +2,14 @@
 use std::time::Duration;
 
 use dm_proto::error::Code;
-use dm_schema::{TableName, quote_identifier};
-use dm_table_state::{Consent, Obstacle, action::DropTable};
+use dm_schema::{Key, TableName, quote_identifier};
+use dm_table_state::{Consent, Obstacle, TableRecord, action::DropTable};
 use dm_target::{Attachment, ResumeState};
 use dm_worker_core::{
     context::SubtaskContext,
     metrics::HealingAction,
     rules::Rules,
-    scan::{TableGraph, parse_definition},
+    scan::parse_definition,
     tables::{
         PersistedDefinitions, provenance::read_provenance, registry::TableRegistry,
         target_definitions::check_definitions, unexplained::foreign_column,
@@ -26,11 +26,18 @@ use tracing::warn;
 use super::{
     decision::{MAX_ATTEMPTS, rebuild_resolves},
     definition::ExpectedTable,
-    surplus::{count_surplus_rows, count_target_rows},
+    surplus::{Surplus, count_surplus_rows, count_target_rows},
 };
 
 /// No table replicates while the rows are counted.
 const SURPLUS_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The tables that may be copied again.
+struct Rebuild {
+    reload: Reload,
+    /// The target tables that could not be checked for the rows of other clients.
+    uncounted: Vec<TableName>,
+}
 
 /// Returns the source tables whose rebuild would get the task past a failure.
 pub fn tables_to_rebuild(context: &SubtaskContext, failure: &Failure) -> Result<Vec<TableName>, Failure> {
@@ -65,8 +72,8 @@ pub async fn rebuild_tables(
     failure: Failure,
 ) -> Result<(), Failure> {
     let Some(&(fault, _)) = failure.tables.as_deref() else { return Err(failure) };
-    let reload = match Box::pin(plan(context, resume, tables, fault)).await {
-        Ok(reload) => reload,
+    let Rebuild { reload, uncounted } = match Box::pin(plan(context, resume, tables, fault)).await {
+        Ok(rebuild) => rebuild,
         Err(obstacle) if obstacle.retry_policy != RetryPolicy::Manual => return Err(obstacle),
         Err(obstacle) => {
             let reason = obstacle.message_with_cause();
@@ -110,6 +117,9 @@ pub async fn rebuild_tables(
             }
             ledger.suspect(&target, &event);
         }
+        for table in &uncounted {
+            ledger.record_uncounted_rebuild(table);
+        }
     })
     .await?;
     reload.record(context, attachment, resume).await?;
@@ -132,7 +142,7 @@ async fn plan(
     resume: &ResumeState,
     tables: &[TableName],
     fault: TableFault,
-) -> Result<Reload, Failure> {
+) -> Result<Rebuild, Failure> {
     let Some(checkpoint) = &resume.checkpoint else { return Err(obstacle("replication has not started")) };
     let is_repeated = match fault {
         TableFault::Rows => {
@@ -149,9 +159,7 @@ async fn plan(
     let stored = PersistedDefinitions::from_checkpoint(checkpoint)?.0;
     let mut registry = TableRegistry::new(context, resolve_pending_definitions(stored, &resume.executed).0)?;
     let mut reload = Reload::plan_rebuild(context, tables).await?;
-    let keys = registry.servers.target.foreign_keys().await?;
-    let ancestors =
-        TableGraph::new(keys.iter().filter(|key| key.2).map(|(child, parent, _)| (child, parent)));
+    let mut uncounted = Vec::new();
     let deadline = Instant::now() + SURPLUS_TIMEOUT;
     for (source, target) in Vec::from_iter(reload.tables()) {
         let names = (&source, &target);
@@ -161,6 +169,11 @@ async fn plan(
         let mut facts = registry.tracker.table_facts(&context.status, &source, &target)?;
         facts.extend(own_work);
         facts.add_if(reload.is_shared(&target), Obstacle::SeveralWriters);
+        let has_extra_rows = context
+            .status
+            .verification
+            .read(|ledger| ledger.record(&target).is_some_and(TableRecord::has_extra_rows));
+        facts.add_if(has_extra_rows, Obstacle::ExtraRows);
         let permit =
             if is_dropped { facts.permit::<DropTable>(Consent::AutoRepair).map(drop) } else { Ok(()) }
                 .and_then(|()| facts.permit(Consent::AutoRepair));
@@ -170,22 +183,36 @@ async fn plan(
         }
         let explained =
             context.status.verification.read(|ledger| ledger.suspicion(&target).map(|found| found.rows));
-        if explained < Some(RowEffect::Removal) {
-            let rules = &registry.tracker.rules;
-            let is_ancestor = |table: &TableName| matches!(rules.target_of(table), Ok(Some(to)) if ancestors.leads_to(&target, &to));
-            let counting = Box::pin(count_surplus_rows(context, &resume.executed, names, is_ancestor));
-            match timeout_at(deadline, counting).await.ok().transpose()?.flatten() {
-                Some(0) => {}
-                Some(rows) => return Err(refuse(&format!("the source never had {rows} of its rows"))),
-                // Nothing is wrong with such a table, so nothing justifies the risk.
-                None if fault == TableFault::IncompleteParent => {
-                    return Err(refuse("a count cannot show that all its rows are the source's"));
-                }
-                None => warn!(table = %target, "cannot check a table for rows of other clients"),
+        if explained >= Some(RowEffect::Removal) {
+            continue;
+        }
+
+        let counting = Box::pin(count_surplus_rows(context, &mut registry, &resume.executed, names));
+        match timeout_at(deadline, counting).await.unwrap_or(Ok(Surplus::Unknown))? {
+            Surplus::Rows(0) => {}
+            Surplus::Rows(rows) => return Err(refuse(&format!("the source never had {rows} of its rows"))),
+            // Nothing is wrong with such a table, so nothing justifies the risk.
+            Surplus::Replaced | Surplus::Unknown if fault == TableFault::IncompleteParent => {
+                return Err(refuse("a count cannot show that all its rows are the source's"));
+            }
+            Surplus::Replaced => {}
+            Surplus::Unknown if was_exact_copy(context, &target) => uncounted.push(target),
+            Surplus::Unknown => {
+                return Err(refuse(
+                    "its rows cannot be counted, no load has filled it, and no diff has found it equal",
+                ));
             }
         }
     }
-    Ok(reload)
+    Ok(Rebuild { reload, uncounted })
+}
+
+/// Returns whether a target table is known to have had only the source's rows at some time. A table in which the load has
+/// found rows has no permit.
+fn was_exact_copy(context: &SubtaskContext, target: &TableName) -> bool {
+    let verification = &context.status.verification;
+    let has_load = verification.history.lock().has_load;
+    has_load || verification.read(|ledger| ledger.last_equal_at_ms(target).is_some())
 }
 
 /// Marks the changes that others have made to a target table's definition. Returns the obstacles that the ledger lacks.
@@ -197,14 +224,47 @@ async fn find_own_work(
     let tracked = registry.tracker.get(source);
     if !check_definitions(context, &[(target.clone(), tracked)]).await? {
         let has_rows = count_target_rows(context, target).await? > 0;
-        return Ok(has_rows.then(|| Obstacle::KeptRows("the task has not written its rows".to_owned())));
+        return Ok(has_rows.then(|| Obstacle::ForeignRows("the task has not written its rows".to_owned())));
     }
     let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(target).is_some());
-    let (true, Some(tracked)) = (is_marked, tracked) else { return Ok(None) };
+    let (true, Some(tracked)) = (is_marked, tracked) else {
+        return find_restored_index(context, registry, (source, target)).await;
+    };
     let tracked = tracked.model()?;
     let Some(create) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
     let found = parse_definition(&create, target)?;
     Ok(foreign_column(&tracked, &found).map(|column| Obstacle::ForeignColumn(quote_identifier(&column.name))))
+}
+
+/// Finds an index that the user may have added to a table that no load has created. The task has taken the definition of
+/// such a table from the target, so only the source shows what is foreign in it.
+async fn find_restored_index(
+    context: &SubtaskContext,
+    registry: &mut TableRegistry,
+    (source, target): (&TableName, &TableName),
+) -> Result<Option<Obstacle>, Failure> {
+    if context.status.verification.history.lock().has_load {
+        return Ok(None);
+    }
+    let Some(on_source) = registry.source_catalog().read_definition(source).await? else { return Ok(None) };
+    let Some(on_target) = registry.servers.target.read_definition(target).await? else { return Ok(None) };
+    let on_source = parse_definition(&on_source.create, source)?;
+    let on_target = parse_definition(&on_target, target)?;
+
+    // An index disappears with its column, so that one may have been the source's.
+    let has_columns = |key: &Key| {
+        key.parts
+            .iter()
+            .filter_map(|part| part.column.as_deref())
+            .all(|name| on_source.column(name).is_some())
+    };
+    let is_on_source = |key: &Key| {
+        on_source.keys.iter().any(|own| own.parts == key.parts || own.name.eq_ignore_ascii_case(&key.name))
+    };
+    let added = on_target.keys.iter().find(|key| has_columns(key) && !is_on_source(key));
+    Ok(added.map(|key| {
+        Obstacle::ForeignDefinition(format!("only the target has index {}", quote_identifier(&key.name)))
+    }))
 }
 
 /// Returns the failure for a table that the task may not copy again.

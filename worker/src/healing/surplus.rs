@@ -1,7 +1,7 @@
 //! Finds rows of other clients in a target table whose definition no longer matches its source's.
 //!
-//! No diff can compare such a table. But its rows, plus the unapplied inserts, minus the unapplied deletes, must not
-//! outnumber the source's rows.
+//! No diff can compare such a table. But its rows, plus the unapplied inserts, minus the unapplied deletes and
+//! their cascades, must not outnumber the source's rows.
 use std::time::Duration;
 
 use dm_binlog::RowsKind;
@@ -15,6 +15,7 @@ use dm_worker_core::{
     added::objects_changed_by,
     context::SubtaskContext,
     scan::{connect_to_same_server, read_binlog_end, wait_for_commits},
+    tables::registry::TableRegistry,
     target_server::TargetCatalog,
     transaction::{binlog_range::BinlogRange, spool::SpooledEvent},
 };
@@ -23,25 +24,36 @@ use dm_worker_db::{
 };
 use dm_worker_sync::removes_rows;
 
+use super::cascades::PendingCascades;
+
 /// Replication waits for the count, and the source's table cannot be altered meanwhile.
 const MAX_COUNTED_ROWS: u64 = 1_000_000;
 const COUNT_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60));
 
-/// Returns how many rows `target` certainly has beyond those of `source`. The result is `None` if the table is large, or if
-/// the source may have removed those rows without logging them. Deletes in an ancestor cascade into the table.
+/// The result of a count.
+pub enum Surplus {
+    /// The target certainly has this many rows beyond those of the source.
+    Rows(u64),
+    /// An unapplied DDL statement removes rows of the table without logging them.
+    Replaced,
+    /// The table is too large, or the effect of the unapplied changes on it is unknown.
+    Unknown,
+}
+
+/// Counts the rows that `target` has beyond those of `source`.
 pub async fn count_surplus_rows(
     context: &SubtaskContext,
+    registry: &mut TableRegistry,
     executed: &ExecutedSet,
     (source, target): (&TableName, &TableName),
-    is_ancestor: impl Fn(&TableName) -> bool,
-) -> Result<Option<u64>, Failure> {
+) -> Result<Surplus, Failure> {
     let on_target = count_target_rows(context, target).await?;
     let start = match executed.resume_point() {
-        _ if on_target == 0 => return Ok(Some(0)),
-        _ if on_target == MAX_COUNTED_ROWS => return Ok(None),
+        _ if on_target == 0 => return Ok(Surplus::Rows(0)),
+        _ if on_target == MAX_COUNTED_ROWS => return Ok(Surplus::Unknown),
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
         ResumePoint::Position(Some(at)) => StartAt::at_or_before(at),
-        ResumePoint::Position(None) => return Ok(None),
+        ResumePoint::Position(None) => return Ok(Surplus::Unknown),
     };
     let mut conn = connect_to_same_server(context, "autocommit = 1").await?;
     let visible =
@@ -50,20 +62,23 @@ pub async fn count_surplus_rows(
     let counting = count_rows(&mut conn, source, MAX_COUNTED_ROWS);
     let on_source = COUNT_TIMEOUT.query(&format!("cannot count the rows of {source}"), counting).await?;
     if on_source == MAX_COUNTED_ROWS {
-        return Ok(None);
+        return Ok(Surplus::Unknown);
     }
 
+    let mut cascades = PendingCascades::new(registry, target).await?;
     let mut range = BinlogRange::of_subtask(context, start, read_binlog_end(&mut conn).await?).await?;
     let mut inserted = 0;
     let mut deleted = 0;
-    let mut may_cascade = false;
     while let Some(transaction) = range.next_transaction().await? {
         if executed.contains(&transaction.txn_id(executed)?) {
             continue;
         }
         let mut parts = transaction.ddl.iter().flat_map(|ddl| &ddl.statements);
-        if transaction.has_deferred_failure() || parts.any(|part| replaces_rows(part, source)) {
-            return Ok(None);
+        if parts.any(|part| replaces_rows(part, source)) {
+            return Ok(Surplus::Replaced);
+        }
+        if transaction.has_deferred_failure() {
+            return Ok(Surplus::Unknown);
         }
         let is_counted =
             transaction.xa.is_none() && visible.as_ref().is_some_and(|visible| transaction.end <= *visible);
@@ -72,7 +87,9 @@ pub async fn count_surplus_rows(
             let SpooledEvent::Rows(rows) = event else { continue };
             let table = TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
             let rows = rows.decode().map_err(|error| corrupt_event_failure(transaction.end.text(), error))?;
-            may_cascade |= rows.kind == RowsKind::Delete && is_ancestor(&table);
+            if let Some(written) = registry.tracker.rules.target_of(&table)? {
+                cascades.observe(registry, (&table, &written), &rows, is_counted).await?;
+            }
             match rows.kind {
                 RowsKind::Delete if table == *source => deleted += rows.count(),
                 RowsKind::Write if table == *source && is_counted => inserted += rows.count(),
@@ -81,7 +98,11 @@ pub async fn count_surplus_rows(
         }
     }
     let surplus = (on_target + inserted).saturating_sub(on_source + deleted);
-    Ok((surplus == 0 || !may_cascade).then_some(surplus))
+    if surplus == 0 {
+        return Ok(Surplus::Rows(0));
+    }
+    let cascaded = cascades.count_removed_rows(context).await?;
+    Ok(cascaded.map_or(Surplus::Unknown, |rows| Surplus::Rows(surplus.saturating_sub(rows))))
 }
 
 /// Counts the rows of a target table, up to [`MAX_COUNTED_ROWS`].

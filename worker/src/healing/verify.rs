@@ -50,6 +50,7 @@ pub async fn verify_suspected_tables(context: &SubtaskContext) -> Failure {
         incomplete_comparisons: BTreeMap::new(),
         has_progressed: false,
         next_pass: Instant::now(),
+        pass_began_at_ms: 0,
     };
     let mut backoff = Backoff::default();
     let mut has_failed = false;
@@ -92,6 +93,8 @@ struct Healer<'a> {
     incomplete_comparisons: BTreeMap<TableName, u32>,
     has_progressed: bool,
     next_pass: Instant,
+    /// The Unix time at which the current pass began.
+    pass_began_at_ms: u64,
 }
 
 /// A table of one pass.
@@ -107,6 +110,7 @@ impl Healer<'_> {
     /// Handles the oldest suspicions once. Returns the failure with which the unit must end, if any.
     async fn run_pass(&mut self) -> Result<Option<Failure>, Failure> {
         let started = Instant::now();
+        self.pass_began_at_ms = verification::unix_time_ms();
         self.suspect_children().await?;
         let mut suspicions: Vec<(TableName, Suspicion)> = self.context.status.verification.read(|ledger| {
             ledger.healing_tables().map(|(table, suspicion)| (table.clone(), suspicion.clone())).collect()
@@ -405,10 +409,7 @@ impl Healer<'_> {
         let is_cleared = verification::update(&self.context.status, |ledger| {
             let is_cleared = ledger.clear_suspicion(name, serial);
             if let (true, Some((table, outcome))) = (is_cleared, result) {
-                ledger.add_result(
-                    &TableResult { table: table.clone(), outcome, serial },
-                    verification::unix_time_ms(),
-                );
+                ledger.add_result(&TableResult::new(table.clone(), outcome, serial, self.pass_began_at_ms));
             }
             is_cleared
         });
@@ -425,13 +426,14 @@ impl Healer<'_> {
         warn!(table = %suspect.name, reason, "cannot heal a table");
         self.count(HealingAction::GiveUp);
         let table = suspect.table.target.clone();
-        let result = TableResult { table, outcome: Outcome::Different, serial: suspect.suspicion.serial };
+        let result =
+            TableResult::new(table, Outcome::Different, suspect.suspicion.serial, self.pass_began_at_ms);
         verification::update(&self.context.status, |ledger| {
             ledger.edit_suspicion(suspect.name, |suspicion| {
                 suspicion.reason = reason;
                 suspicion.is_abandoned = true;
             });
-            ledger.add_result(&result, verification::unix_time_ms());
+            ledger.add_result(&result);
         });
         self.has_progressed = true;
     }

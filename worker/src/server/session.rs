@@ -267,6 +267,11 @@ fn handle_message(
             }
             Ok(())
         }
+        Some(down::Body::VerificationShares(shares)) => {
+            admit()?;
+            process.verification_shares.send_replace(shares);
+            Ok(())
+        }
         // Ignore a message type of a later version.
         None => admit(),
     }

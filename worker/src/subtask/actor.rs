@@ -14,6 +14,7 @@ use dm_worker_core::{
     desired::DesiredSubtask,
     status::{DefinitionCall, SubtaskStatus},
     unit::UnitEnd,
+    verification,
 };
 use dm_worker_db::failure::Failure;
 use dm_worker_diff::{LoadedSubtask, supervise_diffs};
@@ -132,7 +133,7 @@ impl SubtaskActor {
         // A task that was stopped leaves no error behind.
         self.status.set_failure(None);
         self.become_idle(Stage::Stopped);
-        self.status.verification.replace_background_task(None);
+        self.status.verification.replace_reporting_task(None);
         self.process.metrics.forget_subtask(&self.task, &self.source_id);
     }
 
@@ -297,8 +298,29 @@ impl SubtaskActor {
                 }))
                 .await;
             }
+            (DefinitionOp::DefinitionAcknowledge, _) => {
+                call.respond_with(Box::pin(self.acknowledge(&request.tables))).await;
+            }
+            (DefinitionOp::DefinitionShowRepairs, Some(desired)) => {
+                let attempt = self.new_attempt(&desired, CancellationToken::new());
+                call.respond_with(Box::pin(async {
+                    let (.., subtask) = attempt.parse_configs()?;
+                    dm_worker_diff::read_repaired_rows(&subtask, &request.tables, request.page).await
+                }))
+                .await;
+            }
             _ => self.handle_definition_call(call).await,
         }
+    }
+
+    /// Accepts the known differences of some tables. A subtask that is still loading has none.
+    async fn acknowledge(&self, tables: &[String]) -> Result<DefinitionResponse, Failure> {
+        let loaded = self.loaded.borrow().clone();
+        let acknowledged = match loaded {
+            Some(loaded) => verification::acknowledge(&loaded.context.with_own_connection(), tables).await?,
+            None => Vec::new(),
+        };
+        Ok(DefinitionResponse { acknowledged, ..DefinitionResponse::default() })
     }
 
     /// Lists the tables of a reload. Unless the request is a preview, ends the running attempt and records the reload.

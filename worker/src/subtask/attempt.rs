@@ -26,8 +26,8 @@ use dm_worker_db::{
     server::ServerInfo,
     source::{self, check_start_time_allowed},
 };
-use dm_worker_diff::LoadedSubtask;
-use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load, read_target_history};
+use dm_worker_diff::{LoadedSubtask, initial_background_state};
+use dm_worker_load::{LoadUnit, Reload, dump, has_unfinished_load, read_other_origins, read_target_history};
 use dm_worker_sync::{SyncUnit, edit_definition, run_stream};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -192,7 +192,9 @@ impl Attempt {
         }
     }
 
-    fn parse_configs(&self) -> Result<(Arc<SourceConfig>, TaskConfig, Arc<SubtaskConfig>), Failure> {
+    pub(super) fn parse_configs(
+        &self,
+    ) -> Result<(Arc<SourceConfig>, TaskConfig, Arc<SubtaskConfig>), Failure> {
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
         let subtask = Arc::new(self.desired.subtask_config(&task, &self.source_id)?.with_source(&source));
@@ -209,6 +211,9 @@ impl Attempt {
         let (source, task, subtask) = self.parse_configs()?;
         check_start_time_allowed(subtask.task_mode, &self.desired.start_time)?;
         self.status.verification.update(|ledger| ledger.heals = subtask.diff.auto_repair);
+        if subtask.task_mode.syncs() {
+            self.status.set_background(initial_background_state(&subtask));
+        }
         let is_after_switch = self.desired.start_position.is_some();
         self.status.set_host_names(is_after_switch.then(|| HostNames::new(&source.from, &subtask.target)));
         let identity = self.read_source_identity(&source).await?;
@@ -232,6 +237,7 @@ impl Attempt {
             status: Arc::clone(&self.status),
             retry_hints: Arc::clone(&self.retry_hints),
             read_target_history,
+            read_other_origins,
             apply_gate: Arc::clone(&self.apply_gate),
             desired: self.changes.clone(),
             // A child token, so that a guard can drain the unit.

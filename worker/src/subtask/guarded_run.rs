@@ -8,9 +8,11 @@ use dm_worker_core::{
     unit::UnitEnd,
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
+use dm_worker_diff::verify_in_background;
 use dm_worker_objects::keep_objects_current;
 use tracing::warn;
 
+use super::server_settings::report_server_settings;
 use crate::healing::verify_suspected_tables;
 
 /// A pause waits at most this long for the last check of the guards.
@@ -33,7 +35,7 @@ pub async fn start_watch(
 
 /// Runs a unit, and checks the guards during the run and once after it. If a guard finds a hazard, drains the
 /// unit and returns the hazard as the error. While a sync unit runs, keeps the views, routines and accounts current,
-/// and heals tables.
+/// heals tables and verifies them in the background.
 pub async fn run_with_guards(
     context: &SubtaskContext,
     mut watch: GuardWatch<'_>,
@@ -42,6 +44,14 @@ pub async fn run_with_guards(
     let objects = async {
         if context.status.unit() == Some(UnitKind::Sync) {
             context.drain.run_until_cancelled(keep_objects_current(context)).await;
+        }
+        pending::<Infallible>().await
+    };
+    let checks = async {
+        if context.status.unit() == Some(UnitKind::Sync) {
+            let checking =
+                async { tokio::join!(report_server_settings(context), verify_in_background(context)) };
+            context.drain.run_until_cancelled(Box::pin(checking)).await;
         }
         pending::<Infallible>().await
     };
@@ -56,10 +66,11 @@ pub async fn run_with_guards(
     };
     let hazard = async {
         tokio::select! {
-                    hazard = watch.until_hazard() => hazard,
-                    failover = RoleWatch::new(context).until_failover() => failover,
-        end = Box::pin(healing) => end,
-                }
+            hazard = watch.until_hazard() => hazard,
+            failover = RoleWatch::new(context).until_failover() => failover,
+            end = Box::pin(healing) => end,
+            never = checks => match never {},
+        }
     };
     let end = tokio::select! {
         // The objects must count as outdated before the first check of the guards.

@@ -4,7 +4,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use dm_target::{Attachment, TargetSpec};
+use dm_target::{Attachment, CommitWitness, TargetSpec};
 use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
@@ -12,6 +12,7 @@ struct State {
     /// The highest epoch in which this process has taken over, or 0.
     epoch: u64,
     last: Option<LastTakeover>,
+    witness: CommitWitness,
     /// The other cluster that has taken over the target, and the resume serial when that was detected.
     lost_to: Option<(String, u64)>,
 }
@@ -34,6 +35,11 @@ impl TakeoverHistory {
         state.epoch = state.epoch.max(spec.epoch);
         state.lost_to = None;
         state.last = Some(LastTakeover { spec, closed_gracefully: attachment.closed_gracefully() });
+    }
+
+    /// Returns the record of the commits that the target has acknowledged to this process.
+    pub fn witness(&self) -> CommitWitness {
+        self.lock().witness.clone()
     }
 
     /// Returns the highest epoch in which this process has taken over, or 0.

@@ -13,7 +13,8 @@ mod heartbeats;
 mod key_look_ahead;
 mod load_stream;
 mod mariadb_gtids;
-mod source_crash;
+mod renamed_binlog;
+mod source_restarts;
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,6 +22,7 @@ use bytes::Bytes;
 use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
+use dm_table_state::Shutdown;
 use dm_target::{ExecutedSet, ResumeState};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -42,7 +44,7 @@ use dm_worker_core::{
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use tracing::warn;
 
-use self::mariadb_gtids::PositionSwitch;
+use self::{mariadb_gtids::PositionSwitch, source_restarts::SourceRuns};
 use super::{
     apply_state::ApplyState,
     checkpoint::{fingerprint_candidates::FingerprintCandidates, writer::CheckpointWriter},
@@ -98,8 +100,9 @@ pub struct Pipeline<'a> {
     blocked: Option<Box<(Transaction, (u64, u64))>>,
     /// Whether the current binlog file belongs to the attempt's server. A relay log may begin with another server's.
     reads_own_file: bool,
-    /// Whether the stream has passed the beginning of a file, and no shutdown of the source since.
-    is_source_running: bool,
+    source_runs: SourceRuns,
+    /// The beginning of the current binlog file.
+    file_start: BinlogPosition,
     /// Whether the load has needed the source for the keys of the last transaction.
     should_look_ahead: bool,
 }
@@ -155,7 +158,8 @@ impl<'a> Pipeline<'a> {
             last_event: LastEvent::default(),
             blocked: None,
             reads_own_file: false,
-            is_source_running: false,
+            source_runs: SourceRuns::new(),
+            file_start: BinlogPosition::default(),
             should_look_ahead: false,
         })
     }
@@ -175,6 +179,7 @@ impl<'a> Pipeline<'a> {
         self.operators.consume_executed(&self.target.executed());
         self.assembler.author.collations =
             Arc::new(self.state.tables_mut().source_catalog().collations().await?);
+        self.source_runs.current_start = self.state.tables_mut().source_catalog().start_time().await?;
         self.state.tables_mut().list_source_tables().await;
         self.state.tables_mut().read_charsets().await?;
         if self.state.stage_changed_definitions().await {
@@ -349,10 +354,11 @@ impl<'a> Pipeline<'a> {
         if let Event::Format(format) = &event {
             self.reads_own_file =
                 header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
-            Box::pin(self.check_for_source_crash(&header, format)).await?;
+            Box::pin(self.check_for_source_restart(&header, format)).await?;
+            Box::pin(self.check_for_renamed_binlog()).await?;
         }
         if matches!(event, Event::Stop) {
-            self.is_source_running = false;
+            self.source_runs.end_so_far = Shutdown::Clean;
         }
         if let Event::Heartbeat(file) = &event {
             return self.handle_heartbeat(file, header.log_pos.into()).await;

@@ -1,4 +1,5 @@
 //! The known facts about each target table, and the one rule that permits destroying its rows. See the README.
+mod difference;
 mod fingerprint;
 mod history;
 mod ledger;
@@ -6,9 +7,13 @@ mod permit;
 mod suspicion;
 
 pub use self::{
+    difference::{Difference, DifferingRows},
     fingerprint::{DefinitionFingerprint, PrintedDefinition, storage_options},
-    history::TargetHistory,
-    ledger::{ALL_TABLES, Ledger, Outcome, PendingEvents, TableEvent, TableRecord, TableResult, TableState},
+    history::{OtherOrigins, TargetHistory},
+    ledger::{
+        ALL_TABLES, Ledger, Outcome, Passes, PendingEvents, Shutdown, TableEvent, TableRecord, TableResult,
+        TableState,
+    },
     permit::{Action, Consent, Obstacle, Permit, TableFacts, action},
     suspicion::{Ownership, RowEffect, Suspicion},
 };

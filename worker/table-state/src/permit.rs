@@ -5,12 +5,12 @@ use dm_schema::TableName;
 
 use self::action::Kind;
 
-/// The ways in which the worker destroys rows without a statement of the source that does the same.
+/// The ways in which the worker destroys rows.
 pub mod action {
     /// Overwrites the rows that have the key of a copied row.
     #[derive(Debug, Clone)]
     pub enum Replace {}
-    /// Changes or deletes single rows.
+    /// Changes or deletes some rows.
     #[derive(Debug, Clone)]
     pub enum Repair {}
     /// Truncates the table.
@@ -19,6 +19,9 @@ pub mod action {
     /// Drops the table.
     #[derive(Debug, Clone)]
     pub enum DropTable {}
+    /// Gives the table another name.
+    #[derive(Debug, Clone)]
+    pub enum Rename {}
 
     /// The same actions as values.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +30,7 @@ pub mod action {
         Repair,
         Empty,
         DropTable,
+        Rename,
     }
 }
 
@@ -49,6 +53,10 @@ impl Action for action::Empty {
 
 impl Action for action::DropTable {
     const KIND: Kind = Kind::DropTable;
+}
+
+impl Action for action::Rename {
+    const KIND: Kind = Kind::Rename;
 }
 
 /// The permission for action `A` on one target table. Only [`TableFacts::permit`] creates it.
@@ -80,14 +88,17 @@ pub enum Consent {
     OnDuplicateReplace,
     /// An online schema change has discarded duplicates on the source.
     OnlineSchemaChange,
+    /// The source has executed the same DDL statement.
+    ReplicatedDdl,
 }
 
 impl Consent {
     fn covers(self, action: Kind) -> bool {
         match self {
-            Self::Load => action != Kind::Repair,
+            Self::Load => matches!(action, Kind::Replace | Kind::Empty | Kind::DropTable),
             Self::Reload | Self::JoinLoad => action == Kind::Empty,
-            Self::AutoRepair => action != Kind::Replace,
+            Self::AutoRepair => matches!(action, Kind::Repair | Kind::Empty | Kind::DropTable),
+            Self::ReplicatedDdl => action != Kind::Replace,
             Self::EarlierCopy | Self::OnDuplicateReplace => action == Kind::Replace,
             Self::OnlineSchemaChange => action == Kind::Repair,
         }
@@ -103,8 +114,14 @@ pub enum Obstacle {
     RowsBeforeLoad,
     DroppedShards,
     RowFilter,
-    /// The ledger has recorded rows that the source lacks, for this reason.
+    /// The target has kept rows that the source has removed, for this reason.
     KeptRows(String),
+    /// This task or source has copied the rows of another source table into it.
+    OtherOrigin(String),
+    /// The table may have rows that the task has not written, for this reason.
+    ForeignRows(String),
+    /// The last comparison has found rows that the source lacks, and the user has not named the table since.
+    ExtraRows,
     /// An earlier load has completed the table, and the running load does not list it.
     InUse,
     /// The user has confirmed a list of tables that lacks this one.
@@ -141,6 +158,9 @@ impl Obstacle {
                 | DroppedShards
                 | RowFilter
                 | KeptRows(_)
+                | OtherOrigin(_)
+                | ForeignRows(_)
+                | ExtraRows
         )
     }
 
@@ -148,6 +168,12 @@ impl Obstacle {
         use Obstacle::*;
         match consent {
             Consent::OnDuplicateReplace => false,
+            // The other obstacles are suspicions, which would stop ordinary DDL. The record of kept rows follows a rename.
+            Consent::ReplicatedDdl => match self {
+                KeptRows(_) => action != Kind::Rename,
+                OtherOrigin(_) => true,
+                _ => false,
+            },
             Consent::EarlierCopy => matches!(self, SeveralWriters | RemovedSource | OtherKeys),
             Consent::Load => match self {
                 SeveralWriters | OtherTask(_) | RowsBeforeLoad => true,
@@ -184,9 +210,12 @@ impl fmt::Display for Obstacle {
                     "replacing its rows would erase column {column}, which only the target has"
                 );
             }
-            Self::KeptRows(reason) | Self::UserIntervention(reason) | Self::ForeignDefinition(reason) => {
-                reason
-            }
+            Self::OtherOrigin(owner) => return write!(f, "it holds rows of {owner}"),
+            Self::ExtraRows => "the last comparison has found rows in it that the source lacks",
+            Self::KeptRows(reason)
+            | Self::ForeignRows(reason)
+            | Self::UserIntervention(reason)
+            | Self::ForeignDefinition(reason) => reason,
             Self::SeveralWriters => "other tables or sources of the task may write to it",
             Self::RemovedSource => "a source has left the task",
             Self::RowsBeforeLoad => "it had rows or other writers when it was loaded",
@@ -276,6 +305,8 @@ mod tests {
             facts.permit::<Repair>(Consent::AutoRepair).is_ok(),
             facts.permit::<Empty>(Consent::AutoRepair).is_ok(),
             facts.permit::<DropTable>(Consent::AutoRepair).is_ok(),
+            facts.permit::<Empty>(Consent::ReplicatedDdl).is_ok(),
+            facts.permit::<Rename>(Consent::ReplicatedDdl).is_ok(),
         ];
         permitted.map(|is_permitted| if is_permitted { " |" } else { " no |" }).concat()
     }
@@ -292,6 +323,9 @@ mod tests {
             DroppedShards,
             RowFilter,
             KeptRows(text()),
+            OtherOrigin(text()),
+            ForeignRows(text()),
+            ExtraRows,
             InUse,
             Unconfirmed,
             EventFilter,

@@ -7,6 +7,8 @@ pub struct Broken {
     pub no_epoch: bool,
     /// The fence ignores the sequence number.
     pub no_seq: bool,
+    /// The fence ignores commits of other lanes that the target has lost.
+    pub no_other_lanes: bool,
     /// Rows are committed without being recorded in `low` or `done`.
     pub done_forgotten: bool,
     /// A takeover kills no previous lane, as when the privilege is missing. Correctness does not depend on

@@ -12,6 +12,7 @@ use crate::{
     shared::{ControlLane, Shared},
     spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW},
     txn::TxnId,
+    witness::{LaneSeqs, lost_commits_guard},
 };
 
 impl Shared {
@@ -33,13 +34,22 @@ impl Shared {
             (state.tracker.low().to_string(), done)
         };
         let done_text = done.text();
-        let swap =
-            Swap { lane: CONTROL_LANE, attempt: self.attempt, seq: control.seq, low: &low, done: &done_text };
+        let other_lanes =
+            lost_commits_guard(&self.spec, &self.names, &self.spec.witness.seqs(), &LaneSeqs::new());
+        let swap = Swap {
+            lane: CONTROL_LANE,
+            attempt: self.attempt,
+            seq: control.seq,
+            low: &low,
+            done: &done_text,
+            other_lanes: other_lanes.as_deref(),
+        };
         let mut request = Request::begin(&self.spec, &self.names, swap);
         fill(&mut request);
         let request = request.commit();
         self.send(&mut control.link, &request).await?;
         control.seq += 1;
+        self.spec.witness.record(&self.spec, CONTROL_LANE, control.seq);
         self.state().control_done = done;
         Ok(())
     }

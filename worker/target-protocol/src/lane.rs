@@ -16,6 +16,7 @@ use crate::{
     request::{MissedStatement, Request, Swap, owned_lane_condition},
     resume::CheckpointUpdate,
     shared::Shared,
+    witness::{LaneSeqs, lost_commits_guard},
 };
 
 /// The number of tables whose missed rows are counted separately.
@@ -40,6 +41,8 @@ pub(crate) struct Lane {
     pub(crate) link: Link,
     /// The last known `seq` of the lane row.
     pub(crate) seq: u64,
+    /// The commits that the target had when this lane last committed.
+    pub(crate) checked: LaneSeqs,
 }
 
 impl Lane {
@@ -58,7 +61,7 @@ impl Lane {
                         outcome = self.apply(&shared, work) => outcome,
                     },
                 },
-                () = tokio::time::sleep(shared.spec.limits.ping) => self.link.ping(shared.spec.limits.statement).await,
+                () = tokio::time::sleep(shared.spec.limits.ping) => self.ping(&shared).await,
             };
             if let Err(error) = outcome {
                 shared.fail(error);
@@ -66,6 +69,27 @@ impl Lane {
             }
         }
         self.link.close().await;
+    }
+
+    /// Keeps the idle connection open. The first lane also checks that the target still has all commits, because an idle
+    /// task would otherwise report `synced` for a restored target.
+    async fn ping(&mut self, shared: &Shared) -> Result<(), TargetError> {
+        let time_limit = shared.spec.limits.statement;
+        let guard =
+            lost_commits_guard(&shared.spec, &shared.names, &shared.spec.witness.seqs(), &LaneSeqs::new());
+        let Some(guard) = guard.filter(|_| self.index == 0) else { return self.link.ping(time_limit).await };
+
+        self.link.tolerates_errors = true;
+        let outcome = self.link.rows::<u8>(&guard, time_limit).await;
+        self.link.tolerates_errors = false;
+        match outcome {
+            Err(TargetError::Sql { code: 1242, .. }) => {
+                Err(TargetError::Refused1242 { connection: self.link.role })
+            }
+            // A restore drops the table for a moment. The next request reports an error that lasts.
+            Ok(_) | Err(TargetError::Sql { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Waits for the batch's dependencies, then commits its rows and their progress record in one fenced
@@ -76,7 +100,11 @@ impl Lane {
         }
         let (low, done) = self.progress_after(shared, &work).await?;
         let done_text = done.text();
+        // Reading the commits after `low` ensures that they include all of it.
+        let known = shared.spec.witness.seqs();
+        let other_lanes = lost_commits_guard(&shared.spec, &shared.names, &known, &self.checked);
         let mut swap = Swap {
+            other_lanes: other_lanes.as_deref(),
             lane: i32::try_from(self.index).unwrap_or(i32::MAX),
             attempt: shared.attempt,
             seq: self.seq,
@@ -118,6 +146,9 @@ impl Lane {
             hold(Failpoint::AfterChunk);
         }
         self.seq += 1;
+        shared.spec.witness.record(&shared.spec, swap.lane, self.seq);
+        self.checked = known;
+        self.checked.insert((shared.spec.stream, swap.lane), self.seq);
         let (missed, warnings) = request.count_misses_and_warnings(&results);
         if missed > 0 {
             self.report_misses(shared, &work.batch, request.missed_statements(&results), missed);

@@ -59,6 +59,7 @@ mod throughput;
 mod times;
 mod tracker;
 mod txn;
+mod witness;
 
 pub use activity::{ConnectionActivity, PendingRequest, TargetActivity};
 pub use applied::AppliedState;
@@ -76,7 +77,7 @@ pub use error::{ConnectionRole, ErrorContext, Recovery, TargetError};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
-pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
+pub use meta::{GUARDED_TASK_COMMENT, VERIFYING_TASK_COMMENT, create_meta, foreign_owner};
 pub use meta_table::MetaTable;
 pub use names::{MAX_INDEX_BUILDS, ddl_pool_lock_name, source_ddl_lock_name};
 pub use owner::OwnerSql;
@@ -95,3 +96,4 @@ pub use spec::{
 };
 pub use times::{ExecutionTimes, TableCost};
 pub use txn::{TxnId, TxnIdMode};
+pub use witness::CommitWitness;

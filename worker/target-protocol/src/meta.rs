@@ -21,6 +21,8 @@ pub(crate) const TABLE_OPTIONS: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8
 /// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
 /// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
+/// The rest of that comment. An upgrade must not make a task without it start reading its tables in the background.
+pub const VERIFYING_TASK_COMMENT: &str = "verifies=1";
 
 /// Creates the meta schema, its tables and an unowned control row (epoch 0) if they are missing. Requires
 /// `may_create` and is idempotent. Returns whether the main stream has already started. For a task that has
@@ -140,7 +142,7 @@ fn meta_tables_sql(names: &MetaNames) -> [String; 5] {
              `lane` INT NOT NULL, `cluster_id` VARCHAR(191) {KEY_COLUMN_OPTIONS}, `epoch` BIGINT UNSIGNED NOT NULL, \
              `attempt` BIGINT UNSIGNED NOT NULL, `seq` BIGINT UNSIGNED NOT NULL, `generation` BIGINT UNSIGNED NOT NULL, \
              `low` MEDIUMTEXT NOT NULL, `done` MEDIUMTEXT NOT NULL, PRIMARY KEY (`source_id`, `stream`, `lane`)) {TABLE_OPTIONS} \
-             COMMENT '{GUARDED_TASK_COMMENT}'",
+             COMMENT '{GUARDED_TASK_COMMENT} {VERIFYING_TASK_COMMENT}'",
             names.lane
         ),
         format!(

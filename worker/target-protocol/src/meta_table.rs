@@ -41,6 +41,8 @@ meta_tables! {
     Load = "_load",
     /// The views and stored programs that the task has created.
     Objects = "_objects",
+    /// The rows that repairs have deleted or overwritten.
+    Repaired = "_repaired",
     /// The definitions with which a cutover starts a task.
     Start = "_start",
     /// The tables that a finished cutover has put in charge.

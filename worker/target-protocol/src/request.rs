@@ -40,6 +40,8 @@ pub(crate) struct Swap<'a> {
     pub(crate) seq: u64,
     pub(crate) low: &'a str,
     pub(crate) done: &'a str,
+    /// The query that checks the commits of the other lanes, on which `low` builds.
+    pub(crate) other_lanes: Option<&'a str>,
 }
 
 /// A row statement that has matched an unexpected number of rows.
@@ -87,6 +89,9 @@ impl Request {
         out.push(b';');
         request.roles.push(StatementRole::Frame);
         request.add(StatementRole::Fence, request.guard.rows(1).as_bytes());
+        if let Some(guard) = swap.other_lanes {
+            request.add(StatementRole::Fence, guard.as_bytes());
+        }
         request
     }
 
@@ -366,7 +371,7 @@ mod tests {
         let mut batch = Batch::new();
         batch.push_statement(b"DELETE FROM `d`.`a`", Some(1), true);
         batch.push_statement(b"DELETE FROM `d`.`b`", Some(1), true);
-        let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "" };
+        let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "", other_lanes: None };
         let mut request = Request::begin(&spec, &MetaNames::new(&spec), swap);
         let first = request.roles.len();
         request.add_batch(&batch, &spec);

@@ -56,6 +56,8 @@ pub struct ResumeState {
     pub damage: Option<Vec<u8>>,
     /// A cutover has put the target in charge, so no row may be written.
     pub is_sealed: bool,
+    /// Whether the target has lost commits that [`crate::TargetSpec::witness`] has seen.
+    pub has_lost_commits: bool,
     /// The DDL whose outcome is unknown. The caller must first pass it to [`crate::Attachment::resolve_ddl`].
     pub unfinished_ddl: Option<DdlRecord>,
     /// Executed DDL statements of transactions that are not in the set yet: skip these statements.

@@ -69,6 +69,8 @@ pub struct TargetSpec {
     pub lanes: u32,
     /// Allows [`crate::create_meta`] to create the tables and the control row (meta stage CREATING).
     pub may_create: bool,
+    /// The commits of this and of earlier attachments.
+    pub witness: crate::CommitWitness,
     /// Allows [`crate::create_meta`] to adopt the rows of any other cluster (`start-task --adopt-meta`).
     pub adopt: bool,
     /// Allows adopting the rows of the named cluster only.
@@ -115,6 +117,7 @@ impl TargetSpec {
             epoch,
             lanes,
             may_create: false,
+            witness: crate::CommitWitness::default(),
             adopt: false,
             adopt_from: None,
             mode,
@@ -152,6 +155,10 @@ impl TargetSpec {
 
     pub(crate) fn breaks_seq(&self) -> bool {
         self.switches().no_seq
+    }
+
+    pub(crate) fn breaks_other_lanes(&self) -> bool {
+        self.switches().no_other_lanes
     }
 
     pub(crate) fn breaks_kill(&self) -> bool {

@@ -14,6 +14,7 @@
 //! ```text
 //! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test --test sync -- --nocapture random_migrations
 //! ```
+mod background;
 mod casts;
 mod full_row_match;
 mod grammar;
@@ -151,6 +152,7 @@ async fn prepare_source(case: &mut Case<'_>, generator: &mut Generator<'_>, heal
 
 async fn run_steps_during_load(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
     let mut generator = Generator::new(grammar, seed);
+    case.run_step("verify").await?;
     prepare_source(case, &mut generator, heals).await?;
     apply_rule(case, &mut generator, "ranged_table").await?;
     case.run_steps("start-slowly\ncopying ranged").await?;
@@ -166,6 +168,7 @@ async fn run_steps_during_load(case: &mut Case<'_>, grammar: &Grammar, seed: u64
 
 async fn run_random_steps(case: &mut Case<'_>, grammar: &Grammar, seed: u64, heals: bool) -> Result<()> {
     let mut generator = Generator::new(grammar, seed);
+    case.run_step("verify").await?;
     prepare_source(case, &mut generator, heals).await?;
     case.run_step("start").await?;
     for _ in 0..STREAM_ROUNDS {

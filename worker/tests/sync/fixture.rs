@@ -50,6 +50,8 @@ pub struct WorkerFixture {
     pub broken: &'static str,
     /// Whether the worker's next start enables failpoints. See [`WorkerFixture::hold`].
     pub enable_failpoints: bool,
+    /// Makes the background verification of the next worker rest for only a moment.
+    pub has_fast_passes: bool,
     /// Extra arguments for the worker's next start.
     pub arguments: &'static [&'static str],
     /// The binary for the worker's next start.
@@ -105,6 +107,7 @@ impl WorkerFixture {
             target_lines: "",
             broken: "",
             enable_failpoints: false,
+            has_fast_passes: false,
             arguments: &[],
             program: dm_tests::program_path!("dm-worker"),
         };
@@ -256,6 +259,9 @@ impl WorkerFixture {
         let mut program = Program::new(&self.program);
         if self.enable_failpoints {
             program = program.env("RAFT_DM_HOLD_DIR", self.scratch.path().join("holds"));
+        }
+        if self.has_fast_passes {
+            program = program.env(dm_tests::BACKGROUND_REST, "50");
         }
         program
             .args(["--name", name, "--worker-addr", address, "--join", "127.0.0.1:1"])

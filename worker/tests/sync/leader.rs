@@ -5,7 +5,8 @@ use anyhow::{Context, Result};
 use dm_proto::worker::{
     Assignment, Authority, BoundSource, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
     DesiredRelay, Down, MetaStage, Ping, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, Stage,
-    Subtask, SubtaskReport, Up, down, up, worker_session_client::WorkerSessionClient,
+    Subtask, SubtaskReport, Up, VerificationShare, VerificationShares, down, up,
+    worker_session_client::WorkerSessionClient,
 };
 use dm_tests::wait_until_value;
 use parking_lot::Mutex;
@@ -79,6 +80,7 @@ impl Leader {
                         up = ups.message() => match up {
                             Ok(Some(Up { body: Some(up::Body::Report(new)), .. })) => {
                                 commit_meta(&state, &new, &down).await;
+                                grant_shares(&state, &new, &down).await;
                                 report.send_replace(new);
                             }
                             Ok(Some(_)) => {}
@@ -282,6 +284,23 @@ async fn commit_meta(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::S
     };
     // The test may have killed the worker already.
     let _ = down.send(message).await;
+}
+
+/// Gives each subtask that wants to verify its tables the whole share.
+async fn grant_shares(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::Sender<Down>) {
+    let mut message = VerificationShares::default();
+    for source in &report.sources {
+        for subtask in source.subtasks.iter().filter(|subtask| !subtask.verifies_on.is_empty()) {
+            let (source_id, task) = (source.source_id.clone(), subtask.task.clone());
+            message.shares.push(VerificationShare { source_id, task, subtasks: 1 });
+        }
+    }
+    if message.shares.is_empty() {
+        return;
+    }
+    let authority = Some(state.lock().authority.clone());
+    // The test may have killed the worker already.
+    let _ = down.send(Down { authority, body: Some(down::Body::VerificationShares(message)) }).await;
 }
 
 /// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for

@@ -438,6 +438,35 @@ async fn the_source_file_sets_the_directory_the_first_gtid_and_the_purges() -> R
     wait_until(CATCH_UP_TIMEOUT, "the purge for space", async || Ok(existing() == [4])).await
 }
 
+/// Shortens a closed relay file in a backlog to `length` bytes, or removes it.
+async fn assert_damaged_file_is_read_from_the_source(length: Option<u64>, gtid: bool) -> Result<()> {
+    let fixture = relay_fixture(Flavor::MariaDb, gtid).await?;
+    let leader = fixture.replicate_keyless_table().await?;
+    wait_for_relayed_streams(&fixture.log_path(), 1).await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.n VALUES (2)"]).await?;
+    let (middle_file, _) = fixture.binlog_end().await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.n VALUES (3)"]).await?;
+
+    let relay = wait_for_relay_caught_up(&fixture, &leader).await?;
+    let path = relay_dir(&fixture, &relay).join(middle_file);
+    match length {
+        Some(length) => std::fs::File::options().write(true).open(path)?.set_len(length)?,
+        None => std::fs::remove_file(path)?,
+    }
+    fixture.resume(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_truncated_or_removed_file_loses_no_transaction() -> Result<()> {
+    for (length, gtid) in [(Some(0), false), (Some(300), true), (None, false)] {
+        assert_damaged_file_is_read_from_the_source(length, gtid).await?;
+    }
+    Ok(())
+}
+
 mod smoke {
     use super::*;
 

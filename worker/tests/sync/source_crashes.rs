@@ -57,7 +57,8 @@ async fn assert_incomplete_transactions_are_discarded(server: Server, gtid: bool
             wait_for_relay_caught_up(&fixture, &leader).await?;
         }
     }
-    assert_no_crash_reported(&fixture, &leader).await
+    // The settings at the time of the crash are unknown, whatever they are now.
+    leader.wait_for_subtask("the crash", CATCH_UP_TIMEOUT, reports_crash).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

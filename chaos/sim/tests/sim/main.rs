@@ -115,6 +115,11 @@ fn no_seq_check_is_caught() {
 }
 
 #[test]
+fn ignoring_the_lost_commits_of_other_lanes_is_caught() {
+    assert_caught(Switch::NoOtherLanes, 150, &["has no row"]);
+}
+
+#[test]
 fn a_vote_that_is_not_flushed_is_caught() {
     // An assertion in openraft stops the second leader of a term before the simulation's own checks can see it.
     let assertion = "must be greater than the leader id of last_log_id";

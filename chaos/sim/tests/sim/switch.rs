@@ -8,6 +8,7 @@ pub enum Switch {
     None,
     NoEpoch,
     NoSeq,
+    NoOtherLanes,
     VoteNotFlushed,
     StaleLeaderObeyed,
     SnapshotLosesField,
@@ -23,10 +24,11 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 20] = [
+    pub const ALL: [(&'static str, Self); 21] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
+        ("no_other_lanes", Self::NoOtherLanes),
         ("vote_not_flushed", Self::VoteNotFlushed),
         ("stale_leader_obeyed", Self::StaleLeaderObeyed),
         ("snapshot_loses_field", Self::SnapshotLosesField),

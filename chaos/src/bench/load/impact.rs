@@ -1,4 +1,4 @@
-//! Measures what an application on the source notices of a copy.
+//! Measures what an application on the source notices of a copy, and of the background verification.
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{bench::setting::Setting, deployment::Servers};
 
-const CLIENTS: u32 = 4;
+pub(super) const CLIENTS: u32 = 4;
 const CLIENT_INTERVAL: Duration = Duration::from_millis(20);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// The application deploys a schema change this long after the start.
@@ -39,9 +39,15 @@ pub struct Options {
     /// Also measure the programs in this directory, such as those of an earlier release.
     #[arg(long, value_name = "DIR")]
     pub baseline: Option<PathBuf>,
+    /// Measure the background verification instead of a copy, for `--seconds` with it and as long without.
+    #[arg(long, conflicts_with = "baseline")]
+    pub background: bool,
 }
 
 pub async fn run(options: &Options) -> Result<()> {
+    if options.background {
+        return Box::pin(super::background_impact::run(options)).await;
+    }
     let (from, to) = options.servers.pair();
     let rows_per_second = u64::from(options.rows) / options.seconds;
     println!(
@@ -87,7 +93,7 @@ pub async fn run(options: &Options) -> Result<()> {
 }
 
 /// Starts and fills a source. Each copy gets its own, because the undo history of a copy outlasts it.
-async fn start_source(options: &Options) -> Result<Database> {
+pub(super) async fn start_source(options: &Options) -> Result<Database> {
     let server = options.servers.source;
     let source = Database::start(server, Setting::default().server(server, "1G")).await?;
     fill(&source, &Shape::OneTable.tables(None, Some(options.rows))).await?;
@@ -122,7 +128,11 @@ async fn observe(label: &str, source: &Database, copy: impl Future<Output = Resu
 
 /// Updates one table at a fixed rate. A latency counts from the time at which the statement was due, because a real
 /// application keeps receiving requests while it is blocked.
-async fn run_client(source: &Database, client: u32, stop: &CancellationToken) -> Result<Vec<Duration>> {
+pub(super) async fn run_client(
+    source: &Database,
+    client: u32,
+    stop: &CancellationToken,
+) -> Result<Vec<Duration>> {
     let mut conn = source.conn().await?;
     let change = if client.is_multiple_of(2) { "sbtest1 SET k = k + 1" } else { "counters SET n = n + 1" };
     let sql = format!("UPDATE sbtest.{change} LIMIT 1");

@@ -1,4 +1,5 @@
 //! Compares the full load with other tools on the same data. Every copy goes into a new server.
+mod background_impact;
 pub mod impact;
 mod rivals;
 pub(super) mod shape;

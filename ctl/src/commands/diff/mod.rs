@@ -1,6 +1,7 @@
 //! `diff`: compares every row of a task, and repairs the target on request.
 
 mod repair;
+mod repaired_rows;
 
 use super::overview::fetch_overview;
 use crate::args::DiffArgs;
@@ -19,8 +20,8 @@ use std::path::Path;
 enum Outcome {
     /// The report determines the exit code. The message may be empty.
     Compared(DiffReport, String),
-    /// A diff was started or stopped without waiting for a result.
-    Acknowledged(DiffReport, String),
+    /// The command has no result of a diff to show, as after `--detach` or `--stop`.
+    Done(DiffReport, String),
 }
 
 /// One invocation of the command.
@@ -41,19 +42,22 @@ pub(super) async fn run_diff(
 ) -> Result<String, Failure> {
     let scope =
         DiffScope { task: resolve_task_name(args.task.clone()), sources, tables: args.tables.clone() };
+    if args.show_repairs {
+        return Box::pin(repaired_rows::show_repaired_rows(context, &args, scope)).await;
+    }
     let outcome = Box::pin(run_action(context, &args, scope.clone())).await;
     let (code, error) = match &outcome {
         Ok(Outcome::Compared(report, _)) => (report.exit_code(), report.error().map(|e| e.to_string())),
-        Ok(Outcome::Acknowledged(..)) => (0, None),
+        Ok(Outcome::Done(..)) => (0, None),
         Err(failure) => (2, Some(failure.text())),
     };
     let stdout = match (outcome, context.output_or_auto().is_table()) {
         (Ok(Outcome::Compared(report, message)), true) => {
             view::render_diff(&report, &message, &Screen::detect())
         }
-        (Ok(Outcome::Acknowledged(_, message)), true) => escape_controls(&message),
+        (Ok(Outcome::Done(_, message)), true) => escape_controls(&message),
         (Err(failure), true) => return Err(failure),
-        (Ok(Outcome::Compared(report, message) | Outcome::Acknowledged(report, message)), false) => {
+        (Ok(Outcome::Compared(report, message) | Outcome::Done(report, message)), false) => {
             format_report(&report, error.is_none(), error.as_ref().unwrap_or(&message))?
         }
         (Err(failure), false) => {
@@ -73,6 +77,7 @@ async fn run_action(context: &mut Context, args: &DiffArgs, scope: DiffScope) ->
     match &args.fix_sql {
         Some(path) => command.write_script(path).await,
         None if args.status => command.show_status().await,
+        None if args.acknowledge => command.acknowledge().await,
         None if args.stop => command.stop().await,
         None if args.detach && args.repair => command.detach(DiffMode::DiffRepair).await,
         None if args.detach => command.detach(DiffMode::DiffCompare).await,
@@ -119,7 +124,7 @@ impl DiffCommand {
         let message = format!("The diff of task {} {verb}.\n{}", self.scope.task, self.follow_up_commands());
         let (mode, stage) = (mode.into(), DiffStage::DiffRunning.into());
         let response = GetDiffResponse { id: started.id, mode, stage, ..Default::default() };
-        Ok(Outcome::Acknowledged(DiffReport { scope: self.scope.clone(), response }, message))
+        Ok(Outcome::Done(DiffReport { scope: self.scope.clone(), response }, message))
     }
 
     async fn stop(&mut self) -> Result<Outcome, Failure> {
@@ -132,7 +137,12 @@ impl DiffCommand {
             }
             _ => format!("Task {} has no running diff.", self.scope.task),
         };
-        Ok(Outcome::Acknowledged(DiffReport::new(&self.scope, response), message))
+        Ok(Outcome::Done(DiffReport::new(&self.scope, response), message))
+    }
+
+    async fn acknowledge(&mut self) -> Result<Outcome, Failure> {
+        let message = self.client.acknowledge(&self.scope).await?.msg;
+        Ok(Outcome::Done(DiffReport { scope: self.scope.clone(), ..DiffReport::default() }, message))
     }
 
     async fn show_status(&mut self) -> Result<Outcome, Failure> {

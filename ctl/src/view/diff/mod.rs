@@ -73,7 +73,20 @@ pub fn render_repair_plan(report: &DiffReport, screen: &Screen) -> String {
         (pluralise(totals.extra as usize, "row"), pluralise(tables.len(), "target table"));
     let total =
         format!("The repair will insert {inserts}, update {updates} and delete {deletes} in {tables}.");
-    screen.render(&join_blocks([list, paragraph(Tone::Strong, &total, screen)]))
+    let owners = render_other_owners(report, screen);
+    screen.render(&join_blocks([list, owners, paragraph(Tone::Strong, &total, screen)]))
+}
+
+/// Renders a warning for each table whose extra rows may belong to somebody else.
+fn render_other_owners(report: &DiffReport, screen: &Screen) -> Vec<Line> {
+    let shared = Vec::from_iter(report.repairable_tables().filter(|table| !table.other_owners.is_empty()));
+    let mut lines = Vec::new();
+    for DiffTable { table, other_owners, .. } in shared.iter().take(MAX_LISTED_TABLES) {
+        let text = format!("The extra rows of {table} may have another owner: {}.", other_owners.join("; "));
+        lines.extend(paragraph(Tone::Warning, &text, screen));
+    }
+    lines.extend(omission(shared.len(), MAX_LISTED_TABLES, "more shared table"));
+    lines
 }
 
 /// Renders the views, stored programs and accounts that are not equal.
@@ -133,6 +146,7 @@ fn render_details(table: &DiffTable, screen: &Screen) -> Vec<Line> {
     let indent = |line| Line::spaces(2).append(line);
     for (label, texts, noun) in [
         ("definition", &table.definition_differences, "more definition difference"),
+        ("shared", &table.other_owners, "more owner"),
         ("note", &table.notes, "more note"),
     ] {
         lines.extend(texts.iter().take(MAX_DETAILS).flat_map(|text| render_labelled(label, text, screen)));

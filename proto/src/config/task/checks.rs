@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 41] = [
+pub(super) const CHECK_ITEMS: [&str; 42] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -18,6 +18,7 @@ pub(super) const CHECK_ITEMS: [&str; 41] = [
     "binlog_enable",
     "binlog_format",
     "binlog_row_image",
+    "binlog_continuity",
     "binlog_db",
     "table_schema",
     "schema_of_shard_tables",

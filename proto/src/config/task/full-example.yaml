@@ -127,6 +127,7 @@ exclude-objects: [shop.old_report]
 diff:
   after-load: false
   auto-repair: false
+  background: 5%
   interval: 24h
   connections: 8
   method: checksum

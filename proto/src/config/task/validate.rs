@@ -114,6 +114,13 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     }
     sections.reject_unused(&mut warnings)?;
     warnings.extend(super::extracts::extract_mismatch_warnings(&subtasks));
+    if subtasks.iter().any(|subtask| subtask.syncer.safe_mode && subtask.shard_mode.is_some()) {
+        warnings.push(
+            "`safe-mode: true` writes with REPLACE, which removes the row of another shard that has the same value in a \
+             unique key"
+                .to_owned(),
+        );
+    }
     dedup(&mut warnings);
     Ok(TaskConfig { name, mode, ignore_checks: common.ignore_checks, subtasks, warnings })
 }

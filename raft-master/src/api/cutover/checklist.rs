@@ -73,13 +73,14 @@ pub async fn check_replication(
     let mut task = file_lines(ctx, proposed)?;
     let mut errors: Vec<_> = subtasks.iter().flat_map(error_lines).collect();
     let mut diff = if options.back { Vec::new() } else { restored_lines(ctx, proposed, &subtasks)? };
+    let mut foreign_write = None;
     ctx.state(|state| {
         task.extend(subtasks.iter().flat_map(|subtask| task_lines(state, subtask)));
         task.extend(shard_lock_line(state, &proposed.status.task).filter(|_| !options.back));
         let write =
             state.cutovers.get(&proposed.status.task).and_then(|last| foreign_write_finding(state, last));
-        errors.extend(write.map(|write| CutoverCheck::warning("errors", describe(&write), write.advice)));
-        diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask, options.back)));
+        foreign_write = write.map(|write| foreign_write_line(&write, options));
+        diff.extend(subtasks.iter().flat_map(|subtask| diff_lines(state, subtask, options)));
     });
     let or_passed = |lines: Vec<CutoverCheck>, name, message: &str| match lines.is_empty() {
         true => vec![CutoverCheck::passed(name, message)],
@@ -94,6 +95,7 @@ pub async fn check_replication(
             advice,
         ));
     }
+    errors.extend(foreign_write);
     let mut lines = or_passed(task, "task", "every subtask is replicating");
     // The lag of a stopped replica only grows. The switch still waits for the task itself.
     if !options.allows(Risk::OldSideRole) {
@@ -104,6 +106,16 @@ pub async fn check_replication(
     Ok(lines)
 }
 
+/// Returns the line for writes on the idle side. A switch back would move the application to the changed rows.
+fn foreign_write_line(write: &Finding, options: &CutoverOptions) -> CutoverCheck {
+    if !options.back || options.allows(Risk::ForeignWrites) {
+        return CutoverCheck::warning("errors", describe(write), write.advice.clone());
+    }
+    let allow = Risk::ForeignWrites.name();
+    let advice = format!("{} To switch back with the changed rows, add `--allow {allow}`.", write.advice);
+    CutoverCheck::blocker("errors", describe(write), advice)
+}
+
 /// Observes the subtasks of the running direction, after waiting for those whose state is about to change.
 async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<CheckedSubtask> {
     use SubtaskState::{NoWorker, Starting, StateUnknown};
@@ -112,9 +124,11 @@ async fn wait_for_subtasks(ctx: &LeaderContext, proposed: &Cutover) -> Vec<Check
     loop {
         let subtasks: Vec<_> =
             ctx.state(|state| channels.iter().filter_map(|c| observe(ctx, state, c)).collect());
-        let is_starting = subtasks
-            .iter()
-            .any(|s| matches!(s.view.state(), NoWorker | Starting | StateUnknown) || s.view.is_healing());
+        let is_starting = subtasks.iter().any(|CheckedSubtask { view, .. }| {
+            // The states of the tables follow a moment after the start, and may block the switch.
+            let lacks_tables = view.state() == SubtaskState::Replicating && view.verification.is_none();
+            matches!(view.state(), NoWorker | Starting | StateUnknown) || lacks_tables || view.is_healing()
+        });
         if !is_starting
             || Instant::now() >= deadline
             || timeout_at(deadline, reports.changed()).await.is_err()
@@ -264,7 +278,7 @@ fn restored_lines(
     Ok(lines)
 }
 
-fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<CutoverCheck> {
+fn diff_lines(state: &State, subtask: &CheckedSubtask, options: &CutoverOptions) -> Vec<CutoverCheck> {
     let mut lines = Vec::new();
     // The leader records the end of a diff slightly after the workers have reported it.
     let has_ended = subtask.view.diff.as_ref().is_some_and(|diff| diff.stage() != DiffStage::DiffRunning);
@@ -276,8 +290,16 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
         let advice = "Wait for the result, which `dmctl diff --status` shows.";
         lines.push(subtask.warning("diff", "has a running diff, which the switch stops", advice));
     }
-    let Some(Verification { different, outdated, never_verified, with_equal_rows, healing, .. }) =
-        subtask.view.verification
+    let Some(Verification {
+        different,
+        outdated,
+        never_verified,
+        with_equal_rows,
+        healing,
+        found_in_background,
+        with_changed_rules,
+        ..
+    }) = subtask.view.verification
     else {
         lines.push(subtask.warning("diff", "has no result of a diff", COMPARE));
         return lines;
@@ -290,10 +312,13 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
         let advice = "`dmctl diff --status` lists the differences. Alter the tables on the side that the switch opens, and run \
                       `dmctl diff` again.";
         // No row is lost, and the way back must stay open when the new side's DDL could not be replicated.
-        let line = if is_back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
+        let line = if options.back { CheckedSubtask::warning } else { CheckedSubtask::blocker };
         lines.push(line(subtask, "diff", &predicate, advice));
     }
-    let different = different.saturating_sub(with_equal_rows);
+    if found_in_background > 0 {
+        lines.push(background_line(subtask, found_in_background, options));
+    }
+    let different = different.saturating_sub(with_equal_rows + found_in_background);
     if different > 0 {
         let predicate = format!("has {} in which the last diff found differences", count_tables(different));
         let advice = "Make the rows equal with `dmctl diff --repair`. If a table's definition differs, alter the \
@@ -304,7 +329,14 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
         let predicate = format!("is still verifying {} after a change", count_tables(healing));
         lines.push(subtask.blocker("diff", &predicate, "Wait until `dmctl query-status` shows `synced`."));
     }
-    let outdated = outdated.saturating_sub(healing);
+    if with_changed_rules > 0 {
+        let predicate = format!(
+            "has {} that no diff has compared under its current rules",
+            count_tables(with_changed_rules)
+        );
+        lines.push(subtask.blocker("diff", &predicate, COMPARE));
+    }
+    let outdated = outdated.saturating_sub(healing + with_changed_rules);
     for (count, problem) in [(outdated, "that may differ"), (never_verified, "that no diff has verified")] {
         if count > 0 {
             lines.push(subtask.warning("diff", &format!("has {} {problem}", count_tables(count)), COMPARE));
@@ -313,15 +345,31 @@ fn diff_lines(state: &State, subtask: &CheckedSubtask, is_back: bool) -> Vec<Cut
     lines
 }
 
+/// Returns the line for the differences that no diff of the user has confirmed.
+fn background_line(subtask: &CheckedSubtask, tables: u64, options: &CutoverOptions) -> CutoverCheck {
+    let predicate =
+        format!("has {} in which the background verification found differences", count_tables(tables));
+    let advice = "`dmctl query-status` names the tables, and `dmctl diff --repair` makes their rows equal.";
+    if options.allows(Risk::BackgroundDiff) {
+        return subtask.warning("diff", &predicate, advice);
+    }
+    let advice =
+        format!("{advice} To switch with the differences, add `--allow {}`.", Risk::BackgroundDiff.name());
+    subtask.blocker("diff", &predicate, &advice)
+}
+
 fn verified_message(subtasks: &[CheckedSubtask]) -> String {
     let results =
         subtasks.iter().filter_map(|s| s.view.verification.as_ref()).filter(|tables| tables.verified > 0);
-    match results.map(|tables| tables.oldest_verified_at_ms).min() {
-        Some(oldest_ms) => {
-            let minutes = now_ms().saturating_sub(oldest_ms) / 60_000;
-            format!("a diff has found every table equal; the oldest result is {minutes} min old")
-        }
-        None => "there are no tables to compare".to_owned(),
+    let Some(oldest_ms) = results.clone().map(|tables| tables.oldest_verified_at_ms).min() else {
+        return "there are no tables to compare".to_owned();
+    };
+
+    let minutes = now_ms().saturating_sub(oldest_ms) / 60_000;
+    let message = format!("every row was last seen equal {minutes} min ago");
+    match results.map(|tables| tables.acknowledged).sum() {
+        0 => message,
+        tables => format!("{message}, apart from the acknowledged differences in {}", count_tables(tables)),
     }
 }
 

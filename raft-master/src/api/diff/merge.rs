@@ -85,6 +85,7 @@ fn merge_table(merged: &mut DiffTable, part: DiffTable) {
     merged.samples.extend(part.samples);
     append_new(&mut merged.definition_differences, part.definition_differences);
     append_new(&mut merged.notes, part.notes);
+    append_new(&mut merged.other_owners, part.other_owners);
 }
 
 fn append_new(list: &mut Vec<String>, mut more: Vec<String>) {

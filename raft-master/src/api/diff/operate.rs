@@ -12,6 +12,7 @@ use dm_state::{DIFFS_SINCE, Diff};
 use tracing::info;
 
 use super::{
+    acknowledge::acknowledge,
     get::wait_for_end,
     selection::{check_tables_migrated, normalise_tables, select_sources},
     workers::check_diff_workers,
@@ -29,7 +30,7 @@ use crate::{
 /// How long a stop waits for the workers to confirm it, unless `rpc-timeout` is shorter.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Starts, attaches to or stops the diff of a task.
+/// Starts, attaches to or stops the diff of a task, or acknowledges its differences.
 pub async fn operate(
     ctx: LeaderContext,
     request: OperateDiffRequest,
@@ -38,6 +39,7 @@ pub async fn operate(
     match (request.op(), DiffMode::try_from(request.mode)) {
         (DiffOp::Start, Ok(mode)) => start(&ctx, &request, mode).await,
         (DiffOp::Stop, _) => stop(&ctx, &request).await,
+        (DiffOp::Acknowledge, _) => acknowledge(&ctx, &request).await,
         _ => {
             let message =
                 format!("the diff request for task {} has an unknown operation or mode", request.task);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    Cluster, Database, DmctlOutput, Migration, SourceFile, TaskFile, start_source_and_target, wait_until,
-    wait_until_value, within,
+    BACKGROUND_REST, Cluster, ClusterOptions, Database, DmctlOutput, Migration, SourceFile, TaskFile,
+    start_source_and_target, wait_until, wait_until_value, within,
 };
 use mysql_async::{Conn, prelude::Queryable as _};
 use serde_json::Value as Json;
@@ -29,7 +29,7 @@ pub async fn run_cases(file: &CaseFile, wait_timeout: Duration) -> Result<Vec<St
 
     for case in &file.cases {
         println!("## {}", case.title);
-        let mut run = CaseRun::prepare(source, target, wait_timeout).await?;
+        let mut run = CaseRun::prepare(case, source, target, wait_timeout).await?;
         let outcome = Box::pin(run.run_steps(case)).await;
         if let Err(error) = run.migration.cluster.attach_logs(outcome) {
             failures.push(format!("## {}\n{error:?}", case.title));
@@ -50,8 +50,17 @@ struct CaseRun {
 }
 
 impl CaseRun {
-    async fn prepare(source: Database, target: Database, wait_timeout: Duration) -> Result<Self> {
-        let cluster = Cluster::start(1, 1).await?;
+    async fn prepare(
+        case: &Case,
+        source: Database,
+        target: Database,
+        wait_timeout: Duration,
+    ) -> Result<Self> {
+        let mut options = ClusterOptions { masters: 1, workers: 1, holds: true, ..ClusterOptions::default() };
+        if case.lines.iter().any(|line| matches!(line.step, Step::FastPasses)) {
+            options.env.push((BACKGROUND_REST.to_owned(), "100".to_owned()));
+        }
+        let cluster = Cluster::start_with(options).await?;
         cluster.create_source(&SourceFile::new(SOURCE_ID, &source)).await?;
         let task = TaskFile::new(SHOP, SOURCE_ID, &target, &[SHOP]);
 
@@ -96,6 +105,17 @@ impl CaseRun {
             }
             Step::TaskFile(setting) => self.migration.task.extra.push(setting.clone()),
             Step::Instance(setting) => self.migration.task.instance.push(setting.clone()),
+            Step::TaskName(name) => self.migration.task.name.clone_from(name),
+            Step::TaskMode(mode) => self.migration.task.mode.clone_from(mode),
+            Step::TaskDatabases(names) => self.migration.task.schemas.clone_from(names),
+            Step::ResetTaskFile => {
+                self.migration.task.extra.clear();
+                self.migration.task.instance.clear();
+            }
+            // The worker has been started with that setting.
+            Step::FastPasses => {}
+            Step::NextPass => self.migration.cluster.wait_for_next_pass().await?,
+            Step::Fault(name) => drop(self.migration.cluster.hold_at(WORKER, name)?),
             Step::Start => self.migration.start_task().await?,
             Step::Kill => {
                 self.migration.cluster.kill9(WORKER)?;
@@ -137,7 +157,7 @@ impl CaseRun {
 
     async fn wait_for_status(&self, text: &str) -> Result<DmctlOutput> {
         wait_until_value(self.wait_timeout, "the text in the status", async || {
-            let status = self.migration.cluster.dmctl(&["query-status", SHOP]).await?;
+            let status = self.migration.cluster.dmctl(&["query-status", &self.migration.task.name]).await?;
             ensure!(contains_text(&status, text), "{}", status.stdout);
             Ok(Some(status))
         })

@@ -219,10 +219,10 @@ async fn check_foreign_write_alert(w: &mut MonitoredCluster) -> Result<()> {
     w.sources[1].run(&["CREATE DATABASE moved", "CREATE TABLE moved.t (id INT PRIMARY KEY)", &grant]).await?;
     w.target.create_user("mover", "secret", "ALL").await?;
     let target_user = ("mover".to_owned(), "secret".to_owned());
-    w.cluster
-        .start_task(&TaskFile { target_user, ..TaskFile::new("moved", "s2", &w.target, &["moved"]) })
-        .await?;
+    let task = TaskFile { target_user, ..TaskFile::new("moved", "s2", &w.target, &["moved"]) };
+    w.cluster.start_task(&task).await?;
     w.cluster.wait_subtask(TIMEOUT, ("moved", "s2"), ("Running", "Sync")).await?;
+    check_overdue_verification_alert(w, &task).await?;
     w.cluster.dmctl(&["cutover", "moved", "--stop-writes", "manual", "--yes"]).await?.success()?;
     w.wait_for_alerts(&[]).await?;
 
@@ -231,6 +231,20 @@ async fn check_foreign_write_alert(w: &mut MonitoredCluster) -> Result<()> {
     let status = w.follow_advice("DM_cutover_foreign_write", "--status").await?;
     ensure!(status.replace('`', "").contains("moved.t"), "{status}");
     check_stalled_cutover_alert(w).await
+}
+
+/// Makes the last comparison of the task `moved` seven hours old. Its background verification never begins in this test.
+async fn check_overdue_verification_alert(w: &mut MonitoredCluster, task: &TaskFile) -> Result<()> {
+    w.cluster.dmctl(&["diff", "moved"]).await?.success()?;
+    w.cluster.dmctl(&["stop-task", "moved"]).await?.success()?;
+    let backdate = "UPDATE dm_meta.moved_verification SET record = \
+                    JSON_SET(record, '$.verified_at_ms', (UNIX_TIMESTAMP() - 7 * 3600) * 1000) WHERE table_name = 't'";
+    w.target.run(&[backdate]).await?;
+    w.cluster.start_task(task).await?;
+
+    w.wait_for_alerts(&["DM_verification_overdue s2"]).await?;
+    w.follow_advice("DM_verification_overdue", "diff").await?;
+    w.wait_for_alerts(&[]).await
 }
 
 /// Finishes the cutover of `moved` while the task's account on the target cannot log in.

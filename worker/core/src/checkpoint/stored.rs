@@ -296,7 +296,7 @@ impl StoredTable {
         // MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
         let Some(gtid) = gtid.filter(|_| !self.is_from_current_server) else {
             let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
-            return !known.file.is_empty() && known >= *end;
+            return !known.file.is_empty() && known.has_reached(end);
         };
         !self.known_gtids.is_empty()
             && GtidSet::parse(gtid.flavor(), &self.known_gtids).is_ok_and(|set| set.contains(gtid))

@@ -46,6 +46,8 @@ pub struct Process {
     pub(crate) recent_servers: RecentServers,
     /// The position up to which each idle side has had no foreign write, keyed by task and server identity.
     pub clean_idle_sides: watch::Sender<BTreeMap<(String, String), BinlogPosition>>,
+    /// The subtasks that the leader allows to verify in the background.
+    pub verification_shares: watch::Sender<dm_proto::worker::VerificationShares>,
     pub metrics: Metrics,
     /// Cancelled when a graceful shutdown begins.
     pub shutdown: CancellationToken,
@@ -80,6 +82,7 @@ impl Process {
             profile_cache: ProfileCache::default(),
             recent_servers: RecentServers::default(),
             clean_idle_sides: watch::Sender::default(),
+            verification_shares: watch::Sender::default(),
             metrics,
             shutdown: CancellationToken::new(),
             closed: CancellationToken::new(),

@@ -5,7 +5,8 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     pb::CutoverPosition,
 };
-use dm_table_state::TargetHistory;
+use dm_schema::TableName;
+use dm_table_state::{OtherOrigins, TargetHistory};
 use dm_target::Profile;
 use dm_worker_db::{connection::SharedConnection, failure::Failure, server::ServerInfo};
 use futures::future::BoxFuture;
@@ -14,6 +15,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Process, RetryHints};
 use crate::{desired::DesiredSubtask, status::SubtaskStatus};
+
+type ReadOtherOrigins = for<'a> fn(
+    &'a SubtaskContext,
+    Option<&'a [&'a TableName]>,
+) -> BoxFuture<'a, Result<OtherOrigins, Failure>>;
 
 /// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]
@@ -40,6 +46,8 @@ pub struct SubtaskContext {
     pub retry_hints: Arc<RetryHints>,
     /// Reads who else has written to the target tables. Only the load knows the format of its records.
     pub read_target_history: fn(&Self) -> BoxFuture<'_, Result<TargetHistory, Failure>>,
+    /// Reads whose copies of other source tables are in these target tables, or in any.
+    pub read_other_origins: ReadOtherOrigins,
     pub apply_gate: Arc<super::ApplyGate>,
     /// The leader's desired state as it changes while the attempt runs.
     pub desired: watch::Receiver<Option<DesiredSubtask>>,

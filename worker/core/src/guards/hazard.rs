@@ -13,6 +13,7 @@ pub enum Hazard {
     Events,
     Cascades,
     UnloggedReplica,
+    UnloggedDatabases,
 }
 
 impl Hazard {
@@ -23,6 +24,7 @@ impl Hazard {
             Self::Events => "target_events",
             Self::Cascades => "foreign_key_cascades",
             Self::UnloggedReplica => "log_replica_updates",
+            Self::UnloggedDatabases => "binlog_db",
         }
     }
 
@@ -55,6 +57,12 @@ impl Hazard {
                 Code::ReplicaUpdatesNotLogged,
                 "log_slave_updates is OFF on the source, so replicated changes are missing from its binlog",
                 "Restart the source with log_slave_updates=ON, or use its primary as the source.".to_owned(),
+            ),
+            Self::UnloggedDatabases => (
+                Code::CheckFailed,
+                "binlog-do-db or binlog-ignore-db keeps the changes of these databases out of the source's binlog",
+                "Remove these options from the configuration of the source server and restart it, or exclude the \
+                 databases with block-allow-list.".to_owned(),
             ),
         };
         (!objects.is_empty()).then(|| {

@@ -2,6 +2,7 @@
 //!
 //! The pre-check, `doctor` and the running task ([`GuardWatch`]) share the code that detects these conditions.
 pub mod automation;
+pub mod binlog_filters;
 pub mod cascades;
 pub mod damage;
 mod hazard;

@@ -17,6 +17,7 @@ use tracing::debug;
 
 use super::{
     automation::{Offenders, StatementCounts, TriggersAndEvents},
+    binlog_filters::unlogged_databases,
     cascades::{self, TargetKeys},
     damage,
     hazard::{Hazard, is_ignored},
@@ -329,6 +330,7 @@ impl<'a> GuardWatch<'a> {
     async fn run_survey(&mut self) -> Result<Option<bool>, GuardError> {
         let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
         let mut source = source::connect(&self.context.source).await?;
+        self.check_binlog_filters(&mut source).await?;
         self.report_visibility(&mut source).await?;
         let logs_cascades = identity.logs_cascades() && !status.guards.has_seen_unlogged_cascades();
         if logs_cascades || is_ignored(subtask, Hazard::Cascades.item()) {
@@ -374,6 +376,17 @@ impl<'a> GuardWatch<'a> {
         }
         self.enforce_hazard(Hazard::Cascades, &missing, self.wrote_rows()).await?;
         Ok(Some(!keys.is_empty()))
+    }
+
+    /// Fails if the source does not log the changes of a migrated database, as after a restart with other options.
+    async fn check_binlog_filters(&self, source: &mut mysql_async::Conn) -> Result<(), GuardError> {
+        let status = read_binlog_status(source).await?.unwrap_or_default();
+        if status.do_db.is_empty() && status.ignore_db.is_empty() {
+            return Ok(());
+        }
+        let migrated = MigratedTables::read(source, &self.rules).await?;
+        let unlogged = unlogged_databases(&status, migrated.source_schemas());
+        self.enforce_hazard(Hazard::UnloggedDatabases, &unlogged, true).await
     }
 
     /// Reports as findings the source tables, target triggers and target events that the accounts cannot see.

@@ -6,6 +6,9 @@ use prometheus::{GaugeVec, Opts};
 pub(super) struct DiffMetrics {
     verified_tables: GaugeVec,
     oldest_result: GaugeVec,
+    all_equal: GaugeVec,
+    uncompared_tables: GaugeVec,
+    pass_duration: GaugeVec,
     stage: GaugeVec,
     tables: GaugeVec,
     rows_read: GaugeVec,
@@ -26,7 +29,22 @@ impl DiffMetrics {
             oldest_result: gauge(
                 "dm_verification_oldest_timestamp_seconds",
                 &[],
-                "Unix time of the oldest result among the verified tables; absent if there are none",
+                "Unix time at which the oldest comparison of a verified table began; absent if there is none",
+            )?,
+            all_equal: gauge(
+                "dm_verification_all_equal_timestamp_seconds",
+                &[],
+                "Unix time at which every row that can be compared was last seen equal; absent until then",
+            )?,
+            uncompared_tables: gauge(
+                "dm_verification_uncompared_tables",
+                &[],
+                "Target tables whose last comparison was skipped or incomplete",
+            )?,
+            pass_duration: gauge(
+                "dm_verification_pass_seconds",
+                &[],
+                "Duration of the last background pass, or of the current one if longer; absent if the verification is off",
             )?,
             stage: gauge(
                 "dm_diff_stage",
@@ -48,8 +66,18 @@ impl DiffMetrics {
     }
 
     pub(super) fn reset(&self) {
-        let Self { verified_tables, oldest_result, stage, tables, rows_read, differences } = self;
-        for family in [verified_tables, oldest_result, stage, tables, rows_read, differences] {
+        let families = [
+            &self.verified_tables,
+            &self.oldest_result,
+            &self.all_equal,
+            &self.uncompared_tables,
+            &self.pass_duration,
+            &self.stage,
+            &self.tables,
+            &self.rows_read,
+            &self.differences,
+        ];
+        for family in families {
             family.reset();
         }
     }
@@ -64,6 +92,13 @@ impl DiffMetrics {
         set_counts(&self.verified_tables, subtask, &counts);
         if tables.verified > 0 {
             self.oldest_result.with_label_values(&subtask).set(tables.oldest_verified_at_ms as f64 / 1000.0);
+        }
+        if tables.all_equal_at_ms > 0 {
+            self.all_equal.with_label_values(&subtask).set(tables.all_equal_at_ms as f64 / 1000.0);
+        }
+        self.uncompared_tables.with_label_values(&subtask).set(tables.not_compared as f64);
+        if let Some(background) = tables.background.as_ref().filter(|background| !background.is_off()) {
+            self.pass_duration.with_label_values(&subtask).set(background.pass_seconds as f64);
         }
     }
 

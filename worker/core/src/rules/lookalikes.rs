@@ -13,6 +13,12 @@ use crate::{context::SubtaskContext, status::Lookalikes};
 /// The length of the time that gh-ost's `--timestamp-old-table` adds to a name.
 const TIMESTAMP_DIGITS: usize = 14;
 
+/// Returns `name`, and what remains without each leading underscore. pt-online-schema-change prepends underscores to its
+/// tables' names until they are free.
+fn without_underscores(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::successors(Some(name), |name| name.strip_prefix('_'))
+}
+
 impl Rules {
     /// Compiles the rules of a running subtask, which follow its lookalikes.
     pub fn for_attempt(context: &SubtaskContext) -> Result<Self, Failure> {
@@ -32,13 +38,13 @@ impl Rules {
     /// Returns the tables for whose change a tool would create a table of this name.
     pub fn possible_originals(&self, name: &TableName) -> Vec<TableName> {
         let is_time = |text: &str| text.len() == TIMESTAMP_DIGITS && text.bytes().all(|b| b.is_ascii_digit());
-        let tables = match self.online.role(&name.table) {
+        let tables: Vec<&str> = match self.online.role(&name.table) {
             OnlineRole::Real => Vec::new(),
+            OnlineRole::Shadow(real) if name.table.ends_with("_new") => without_underscores(real).collect(),
             OnlineRole::Shadow(real) => vec![real],
             OnlineRole::Trash(real) => {
                 let untimed = real.rsplit_once('_').filter(|(_, time)| is_time(time)).map(|(table, _)| table);
-                // pt-online-schema-change prepends underscores until the name is free.
-                std::iter::successors(Some(real), |name| name.strip_prefix('_')).chain(untimed).collect()
+                without_underscores(real).chain(untimed).collect()
             }
         };
         tables

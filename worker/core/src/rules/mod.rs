@@ -1,5 +1,6 @@
 //! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
+pub mod hashes;
 mod lookalikes;
 mod online_names;
 pub(crate) mod row_filter;
@@ -202,12 +203,14 @@ impl Rules {
     /// Infers a table's role in an online schema change from its name. The table is ordinary if the table
     /// that it would belong to is not migrated.
     fn role_by_name(&self, source: &TableName) -> OnlineDdlRole {
-        let migrated = |real: &str| self.allow.allows_table(&source.schema, real);
-        match self.online.role(&source.table) {
-            OnlineRole::Shadow(real) if migrated(real) => {
-                OnlineDdlRole::Shadow(TableName::new(&source.schema, real))
-            }
-            OnlineRole::Trash(real) if migrated(real) => OnlineDdlRole::Trash,
+        let role = self.online.role(&source.table);
+        if role == OnlineRole::Real {
+            return OnlineDdlRole::Ordinary;
+        }
+        let mut originals = self.possible_originals(source).into_iter();
+        match (role, originals.find(|real| self.allow.allows_table(&real.schema, &real.table))) {
+            (OnlineRole::Shadow(_), Some(real)) => OnlineDdlRole::Shadow(real),
+            (OnlineRole::Trash(_), Some(_)) => OnlineDdlRole::Trash,
             _ => OnlineDdlRole::Ordinary,
         }
     }

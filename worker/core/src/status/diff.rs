@@ -77,6 +77,10 @@ impl DiffStatus {
         self.state.lock().script_location.clone()
     }
 
+    pub fn stage(&self) -> dm_proto::pb::DiffStage {
+        self.state.lock().summary.as_ref().map(DiffProgress::stage).unwrap_or_default()
+    }
+
     /// Returns the diff's stage and totals, or `None` if the subtask has no diff.
     pub fn progress(&self) -> Option<DiffProgress> {
         self.state.lock().progress()

@@ -34,4 +34,5 @@ pub use stall::{STALL_TIME, StallStatus, StreamWait};
 pub use subtask::SubtaskStatus;
 pub use sync::{BinlogGoal, SyncStats};
 pub use unsynced::Unsynced;
+pub use verification::BackgroundState;
 pub(crate) use verification::VerificationState;

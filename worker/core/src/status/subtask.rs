@@ -19,8 +19,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use super::{
-    BinlogGoal, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats, Unsynced,
-    VerificationState, unsynced::CatchUp,
+    BackgroundState, BinlogGoal, ChangeSignal, GuardState, HostNames, Lookalikes, NeededBinlog, SyncStats,
+    Unsynced, VerificationState, unsynced::CatchUp,
 };
 use crate::desired::DesiredSubtask;
 
@@ -346,6 +346,13 @@ impl SubtaskStatus {
         });
     }
 
+    pub fn set_background(&self, state: BackgroundState) {
+        let previous = self.verification.background.lock().replace(state.clone());
+        if previous != Some(state) {
+            self.changes.notify();
+        }
+    }
+
     /// Triggers a report to the leader.
     pub fn notify_change(&self) {
         self.changes.notify();
@@ -392,6 +399,14 @@ impl SubtaskStatus {
             }),
             validation: s.validation.clone(),
             diff: self.diff.progress(),
+            verifies_on: self
+                .verification
+                .background
+                .lock()
+                .iter()
+                .flat_map(BackgroundState::servers)
+                .cloned()
+                .collect(),
         };
         s.add_shard_wait(&mut report);
         // A lock on the target and a wait for other shards have their own reports.

@@ -468,8 +468,8 @@ impl State {
     }
 
     fn has_applied(&self, position: &BinlogPosition) -> bool {
-        (self.applied_is_current && self.applied >= *position)
-            || (self.source_is_current && self.is_idle() && self.source >= *position)
+        (self.applied_is_current && self.applied.has_reached(position))
+            || (self.source_is_current && self.is_idle() && self.source.has_reached(position))
     }
 
     fn has_reached_end(&self) -> bool {

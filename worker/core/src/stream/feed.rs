@@ -5,20 +5,28 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Flavor, GtidSet, type_code};
-use dm_proto::error::{Code, Scope};
+use dm_binlog::{
+    BinlogPosition, Decoder, Event, EventHeader, Flavor, Gap, GtidSet, StreamContinuity, type_code,
+};
+use dm_proto::{
+    config::SourceConfig,
+    error::{Code, Scope},
+};
 use dm_relay::RelayError;
 use dm_replication::{BinlogClient, ReplicationError, StartAt};
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
-    source::{next_event_part, open_binlog},
+    server::ServerInfo,
+    source::{binlog_failure, next_event_part, open_binlog},
 };
 use tracing::{info, warn};
 
-use crate::{context::SubtaskContext, status::RelayStatus};
+use crate::{context::SubtaskContext, guards::is_ignored, status::RelayStatus};
 
 /// How often a feed that reads from the source checks whether the relay log has caught up.
 const RELAY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The name in `ignore-checking-items`.
+const CONTINUITY_ITEM: &str = "binlog_continuity";
 
 enum FeedInput {
     Source(BinlogClient),
@@ -29,6 +37,17 @@ enum FeedInput {
 pub struct BinlogFeed {
     input: FeedInput,
     relay_switch: Option<RelaySwitch>,
+    /// Set if the feed may read the relay log.
+    origin: Option<FeedOrigin>,
+    /// Set for a feed whose events are applied.
+    continuity: Option<StreamContinuity>,
+}
+
+/// What a feed needs to go back from the relay log to the source.
+struct FeedOrigin {
+    source: Arc<SourceConfig>,
+    identity: ServerInfo,
+    relay: Arc<RelayStatus>,
 }
 
 /// The state that is needed to switch to the relay log.
@@ -50,7 +69,17 @@ struct RelaySwitch {
 impl BinlogFeed {
     /// Creates a feed that reads from an open source connection and never switches to the relay log.
     pub fn from_client(client: BinlogClient) -> Self {
-        Self { input: FeedInput::Source(client), relay_switch: None }
+        Self { input: FeedInput::Source(client), relay_switch: None, origin: None, continuity: None }
+    }
+
+    /// Returns the check for a stream that starts `at`, unless the task ignores it.
+    fn continuity_check(context: &SubtaskContext, at: &StartAt) -> Option<StreamContinuity> {
+        let start = match at {
+            StartAt::Position(position) => Some(position),
+            StartAt::Gtid(_) => None,
+        };
+        let is_checked = !is_ignored(&context.subtask, CONTINUITY_ITEM);
+        is_checked.then(|| StreamContinuity::new(context.identity.flavor, start))
     }
 
     /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
@@ -58,11 +87,25 @@ impl BinlogFeed {
     pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
         let relay = context.process.statuses.relay(&context.source_id);
         let server = context.identity.unique_id();
+        let origin = relay.clone().map(|relay| FeedOrigin {
+            source: Arc::clone(&context.source),
+            identity: context.identity.clone(),
+            relay,
+        });
         if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
             match log.open_reader(&server, &at).await {
                 Ok(Some(reader)) => {
                     info!(?at, "reading the binlog from the relay log");
-                    return Ok(Self { input: FeedInput::Relay(Box::new(reader)), relay_switch: None });
+                    // The relay log omits nothing that was requested by GTID. It starts at the beginning of a file.
+                    let start =
+                        if matches!(at, StartAt::Gtid(_)) { StartAt::beginning_of_file("") } else { at };
+                    let continuity = Self::continuity_check(context, &start);
+                    return Ok(Self {
+                        input: FeedInput::Relay(Box::new(reader)),
+                        relay_switch: None,
+                        origin,
+                        continuity,
+                    });
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -71,12 +114,52 @@ impl BinlogFeed {
             }
         }
         let relay_switch = relay.map(|relay| RelaySwitch::new(relay, server, &at));
+        let continuity = Self::continuity_check(context, &at);
         let client = open_binlog(&context.source, &context.identity, at).await?;
-        Ok(Self { input: FeedInput::Source(client), relay_switch })
+        Ok(Self { input: FeedInput::Source(client), relay_switch, origin, continuity })
     }
 
     /// Waits for the next event or part of an event. This is not cancellation safe: do not call it again after a cancelled call.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
+        #[cfg(feature = "test-switches")]
+        let event = {
+            let mut event = self.read_next().await?;
+            while crate::test_switches::drops_event(&event) {
+                event = self.read_next().await?;
+            }
+            event
+        };
+        #[cfg(not(feature = "test-switches"))]
+        let event = self.read_next().await?;
+
+        if let Some(Err(gap)) = self.continuity.as_mut().map(|continuity| continuity.check(&event)) {
+            return Err(self.gap_failure(&gap));
+        }
+        Ok(event)
+    }
+
+    /// Returns the failure after which the next attempt reads the missing events again, from the source.
+    fn gap_failure(&self, gap: &Gap) -> Failure {
+        let failure = Failure::new(Code::BinlogGap, gap.to_string()).retry_policy(RetryPolicy::Retry);
+        let FeedInput::Relay(reader) = &self.input else { return failure };
+        reader.mark_damaged(&gap.expected.file);
+        failure.context("in the relay log")
+    }
+
+    /// Continues from the source at the beginning of a file that the relay log cannot supply.
+    async fn return_to_source(&mut self, file: &str) -> Result<(), Failure> {
+        let Some(FeedOrigin { source, identity, relay }) = &self.origin else {
+            return Err(Failure::internal("a feed without a relay log has read from one"));
+        };
+        warn!(file, "a relay log file is missing or has been truncated; reading it from the source");
+        let at = StartAt::beginning_of_file(file);
+        self.relay_switch = Some(RelaySwitch::new(Arc::clone(relay), identity.unique_id(), &at));
+        let client = open_binlog(source, identity, at).await;
+        self.input = FeedInput::Source(client.map_err(|error| binlog_failure(&error))?);
+        Ok(())
+    }
+
+    async fn read_next(&mut self) -> Result<Bytes, Failure> {
         if let Some(change) = &mut self.relay_switch
             && change.polled_at.elapsed() >= RELAY_POLL_INTERVAL
             && let Some(reader) = change.try_open_relay().await
@@ -86,17 +169,32 @@ impl BinlogFeed {
             let previous = std::mem::replace(&mut self.input, FeedInput::Relay(Box::new(reader)));
             previous.close().await;
         }
-        match &mut self.input {
-            FeedInput::Relay(reader) => reader.next().await.map_err(relay_failure),
-            FeedInput::Source(client) => {
-                let was_inside_event = client.is_inside_event();
-                let event = next_event_part(client).await?;
-                match &mut self.relay_switch {
-                    Some(change) if was_inside_event || client.is_inside_event() => change.last = None,
-                    Some(change) => change.record_event(&event),
-                    None => {}
+        loop {
+            match &mut self.input {
+                FeedInput::Relay(reader) => {
+                    let event = reader.next().await;
+                    let omissions = reader.take_omissions();
+                    if let Some(continuity) = &mut self.continuity {
+                        continuity.skip_padding(omissions.padding_bytes);
+                        if omissions.has_completed_file {
+                            continuity.confirm_file_end();
+                        }
+                    }
+                    match event {
+                        Err(RelayError::FileDamaged(file)) => Box::pin(self.return_to_source(&file)).await?,
+                        event => return event.map_err(relay_failure),
+                    }
                 }
-                Ok(event)
+                FeedInput::Source(client) => {
+                    let was_inside_event = client.is_inside_event();
+                    let event = next_event_part(client).await?;
+                    match &mut self.relay_switch {
+                        Some(change) if was_inside_event || client.is_inside_event() => change.last = None,
+                        Some(change) => change.record_event(&event),
+                        None => {}
+                    }
+                    return Ok(event);
+                }
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Collects the facts from which [`dm_table_state`] decides whether a target table is only a copy of its source table.
 use dm_schema::TableName;
-use dm_table_state::{Obstacle, TableFacts};
+use dm_table_state::{Obstacle, TableFacts, TableRecord};
 use dm_worker_db::failure::Failure;
 
 use super::schema_tracker::SchemaTracker;
@@ -25,6 +25,54 @@ pub async fn read_history(context: &SubtaskContext) -> Result<(), Failure> {
     history.allows_triggers = is_ignored(&context.subtask, Hazard::Triggers.item());
     *context.status.verification.history.lock() = history;
     Ok(())
+}
+
+/// Returns the known owners of rows in a target table, apart from the task's source tables, as of the last
+/// [`read_history`].
+pub async fn find_other_owners(
+    context: &SubtaskContext,
+    table: &TableName,
+) -> Result<Vec<Obstacle>, Failure> {
+    let records = read_records(context, table).await?;
+    let history = context.status.verification.history.lock();
+    let name = table.folded();
+    let mut owners = Vec::from_iter(history.other_tasks.get(&name).cloned().map(Obstacle::OtherTask));
+    if history.has_rows_of_removed_source(table) {
+        owners.push(Obstacle::RemovedSource);
+    }
+    if history.shared_targets.contains(&name.quoted())
+        && !records.iter().any(|record| record.was_merged_from_empty)
+    {
+        owners.push(Obstacle::RowsBeforeLoad);
+    }
+    owners.extend(records.iter().find_map(TableRecord::row_obstacle));
+    Ok(owners)
+}
+
+/// Returns the facts of `targets` that a replicated DDL statement needs, read from the target now.
+pub async fn read_facts_for_ddl(
+    context: &SubtaskContext,
+    targets: &[TableName],
+) -> Result<Vec<TableFacts>, Failure> {
+    let origins = (context.read_other_origins)(context, Some(&Vec::from_iter(targets))).await?;
+    let mut all = Vec::new();
+    for table in targets {
+        let mut facts = TableFacts::new(table);
+        facts.extend(origins.get(&table.folded()).cloned());
+        facts.extend(read_records(context, table).await?.iter().filter_map(TableRecord::row_obstacle));
+        all.push(facts);
+    }
+    Ok(all)
+}
+
+/// Returns what the task's sources have recorded about a target table.
+async fn read_records(context: &SubtaskContext, table: &TableName) -> Result<Vec<TableRecord>, Failure> {
+    // Only the sources of a merged table need each other's records.
+    if !context.other_subtasks.is_empty() {
+        return verification::stored_records(context, table).await;
+    }
+    verification::load(context).await?;
+    Ok(Vec::from_iter(context.status.verification.read(|ledger| ledger.record(table).cloned())))
 }
 
 /// The settings of a task that decide which rows its target tables get.

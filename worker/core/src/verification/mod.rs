@@ -1,8 +1,8 @@
 //! Tracks which target tables a diff has verified, and which need a diff because of a later event.
 //!
 //! The rules are in [`Ledger`]. This layer keeps the ledger on the target.
-mod background;
 mod missed_rows;
+mod reporting;
 mod store;
 
 use std::time::{Duration, SystemTime};
@@ -18,8 +18,8 @@ use dm_table_state::{Ledger, Obstacle, TableFacts, TableRecord};
 use dm_worker_db::{connection::QueryTimeout, failure::Failure};
 use tracing::warn;
 
-pub use self::background::start_reporting;
 pub(crate) use self::missed_rows::miss_observer;
+pub use self::reporting::start_reporting;
 use self::store::LedgerStore;
 use crate::{context::SubtaskContext, rules::Rules, status::SubtaskStatus};
 
@@ -70,7 +70,11 @@ pub async fn stored_row_obstacles(
     Ok(stored_records(context, table).await?.iter().filter_map(TableRecord::row_obstacle).collect())
 }
 
-async fn stored_records(context: &SubtaskContext, table: &TableName) -> Result<Vec<TableRecord>, Failure> {
+/// Returns the records that the task's sources have stored for `table`.
+pub async fn stored_records(
+    context: &SubtaskContext,
+    table: &TableName,
+) -> Result<Vec<TableRecord>, Failure> {
     let others = context.other_subtasks.iter().map(|other| other.source_id.as_str());
     let sources: Vec<&str> = others.chain([context.source_id.as_str()]).collect();
     Box::pin(LedgerStore::new(context).read_records(&context.target_connection, &sources, table)).await
@@ -88,13 +92,32 @@ pub fn doubt_event(facts: &TableFacts, reason: &str) -> TableEvent {
 
 /// Stores the results of a diff. An equal result clears only the risks up to its serial.
 pub async fn record_results(context: &SubtaskContext, results: &[TableResult]) -> Result<(), Failure> {
-    let now_ms = unix_time_ms();
     if !context.status.is_starting_or_syncing() {
         // No stream reports the tables that the source has created or dropped.
         request_table_list(&context.status);
     }
-    update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result, now_ms)))
-        .await
+    update_and_save(context, |ledger| results.iter().for_each(|result| ledger.add_result(result))).await
+}
+
+/// Accepts the known differences of the target tables that `entries` select, or of all tables if there are no entries.
+/// Returns their names as `database.table`.
+pub async fn acknowledge(context: &SubtaskContext, entries: &[String]) -> Result<Vec<String>, Failure> {
+    let names = update_and_save(context, |ledger| {
+        let mut names = Vec::new();
+        for table in ledger.tables.clone().unwrap_or_default() {
+            let name = format!("{}.{}", table.schema, table.table);
+            let is_selected = entries.is_empty()
+                || entries.contains(&name)
+                || entries.contains(&format!("{}.*", table.schema));
+            if is_selected && ledger.acknowledge(&table) {
+                names.push(name);
+            }
+        }
+        names
+    })
+    .await?;
+    context.status.notify_change();
+    Ok(names)
 }
 
 /// Returns the current Unix time in milliseconds.

@@ -4,6 +4,7 @@ mod address;
 mod capabilities;
 mod provider;
 mod replication;
+mod start_time;
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ pub use self::{
     capabilities::{Capability, MissingPrivileges},
     provider::Provider,
     replication::{Cluster, Role, Upstream},
+    start_time::read_start_time,
 };
 use crate::{
     connection::{BatchQuery, convert_rows},

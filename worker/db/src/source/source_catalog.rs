@@ -126,6 +126,12 @@ impl SourceCatalog {
         QUERY_TIMEOUT.run("cannot read the current binlog position of the source", work).await
     }
 
+    /// Returns the Unix time at which the source started, if it reports that.
+    pub async fn start_time(&mut self) -> Result<Option<u32>, Failure> {
+        let message = "cannot read the uptime of the source";
+        self.run_query(message, |conn| Box::pin(crate::server::read_start_time(conn))).await
+    }
+
     /// Returns the names of the collations that the source supports, by collation id.
     pub async fn collations(&mut self) -> Result<BTreeMap<u16, String>, Failure> {
         let message = "cannot list the collations of the source";

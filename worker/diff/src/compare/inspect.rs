@@ -135,7 +135,7 @@ impl<'a> Inspection<'a> {
         selection: Selection<'_>,
     ) -> TableResult<(HashSet<u128>, Option<u128>)> {
         let Comparison { diff, plan, action } = self.comparison;
-        diff.servers.throttle.wait().await;
+        diff.wait_for_turn().await;
         let mut sessions = diff.servers.sessions(&plan.sources(self.chunk)).await?;
         let mut pair = Box::pin(Pair::open(&diff.servers, &diff.pairs, &mut sessions)).await?;
         // A row that changes all the time can be repaired only if nothing is applied between the read and the write.
@@ -311,6 +311,7 @@ impl<'a> Inspection<'a> {
             }
             for difference in &differences {
                 report_difference(&mut self.findings.report, &self.comparison.plan.comparison, difference);
+                self.findings.digests.add(&self.comparison.plan.comparison, difference);
             }
         }
         overtaken

@@ -1,5 +1,6 @@
 //! Compares one chunk: surveys it, and inspects the rows that the survey suspects.
 mod collisions;
+mod digests;
 mod inspect;
 mod method;
 mod read;
@@ -15,6 +16,7 @@ use dm_proto::pb::DiffTable;
 
 pub use self::{
     collisions::Collisions,
+    digests::RowDigests,
     inspect::repair_together,
     method::MethodChooser,
     samples::MAX_SAMPLES,
@@ -53,6 +55,7 @@ pub enum Action {
 pub struct Findings {
     /// The counts, the samples and the reason. The other fields are unused.
     pub report: DiffTable,
+    pub digests: RowDigests,
     pub checksum_rows: u64,
     pub collisions: Collisions,
 }

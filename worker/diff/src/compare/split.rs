@@ -11,6 +11,9 @@ use crate::{
 
 const MIN_CHUNK_ROWS: u64 = 20;
 const MAX_RANGE_ROWS: u64 = 50_000;
+/// The application's queries compete with a read for as long as it lasts, so the background verification keeps it short.
+const MAX_BACKGROUND_ROWS: u64 = 2_000;
+const MAX_BACKGROUND_BYTES: u64 = 512 << 10;
 /// The keys of a chunk must fit into one query, and into the memory of the server's range optimiser.
 const MAX_LOOKUP_ROWS: u64 = 2_000;
 /// An integer key is dense if its values span at most this many times the estimated number of rows.
@@ -23,6 +26,9 @@ pub fn chunk_rows(comparison: Comparison<'_>, chunk: &Chunk) -> u64 {
     let mut rows = (CHUNK_BYTES / plan.row_bytes()).min(maximum);
     if diff.method.is_measuring() {
         rows = rows.min(MAX_RANGE_ROWS / 5);
+    }
+    if diff.pacer.is_some() {
+        rows = rows.min(MAX_BACKGROUND_ROWS).min(MAX_BACKGROUND_BYTES / plan.row_bytes());
     }
     // Readers wait between chunks, so that they hold no locks meanwhile. Together they read one second's allowance.
     let (limit, _) = diff.servers.throttle.limit_and_delay();

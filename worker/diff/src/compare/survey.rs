@@ -114,7 +114,7 @@ fn signed(side: Side, value: u128) -> u128 {
 /// Surveys a chunk, after waiting for the throttle.
 pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Survey> {
     let Comparison { diff, plan, .. } = comparison;
-    diff.servers.throttle.wait().await;
+    diff.wait_for_turn().await;
     let mut sessions = diff.servers.sessions(&plan.sources(chunk)).await?;
     let unsettled = match comparison.may_hide_differences() {
         false => None,
@@ -265,13 +265,14 @@ pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> Ta
     let is_small = |plan: &TablePlan| {
         let rows = plan.group.estimated_rows;
         plan.shards.len() == 1
+            && (plan.is_transactional || diff.pacer.is_none())
             && plan.comparison.is_unique()
             && rows < SMALL_TABLE_ROWS
             && rows * plan.row_bytes() < CHUNK_BYTES
     };
     let (indexes, small): (Vec<usize>, Vec<&TablePlan>) =
         plans.iter().copied().enumerate().filter(|(_, plan)| is_small(plan)).unzip();
-    servers.throttle.wait().await;
+    diff.wait_for_turn().await;
     let (on_source, on_target) = tokio::try_join!(
         hash_small_tables(diff, &servers.sources[servers.own].server, Side::Shard(0), &small),
         hash_small_tables(diff, &servers.target, Side::Target, &small),

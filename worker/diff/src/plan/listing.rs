@@ -35,6 +35,8 @@ pub struct TableGroup {
     pub estimated_row_bytes: u64,
     /// Describes a source that may have further shards but cannot be read.
     pub unreadable_source: Option<String>,
+    /// Whether extra rows do not count, because they may have another owner.
+    pub ignores_extra_rows: bool,
 }
 
 impl TableGroup {
@@ -46,6 +48,7 @@ impl TableGroup {
             estimated_rows: 0,
             estimated_row_bytes: 0,
             unreadable_source: None,
+            ignores_extra_rows: false,
         }
     }
 

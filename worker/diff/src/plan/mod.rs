@@ -70,8 +70,8 @@ impl TablePlan {
             RowRepair::new(Arc::clone(&comparison), &shards, &target).map_err(|error| error.to_string())
         });
         let takes_part = |source: usize| diff.sources.contains(&servers.sources[source].config.source_id);
-        let finds_extra_rows =
-            !group.shards.iter().any(|shard| shard.source < servers.own && takes_part(shard.source));
+        let finds_extra_rows = !group.ignores_extra_rows
+            && !group.shards.iter().any(|shard| shard.source < servers.own && takes_part(shard.source));
         let own_shards: Vec<usize> =
             (0..shards.len()).filter(|shard| group.shards[*shard].source == servers.own).collect();
         let has_snapshots = |model: &TableModel| model.engine.as_deref().is_none_or(is_transactional);
@@ -160,6 +160,9 @@ impl TablePlan {
     pub fn walks_hash(&self) -> u64 {
         let skipped = (self.comparison.uncompared_columns(), &self.definition_report.differences);
         let mut text = format!("{:?}{:?}{skipped:?}", self.group.shards, self.walks);
+        if self.group.ignores_extra_rows {
+            text.push_str("without extra rows");
+        }
         for (side, range) in self.walks.iter().filter_map(Chunk::range) {
             if let Some(Ok(model)) =
                 self.printed_definition(side).map(|create| definitions::parse(create, self.table(side)))

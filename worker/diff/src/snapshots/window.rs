@@ -155,6 +155,9 @@ impl Window {
         while self.changes.unknown.is_none() {
             let (end, known_tables) = (binlog_end(source).await?, self.keys.len());
             if self.read_to >= end {
+                if !self.read_to.is_comparable_with(&end) {
+                    self.changes.unknown = Some("the source has changed the name of its binlog".to_owned());
+                }
                 break;
             }
             let mut range =

@@ -79,6 +79,7 @@ pub async fn add_tables(
     let earlier_writes = EarlierWrites::read(context, &plan.targets()).await;
     let occupancies = target_occupancies(context, &plan.targets()).await?;
     let mut empty = Vec::new();
+    let mut empty_merged = Vec::new();
     for (table, found) in plan.tables.iter().zip(occupancies) {
         let target = &table.target;
         if found == Occupancy::Missing {
@@ -87,6 +88,9 @@ pub async fn add_tables(
         let mut facts = writers.facts(&table.source, target);
         facts.add_if(found == Occupancy::HasRows, Obstacle::RowsBeforeLoad);
         empty.extend((found != Occupancy::HasRows).then_some(target));
+        if found != Occupancy::HasRows && !writers.is_sole_writer(&table.source, target) {
+            empty_merged.push(target);
+        }
         let has_old_rows = writers.is_sole_writer(&table.source, target) && found == Occupancy::HasRows;
         if has_old_rows && table.model().identity_key().is_none() {
             return Err(keyless_table_not_empty_error(target));
@@ -108,6 +112,12 @@ pub async fn add_tables(
             changes_during_read: table.changes_during_read,
             ..ManifestTable::new(&table.source, target)
         });
+    }
+    if !empty_merged.is_empty() {
+        let recording = dm_worker_core::verification::update_and_save(context, |ledger| {
+            empty_merged.iter().for_each(|table| ledger.record_empty_merged_table(table));
+        });
+        Box::pin(recording).await?;
     }
     choose_deferred_indexes(context, plan, &mut entries).await?;
     Box::pin(release_switched_tables(context, &empty)).await?;

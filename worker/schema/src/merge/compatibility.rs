@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::alter_statement::column_name_after;
 use crate::model::{Column, ColumnAttribute, Difference, Key, KeyPart, TableModel, TypeKind, same_name};
 use crate::row::{ColumnFit, incompatible_columns, narrower_columns};
+use crate::{quote::quote_identifier, sql_mode::SqlMode};
 
 /// A reason why the target table cannot accept the rows of a shard. Column names are in lower case.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,6 +87,22 @@ pub fn shard_load_problems(target: &TableModel, shard: &TableModel, with_narrowe
 pub(super) fn fits(source: &Column, target: &Column) -> bool {
     ColumnFit::between(source, target).is_ok()
         || source.enum_as_text(target).is_some_and(|text| fits(&text, target))
+}
+
+/// Describes the stored values that an ALTER TABLE of `before` would discard or might round, as in "drop column `c`".
+pub fn lost_values(before: &TableModel, sql: &str) -> Option<String> {
+    let mut after = before.clone();
+    if after.apply_alter(sql, SqlMode::default()).is_err() {
+        // The server rejects such a statement, or the target has its result already.
+        return None;
+    }
+    before.columns.iter().filter(|column| !column.is_generated()).find_map(|old| {
+        let name = quote_identifier(&old.name);
+        match column_name_after(sql, &old.name).and_then(|name| after.column(&name)) {
+            None => Some(format!("drop column {name}")),
+            Some(new) => (!fits(old, new)).then(|| format!("narrow column {name}")),
+        }
+    })
 }
 
 /// Returns whether two columns hold the same values, however their servers spell the type.

@@ -32,7 +32,7 @@ pub use alter_statement::column_name_after;
 pub(crate) use alter_statement::{AlterStatement, Clause, ClauseKind, classify_clause, without_position};
 pub use clauses::AlterClauses;
 pub use column_reset::ColumnReset;
-pub use compatibility::shard_load_problems;
+pub use compatibility::{lost_values, shard_load_problems};
 pub use numbered_keys::resolve_numbered_foreign_keys;
 pub use shard_merge::{OtherShard, ShardMerge, ShardSourceState};
 pub use shard_state::{MergeTurn, ShardMergeState, added_columns};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind},
-    compatibility::{Incompatibility, can_be_omitted, incompatibilities, writer_conflict},
+    compatibility::{Incompatibility, can_be_omitted, incompatibilities, lost_values, writer_conflict},
     result::OwnChange,
     shard_state::{MergeTurn, ShardMergeState, clause_kinds},
     split::extract_unique_key,
@@ -86,6 +86,8 @@ pub struct ShardMerge {
     pub(super) doubtful_columns: BTreeSet<String>,
     /// The columns to reset in the shard's rows, or `None` if the caller cannot do that.
     pub(super) resets: Option<Vec<String>>,
+    /// Why the target has rows that belong to no current shard, if it does.
+    kept_rows: Option<String>,
 }
 
 impl ShardMerge {
@@ -112,6 +114,7 @@ impl ShardMerge {
             own: None,
             doubtful_columns: BTreeSet::new(),
             resets: None,
+            kept_rows: None,
         }
     }
 
@@ -131,6 +134,12 @@ impl ShardMerge {
     #[must_use]
     pub fn with_staging(self, allows_staging: bool) -> Self {
         Self { allows_staging, ..self }
+    }
+
+    /// Sets why the target has rows that belong to no current shard. Their columns are then neither dropped nor narrowed.
+    #[must_use]
+    pub fn with_kept_rows(self, kept_rows: Option<String>) -> Self {
+        Self { kept_rows, ..self }
     }
 
     /// Sets the shard's definition before the first statement, with the source's column names.
@@ -244,6 +253,13 @@ impl ShardMerge {
         let next = self.target_after(alter, &text)?;
         for other in &self.others {
             self.check_other_shard(other, &next)?;
+        }
+        if let Some(reason) = &self.kept_rows
+            && let Some(loss) = lost_values(&self.target, &alter.sql_with(std::slice::from_ref(&text)))
+        {
+            return Err(format!(
+                "the statement would {loss} in rows that no shard has any more, because {reason}"
+            ));
         }
         self.target = next;
         Ok(text)

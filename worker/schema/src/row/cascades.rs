@@ -39,6 +39,18 @@ pub(super) struct ForeignKeyLink {
     delete_matters: bool,
 }
 
+impl ForeignKey {
+    /// Returns the referenced columns if the key has `ON DELETE CASCADE`.
+    pub fn columns_of_delete_cascade(&self) -> Option<Vec<String>> {
+        let tokens = tokenize(&self.reference_tail.0, SqlMode::default()).ok()?;
+        if !tokens.windows(2).any(|pair| pair[0].is_word("DELETE") && pair[1].is_word("CASCADE")) {
+            return None;
+        }
+        let list = tokens.iter().take_while(|token| !token.is_punct(')'));
+        Some(list.filter_map(|token| Some(token.identifier()?.into_owned())).collect())
+    }
+}
+
 impl ForeignKeyLink {
     /// Parses the referenced columns and the actions of a foreign key of `child`.
     pub fn from_foreign_key(child: &TableModel, key: &ForeignKey) -> Option<Self> {

@@ -16,6 +16,8 @@ pub(super) struct SafeModeKeys {
     pub has_other_shards: bool,
     /// Whether other tables feed the target, so that a key alone does not identify a row.
     pub is_merged: bool,
+    /// The number of unique keys of the target table.
+    pub unique_key_count: usize,
     /// A deliberate fault for tests: partial row images are treated as full.
     #[cfg(feature = "broken")]
     pub partial: bool,
@@ -35,6 +37,7 @@ impl SafeModeKeys {
             target_only_column: extra.map(|c| c.name.clone()),
             has_other_shards: false,
             is_merged,
+            unique_key_count: target.unique_keys().count(),
             #[cfg(feature = "broken")]
             partial: false,
         }

@@ -45,15 +45,26 @@ impl RowWriter {
         change: RowChange<'_, '_>,
     ) -> Result<EncodedChange, WriteError> {
         if let RowChange::Insert { after } = change {
-            if let Some(column) = &self.safe.target_only_column {
-                let table = self.target().quoted();
-                return Err(WriteError::TargetColumnOnly { table, column: column.clone() });
-            }
-            if let Some(i) = self.first_missing_column(after).filter(|_| !self.safe.allows_partial_images()) {
-                return Err(self.missing_column_error(i));
-            }
+            self.check_replacing_row(after)?;
         }
         self.encode_with_mode(out, change, WriteMode::Replay)
+    }
+
+    /// Fails if a row that takes the place of an existing one would lack some of its values.
+    pub fn check_replacing_row(&self, after: RowImage<'_, '_>) -> Result<(), WriteError> {
+        if let Some(column) = &self.safe.target_only_column {
+            let table = self.target().quoted();
+            return Err(WriteError::TargetColumnOnly { table, column: column.clone() });
+        }
+        match self.first_missing_column(after) {
+            Some(i) if !self.safe.allows_partial_images() => Err(self.missing_column_error(i)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether a REPLACE can remove a row with another identity, through a second unique key of the target.
+    pub fn replaces_other_rows(&self) -> bool {
+        self.safe.unique_key_count > 1
     }
 
     /// Replays partial row images as if they were full, as a deliberate fault for tests.

@@ -1,5 +1,6 @@
 //! Takes over the target for a unit, or only to fence earlier writers.
 use dm_proto::UnitKind;
+use dm_table_state::Ledger;
 use dm_target::{Attachment, LOAD_STREAM, ResumeState, TargetSpec};
 use dm_worker_core::{
     checkpoint::lookalikes::restore_lookalikes,
@@ -94,8 +95,13 @@ impl Attempt {
         let mut allowed = spec.clone();
         allowed.former_clusters.extend(self.reclaimable_cluster());
         allowed.address.activity = self.status.target_activity.clone();
+        allowed.witness = self.takeovers.witness();
         let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
         self.takeovers.add(spec, &taken.0);
+        if taken.1.has_lost_commits {
+            warn!(executed = %taken.1.executed, "the target has lost commits; continuing from what it has");
+            verification::update(&self.status, Ledger::record_target_rewind);
+        }
         if let Some(record) = &taken.1.damage {
             damage::restore_damage(&self.status, record);
         }

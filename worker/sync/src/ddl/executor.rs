@@ -398,6 +398,10 @@ impl<'a> DdlExecutor<'a> {
             plan.suspicions =
                 self.runner.run(state, |facts| suspect_tables(facts, &plan, &statement.statements)).await?;
         }
+        #[cfg(feature = "test-switches")]
+        if dm_worker_core::test_switches::takes_fault("skip_ddl") {
+            plan.steps.clear();
+        }
         plan.log_notes();
         if let [part] = statement.statements.as_slice()
             && part.kind == DdlKind::DropDatabase

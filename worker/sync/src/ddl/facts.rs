@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use dm_schema::{Dialect, TableModel, TableName, ddl::DdlStatement};
+use dm_table_state::TableFacts;
 use dm_target::{DdlTracking, Profile};
 use dm_worker_core::{
     tables::{other_sources::OtherSourcesSnapshot, schema_tracker::SchemaTracker},
@@ -73,6 +74,8 @@ pub enum FactRequest {
     TargetScan(TargetScan),
     /// The tables of the task's other sources, and the target tables that they are removing.
     OtherSources,
+    /// The evidence that these target tables hold rows which the source lacks.
+    TargetOnlyRows(Vec<TableName>),
 }
 
 /// The reason why a rule has returned no result.
@@ -108,6 +111,7 @@ pub struct FactCache {
     pub target_databases: BTreeMap<String, Option<DatabaseContents>>,
     pub target_has_rows: BTreeMap<TableName, bool>,
     pub other_sources: Option<OtherSourcesSnapshot>,
+    pub table_facts: BTreeMap<TableName, TableFacts>,
 }
 
 impl<'a> Facts<'a> {
@@ -238,6 +242,14 @@ impl<'a> Facts<'a> {
     /// Returns the tables and pending removals of the task's other sources, by source id.
     pub fn other_sources(&self) -> Result<&'a OtherSourcesSnapshot, RuleError> {
         self.cache.other_sources.as_ref().ok_or(RuleError::MissingFact(FactRequest::OtherSources))
+    }
+
+    /// Returns the facts from which the permits of a DDL statement on these target tables follow.
+    pub fn table_facts(&self, tables: &[TableName]) -> Result<Vec<TableFacts>, RuleError> {
+        let known = tables.iter().map(|table| self.cache.table_facts.get(table).cloned());
+        known
+            .collect::<Option<_>>()
+            .ok_or_else(|| RuleError::MissingFact(FactRequest::TargetOnlyRows(tables.to_vec())))
     }
 
     /// Returns a source table's definition before the statement: the stored one, or else that of its target

@@ -60,7 +60,7 @@ pub fn row_removals(catalog: &SchemaTracker, parts: &[DdlStatement]) -> Result<V
 }
 
 /// Describes a statement that removes rows from its subject, and returns `None` for any other.
-fn removing_action(part: &DdlStatement) -> Option<&'static str> {
+pub fn removing_action(part: &DdlStatement) -> Option<&'static str> {
     let removes_partition = |verb: &&str| has_words(part.canonical(), &[verb, "PARTITION"]);
     match part.kind {
         _ if part.new_name.is_some() => Some("a RENAME"),

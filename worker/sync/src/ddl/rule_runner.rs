@@ -4,7 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_dial::Query as _;
 use dm_proto::error::Code;
 use dm_schema::{Dialect, quote_string};
-use dm_worker_core::{context::SubtaskContext, target_server, translation};
+use dm_worker_core::{
+    context::SubtaskContext, tables::provenance::read_facts_for_ddl, target_server, translation,
+};
 use dm_worker_db::{
     catalog::{Occupancy, table_occupancy},
     connection::QueryTimeout,
@@ -154,6 +156,10 @@ impl<'a> RuleRunner<'a> {
                 cache.target_has_rows.insert(name, occupancy == Occupancy::HasRows);
             }
             FactRequest::OtherSources => cache.other_sources = Some(servers.others.read_snapshot().await?),
+            FactRequest::TargetOnlyRows(tables) => {
+                let facts = Box::pin(read_facts_for_ddl(self.context, &tables)).await?;
+                cache.table_facts.extend(tables.into_iter().zip(facts));
+            }
         }
         Ok(())
     }

@@ -51,7 +51,7 @@ pub fn table_events(facts: &Facts<'_>, plan: &Plan) -> Result<Vec<TableEvent>, R
 }
 
 /// Returns `None` for an unsupported definition. Every redefined column then counts as converted.
-fn parse_definition(create: &str) -> Option<TableModel> {
+pub fn parse_definition(create: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), "", &TableDefaults::default()).ok()
 }
 
@@ -61,7 +61,7 @@ pub fn has_words(sql: &str, words: &[&str]) -> bool {
     tokens.windows(words.len()).any(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
 }
 
-fn redefines_columns(sql: &str) -> bool {
+pub fn redefines_columns(sql: &str) -> bool {
     [&["MODIFY"][..], &["CHANGE"], &["CONVERT", "TO"]].iter().any(|words| has_words(sql, words))
 }
 

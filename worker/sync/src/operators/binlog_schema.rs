@@ -69,6 +69,8 @@ pub fn edit_definition<'a>(
                 String::new()
             }
             DefinitionOp::DefinitionInvalid
+            | DefinitionOp::DefinitionAcknowledge
+            | DefinitionOp::DefinitionShowRepairs
             | DefinitionOp::DefinitionPreviewReload
             | DefinitionOp::DefinitionReload => {
                 return Err(Failure::new(

@@ -25,6 +25,7 @@ use super::{
     changes::{TransactionChanges, row_write_failure},
     deferred::DeferredRows,
     overwrite::OverwritableTables,
+    replay::ReplayMode,
     safe_mode::SafeMode,
 };
 use crate::{apply_state::ApplyState, target::with_detail};
@@ -91,13 +92,15 @@ impl<'a> RowApplier<'a> {
                         is_split = true;
                         state.batcher_mut().submit_part(txn, &mut changes).await?;
                     }
-                    let table = || TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
-                    let converted =
-                        self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await;
-                    total += converted.map_err(|failure| match failure.tables {
-                        Some(_) => failure,
-                        None => failure.concerning(TableFault::Rows, vec![table()]),
-                    })?;
+                    for rows in as_applied(rows) {
+                        let table = || TableName::new(rows.table.schema_lossy(), rows.table.table_lossy());
+                        let converted =
+                            self.convert_row_event(state, &rows, txn, transaction, &mut changes, skip).await;
+                        total += converted.map_err(|failure| match failure.tables {
+                            Some(_) => failure,
+                            None => failure.concerning(TableFault::Rows, vec![table()]),
+                        })?;
+                    }
                 }
                 SpooledEvent::Excluded(passed) => changes.count_discarded(&passed),
             }
@@ -226,6 +229,8 @@ impl<'a> RowApplier<'a> {
                         Box::pin(row_utc_offsets(&rows, &table, &state.tables_mut().servers.target)).await;
                     changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
                 }
+                changes.protects_other_rows =
+                    replay != ReplayMode::Off && self.safe_mode.protects_other_rows(&table, state.catalog());
                 changes.overwrites =
                     self.overwritable.as_mut().is_some_and(|tables| tables.contains(&table, state.catalog()));
                 let (count, skipped) =
@@ -301,6 +306,14 @@ pub fn is_ddl_ordering_disabled() -> bool {
     return dm_worker_core::test_switches::disabled_guarantees().ddl_overtakes;
     #[cfg(not(feature = "test-switches"))]
     false
+}
+
+/// Returns the event itself, unless a test sabotages it.
+fn as_applied(rows: SpooledRows) -> impl IntoIterator<Item = SpooledRows, IntoIter: Send> {
+    #[cfg(feature = "test-switches")]
+    return dm_worker_core::test_switches::sabotage_rows(rows);
+    #[cfg(not(feature = "test-switches"))]
+    [rows]
 }
 
 /// Formats the end position of an event for an error message. `end` is the end of its transaction.

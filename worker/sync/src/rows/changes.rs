@@ -61,6 +61,8 @@ pub struct TransactionChanges {
     logs_cascades: bool,
     /// The next changes delete the target rows that they conflict with.
     pub(super) overwrites: bool,
+    /// Whether safe mode must not remove a row of another writer through a second unique key.
+    pub protects_other_rows: bool,
     /// The number of row changes so far, before filtering. With `checksum`, it identifies the end of a part.
     pub ordinal: u64,
     pub checksum: u64,
@@ -281,8 +283,20 @@ impl TransactionChanges {
             // Foreign key actions must not run if a new row replaces the deleted one.
             self.push(table, change, encoded, cascades && row.is_none());
         }
-        if let Some(after) = row {
+        let Some(after) = row else { return Ok(()) };
+        if !self.protects_other_rows {
             let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Insert { after })?;
+            self.push(table, change, encoded, false);
+            return Ok(());
+        }
+
+        // Only the row with the same identity goes. A row that has the value of another unique key makes the INSERT fail.
+        table.writer.check_replacing_row(after)?;
+        let delete = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before: after })?;
+        let insert = table.writer.encode(&mut self.fragments, RowChange::Insert { after })?;
+        for mut encoded in [delete, insert] {
+            // Compaction would turn the pair into a REPLACE again.
+            encoded.keep_separate();
             self.push(table, change, encoded, false);
         }
         Ok(())

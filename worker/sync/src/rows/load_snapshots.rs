@@ -74,7 +74,7 @@ impl LoadSnapshots {
             if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
                 return gtids.contains(gtid);
             }
-            point.server == self.server && transaction.start < point.at.position
+            point.server == self.server && point.at.position.is_after(&transaction.start)
         };
         // Check the last snapshot first, because the stream has usually passed all of them.
         self.points.last().filter(|last| has(last))?;

@@ -2,16 +2,20 @@
 //!
 //! That is the case after a start from DM's checkpoint, after a start position that the user has chosen too
 //! early, and after a load with several snapshots (see [`super::load_snapshots`]).
+use std::sync::atomic::Ordering;
+
 use dm_binlog::{GtidSet, TableMap};
 use dm_proto::error::Code;
+use dm_table_state::OtherOrigins;
 use dm_worker_core::{
     checkpoint::applied_before::{AppliedBefore, SafeModeWindow},
     context::SubtaskContext,
     rules::Rules,
+    tables::{schema_tracker::SchemaTracker, table::ReplicatedTable},
     transaction::assembler::{Statement, Transaction},
 };
 use dm_worker_db::failure::Failure;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{load_snapshots::LoadSnapshots, replay::ReplayMode};
 
@@ -26,13 +30,17 @@ pub struct SafeMode {
     /// Each load, with its first snapshot that contains the current transaction.
     loads: Vec<(LoadSnapshots, Option<usize>)>,
     current_mode: ReplayMode,
+    /// Whether the user has asked for safe mode for the current transaction.
+    is_explicit: bool,
+    /// The target tables with rows of other tasks or of absent sources. They are read only for a window.
+    other_origins: OtherOrigins,
     server: String,
     /// Whether safe mode was enabled for the previous transaction. Only changes are logged.
     was_enabled: Option<bool>,
 }
 
 impl SafeMode {
-    pub fn new(
+    pub async fn new(
         context: &SubtaskContext,
         before: impl IntoIterator<Item = AppliedBefore>,
     ) -> Result<Self, Failure> {
@@ -58,7 +66,13 @@ impl SafeMode {
             }
             None => None,
         };
+        let other_origins = match window {
+            Some(_) => (context.read_other_origins)(context, None).await?,
+            None => OtherOrigins::new(),
+        };
         Ok(Self {
+            is_explicit: false,
+            other_origins,
             requested: context.subtask.syncer.safe_mode,
             requested_until: context.desired.borrow().as_ref().map_or(0, |desired| desired.safe_mode_until),
             window,
@@ -72,6 +86,7 @@ impl SafeMode {
     /// Chooses the replay mode for a transaction. The mode depends only on its GTID, position or time, so neither a
     /// restart nor a different order of transactions changes it.
     pub fn begin_transaction(&mut self, transaction: &Transaction) {
+        self.is_explicit = self.requested || u64::from(transaction.timestamp) < self.requested_until;
         let replay = match &self.window {
             Some((window, gtids)) if self.is_in_window(window, gtids.as_ref(), transaction) => {
                 match window.strict {
@@ -79,9 +94,7 @@ impl SafeMode {
                     false => ReplayMode::Requested,
                 }
             }
-            _ if self.requested || u64::from(transaction.timestamp) < self.requested_until => {
-                ReplayMode::Requested
-            }
+            _ if self.is_explicit => ReplayMode::Requested,
             _ => ReplayMode::Off,
         };
         let on = replay != ReplayMode::Off;
@@ -104,6 +117,22 @@ impl SafeMode {
             Some(snapshot) => loaded.replay_mode(map, *snapshot, replay),
             None => Some(replay),
         })
+    }
+
+    /// Returns whether a replayed row must not be written with REPLACE, which could remove the row of another writer. Warns
+    /// instead if the user has asked for safe mode.
+    pub fn protects_other_rows(&self, table: &ReplicatedTable, catalog: &SchemaTracker) -> bool {
+        if !table.writer.replaces_other_rows() {
+            return false;
+        }
+        let target = table.writer.target();
+        let is_shared = table.shared
+            || catalog.rules.router.may_merge_into(target)
+            || self.other_origins.contains_key(&target.folded());
+        if is_shared && self.is_explicit && !table.safe_mode_warned.swap(true, Ordering::Relaxed) {
+            warn!(table = %target, "safe mode can remove the rows of other shards through a second unique key");
+        }
+        is_shared && !self.is_explicit
     }
 
     /// Returns whether a load has already copied the result of a DDL statement.
@@ -133,6 +162,6 @@ impl SafeMode {
         }
         // Positions of different servers are not comparable, so any transaction of another server may have
         // been applied.
-        window.end.server != self.server || transaction.start < window.end.at.position
+        window.end.server != self.server || window.end.at.position.is_after(&transaction.start)
     }
 }

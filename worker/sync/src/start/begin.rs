@@ -123,7 +123,7 @@ async fn start_at_position(
     // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
     point.extra_statements = dm.mark_as_seen_sql(context);
     let fresh = before.is_none();
-    let safe_mode = SafeMode::new(context, before)?;
+    let safe_mode = SafeMode::new(context, before).await?;
     let fingerprint = SourceFingerprint::parse(&point.source_fingerprint)?;
     let mut executed = point.executed.clone();
     let generation = attachment

@@ -1,5 +1,6 @@
 //! Determines where the sync unit starts or resumes the binlog stream.
 pub(super) mod begin;
+mod local_writes;
 pub(super) mod resume;
 pub(super) mod unfinished_ddl;
 

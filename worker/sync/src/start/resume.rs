@@ -20,6 +20,7 @@ use tracing::warn;
 use super::{
     StreamStart,
     begin::{start_from_dm_checkpoint, start_new_stream},
+    local_writes::check_local_writes,
     unfinished_ddl::{DdlRecovery, recover_unfinished_ddl, resolve_pending_definitions},
 };
 use crate::{rows::safe_mode::SafeMode, stop_point::with_stop_point};
@@ -85,6 +86,9 @@ pub async fn prepare_stream_start(
     }
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let gtids = check_source_continuity(context, checkpoint, &executed).await?;
+    if let Some(source) = gtids.as_ref().filter(|_| checkpoint.source_identity != server) {
+        Box::pin(check_local_writes(context, source, &executed, fingerprint.as_ref())).await?;
+    }
     // A MariaDB stream starts at its `ResumeLocation` instead, which also has the GTIDs at that position.
     let sure = matches!(executed, ExecutedSet::MySql(_))
         && gtids.is_some_and(|source| !source.has_purged_unapplied(&executed));
@@ -101,7 +105,7 @@ pub async fn prepare_stream_start(
         StartAt::Position(position) => Some(position.clone()),
         StartAt::Gtid(_) => None,
     };
-    let safe_mode = SafeMode::new(context, AppliedBefore::parse(&checkpoint.windows)?)?;
+    let safe_mode = SafeMode::new(context, AppliedBefore::parse(&checkpoint.windows)?).await?;
     Ok(StreamStart {
         at,
         gtids_at_start: None,

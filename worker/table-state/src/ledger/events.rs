@@ -1,28 +1,9 @@
-//! The results and events that the ledger records.
+//! The events that the ledger records.
 use std::collections::BTreeSet;
 
 use dm_schema::TableName;
 
 use crate::suspicion::Suspicion;
-
-/// The result of comparing one table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
-    Equal,
-    Different,
-    /// The rows are equal, but the definitions are not.
-    OnlyDefinitionDiffers,
-    NotCompared,
-}
-
-/// The result of a diff for one target table.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TableResult {
-    pub table: TableName,
-    pub outcome: Outcome,
-    /// The serial from before the table's comparison began.
-    pub serial: u64,
-}
 
 /// The effect of a statement or a binlog operator on target tables.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -10,7 +10,8 @@ use crate::{
 impl TableRecord {
     /// Returns why the table has rows that its source lacks, if it does.
     pub fn row_obstacle(&self) -> Option<Obstacle> {
-        self.kept_rows.clone().or_else(|| self.foreign_rows.clone()).map(Obstacle::KeptRows)
+        let kept = self.kept_rows.clone().map(Obstacle::KeptRows);
+        kept.or_else(|| self.foreign_rows.clone().map(Obstacle::ForeignRows))
     }
 }
 
@@ -45,7 +46,8 @@ impl Ledger {
             self.general_risk().filter(|risk| !risk.is_failover && risk.serial > record.cleared_serial);
         let risk = record.open_risk().or(general);
         let abandoned = record.suspicion.as_ref().filter(|suspicion| suspicion.is_abandoned);
-        let has_other_rows = record.different && !record.has_equal_rows && record.suspicion.is_none();
+        let has_other_rows =
+            record.may_differ_deliberately() && !record.has_equal_rows && record.suspicion.is_none();
         let intervention = abandoned
             .map(|suspicion| suspicion.reason.as_str())
             .or(risk.map(|risk| risk.reason.as_str()))
@@ -64,11 +66,24 @@ impl Ledger {
 
     pub fn suspect(&mut self, table: &TableName, event: &Suspicion) {
         let serial = self.next_serial();
-        let TableRecord { suspicion, different, .. } = self.edit(table);
+        let record = self.edit(table);
+        let may_be_deliberate = record.may_differ_deliberately();
         let known = || Ownership::User("the last diff found a difference that may be deliberate".to_owned());
-        let first =
-            || Suspicion { ownership: different.then(known).unwrap_or_default(), ..Suspicion::default() };
-        suspicion.get_or_insert_with(first).merge(event, serial);
+        let first = || Suspicion {
+            ownership: may_be_deliberate.then(known).unwrap_or_default(),
+            ..Suspicion::default()
+        };
+        record.suspicion.get_or_insert_with(first).merge(event, serial);
+    }
+
+    /// Records that healing is about to empty a table that it could not check for the rows of other clients.
+    pub fn record_uncounted_rebuild(&mut self, table: &TableName) {
+        self.edit(table).was_rebuilt_uncounted = true;
+    }
+
+    /// Returns the tables of [`Self::record_uncounted_rebuild`] that the user has not acknowledged.
+    pub fn uncounted_rebuilds(&self) -> impl Iterator<Item = &TableName> {
+        self.records.iter().filter(|(_, record)| record.was_rebuilt_uncounted).map(|(table, _)| table)
     }
 
     /// Changes the suspicion of a table, if it still has one.
@@ -94,10 +109,12 @@ impl Ledger {
 
     /// Ends the suspicion of a name that the source does not have, and deletes a record that has nothing else.
     pub fn forget_suspicion(&mut self, table: &TableName, serial: u64) {
-        if self.clear_suspicion(table, serial)
-            && self.records.get(table)
-                == Some(&TableRecord { healed_serial: self.serial(), ..TableRecord::default() })
-        {
+        if !self.clear_suspicion(table, serial) {
+            return;
+        }
+        let mut empty = TableRecord { healed_serial: self.serial(), ..TableRecord::default() };
+        empty.rules = self.records.get(table).and_then(|record| record.rules);
+        if self.records.get(table) == Some(&empty) {
             self.records.remove(table);
         }
     }

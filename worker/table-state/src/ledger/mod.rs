@@ -2,9 +2,12 @@
 //!
 //! Events are numbered by a *serial*. A comparison carries the serial from before its start, so its result never
 //! clears a later event.
+mod conditions;
 mod definitions;
 mod events;
 mod healing;
+mod passes;
+mod results;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -14,15 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_schema::{TableName, quote_identifier};
 use serde::{Deserialize, Serialize};
 
-pub use self::events::{Outcome, TableEvent, TableResult};
-use crate::{fingerprint::DefinitionFingerprint, suspicion::Suspicion};
+pub use self::{
+    conditions::Shutdown,
+    events::TableEvent,
+    passes::Passes,
+    results::{Outcome, TableResult},
+};
+use self::{
+    conditions::{Conditions, FAILOVER_REASON, RULES_REASON, RulesStamp},
+    results::DifferingResult,
+};
+use crate::{difference::Difference, fingerprint::DefinitionFingerprint, suspicion::Suspicion};
 
 /// The key of the record whose risk applies to every table.
 pub static ALL_TABLES: TableName = TableName { schema: String::new(), table: String::new() };
 const SHARD_REASON: &str = "the DDL of a shard has computed values that the binlog does not contain";
-const FAILOVER_REASON: &str = "a server has failed over since the last diff";
-const CRASH_REASON: &str =
-    "the source has crashed, and sync_binlog or innodb_flush_log_at_trx_commit is not 1";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Risk {
@@ -44,8 +53,10 @@ pub struct TableRecord {
     risk: Option<Risk>,
     /// An equal result has cleared the risks up to this serial.
     cleared_serial: u64,
-    /// The serial at which rows of another table last arrived under this name.
+    /// The serial at which rows of another table last arrived under this name. For [`ALL_TABLES`], the serial at which
+    /// the task's rules last changed.
     replaced_serial: u64,
+    /// When the last comparison began that found the table equal. Earlier releases stored when it ended.
     verified_at_ms: Option<u64>,
     different: bool,
     /// The table differs only in its definition.
@@ -54,9 +65,40 @@ pub struct TableRecord {
     /// For [`ALL_TABLES`]: the source and the target to which the results apply.
     #[serde(skip_serializing_if = "String::is_empty")]
     servers: String,
-    /// For [`ALL_TABLES`]: the Unix time at which the source started after its latest known crash.
+    /// For [`ALL_TABLES`]: the Unix times at which these servers started.
     #[serde(skip_serializing_if = "Option::is_none")]
-    source_restarted_at: Option<u32>,
+    source_started_at: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    target_started_at: Option<u32>,
+    /// For [`ALL_TABLES`]: the progress of the background verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    passes: Option<Passes>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rules: Option<RulesStamp>,
+    /// The serial at which the rules for this table last changed.
+    #[serde(skip_serializing_if = "is_zero")]
+    rules_changed_serial: u64,
+    /// The serial at which the last diff of the table began, whatever its result.
+    #[serde(skip_serializing_if = "is_zero")]
+    attempted_serial: u64,
+    /// The number of the pass during which the table's last comparison ended.
+    #[serde(skip_serializing_if = "is_zero")]
+    compared_in_pass: u64,
+    /// Why the last comparison was incomplete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    uncompared: Option<String>,
+    /// The details of `different`, which earlier releases did not store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    differing_result: Option<DifferingResult>,
+    /// The difference that the user has accepted. It ends when the table is found equal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    acknowledged: Option<Difference>,
+    /// Whether the table has several writers, and a load has found it empty before any of them wrote.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_merged_from_empty: bool,
+    /// Whether healing has emptied the table without a count of its rows. Only an acknowledgement clears this.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    was_rebuilt_uncounted: bool,
     /// Why the table has rows that the source has removed. No diff clears this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_rows: Option<String>,
@@ -77,6 +119,10 @@ pub struct TableRecord {
     /// The serial at which the latest suspicion ended.
     #[serde(skip)]
     healed_serial: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl TableRecord {
@@ -123,8 +169,7 @@ pub struct Ledger {
     unsaved: BTreeSet<TableName>,
     /// The serial on the target, or `None` while the target has no row for this source.
     stored_serial: Option<u64>,
-    /// Identifies the current source and target.
-    servers: String,
+    conditions: Conditions,
     /// The tables on which this attempt is running a statement.
     altering: BTreeSet<TableName>,
     /// Whether the task has `auto-repair`.
@@ -138,6 +183,10 @@ pub struct Ledger {
 impl Ledger {
     pub fn serial(&self) -> u64 {
         self.serial
+    }
+
+    pub fn record(&self, table: &TableName) -> Option<&TableRecord> {
+        self.records.get(table)
     }
 
     pub fn stored_serial(&self) -> Option<u64> {
@@ -156,16 +205,6 @@ impl Ledger {
         }
     }
 
-    /// Sets the identity of the source and the target. After a failover, the new server may lack a repair or may have
-    /// drifted, so the records are read again and every table needs another diff.
-    pub fn set_servers(&mut self, servers: String) {
-        let previous = std::mem::replace(&mut self.servers, servers);
-        if !previous.is_empty() && previous != self.servers && self.is_in_use() {
-            self.add_server_risk(FAILOVER_REASON);
-            self.loaded_epoch = None;
-        }
-    }
-
     /// Replaces the records with those of the target. Unsaved risks are kept, and get new serials.
     pub fn restore(&mut self, epoch: u64, serial: Option<u64>, records: BTreeMap<TableName, TableRecord>) {
         let previous = std::mem::replace(&mut self.records, records);
@@ -181,11 +220,9 @@ impl Ledger {
             (Some(epoch), serial, serial.unwrap_or(0).max(lowest));
         if let Some(risk) = self.records.get_mut(&ALL_TABLES).and_then(|all| all.risk.as_mut()) {
             // Release f0aa9b84 stored only the text.
-            risk.is_failover |= risk.reason == "a server has failed over since the last diff";
+            risk.is_failover |= risk.reason == FAILOVER_REASON;
         }
-        let has_failed_over = self.records.get(&ALL_TABLES).is_some_and(|all| {
-            !all.servers.is_empty() && !self.servers.is_empty() && all.servers != self.servers
-        });
+        let stored_servers = self.records.get(&ALL_TABLES).map(|all| all.servers.clone()).unwrap_or_default();
         for table in std::mem::take(&mut self.unsaved) {
             if let Some(risk) = previous.get(&table).and_then(TableRecord::open_risk) {
                 self.edit(&table).risk = Some(Risk { serial: self.next_serial(), ..risk.clone() });
@@ -194,9 +231,7 @@ impl Ledger {
                 self.suspect(&table, suspicion);
             }
         }
-        if has_failed_over {
-            self.add_server_risk(FAILOVER_REASON);
-        }
+        self.compare_conditions(&stored_servers);
     }
 
     pub fn has_unsaved(&self) -> bool {
@@ -222,9 +257,7 @@ impl Ledger {
     fn edit(&mut self, table: &TableName) -> &mut TableRecord {
         self.unsaved.insert(table.clone());
         let record = self.records.entry(table.clone()).or_default();
-        if *table == ALL_TABLES && !self.servers.is_empty() {
-            record.servers.clone_from(&self.servers);
-        }
+        self.conditions.stamp(table, record);
         record
     }
 
@@ -245,21 +278,10 @@ impl Ledger {
         record.risk = Some(Risk { serial, reason, columns, is_failover: false });
     }
 
-    /// Outdates all tables after a crash of the source. A resumed stream can pass the same crash again, which
-    /// `restarted_at` identifies.
-    pub fn add_crash_risk(&mut self, restarted_at: u32) {
-        if self.records.get(&ALL_TABLES).and_then(|all| all.source_restarted_at) != Some(restarted_at) {
-            self.add_server_risk(CRASH_REASON);
-            self.edit(&ALL_TABLES).source_restarted_at = Some(restarted_at);
-        }
-    }
-
-    fn add_server_risk(&mut self, reason: &str) {
-        // This risk must not hide an earlier risk that keeps the task from healing.
-        let is_failover = self.general_risk().is_none_or(|risk| risk.is_failover);
-        let serial = self.next_serial();
-        self.edit(&ALL_TABLES).risk =
-            Some(Risk { serial, reason: reason.to_owned(), is_failover, ..Risk::default() });
+    /// Records that a load has found a table with several writers empty, so that all its rows are the task's.
+    pub fn record_empty_merged_table(&mut self, table: &TableName) {
+        self.start_using();
+        self.edit(table).was_merged_from_empty = true;
     }
 
     /// Records the events of a statement that is about to run. This only makes states worse, so the result is
@@ -389,61 +411,38 @@ impl Ledger {
         pending
     }
 
-    /// Records the result of a comparison, unless it describes rows that have since been replaced.
-    pub fn add_result(&mut self, result: &TableResult, now_ms: u64) {
-        let is_replaced = self.records.get(&result.table).is_some_and(|r| r.replaced_serial > result.serial);
-        // A serial from the future belongs to records that were deleted, and would clear risks yet to come.
-        let is_obsolete = is_replaced || result.serial > self.serial;
-        self.start_using();
-        let has_equal_rows = matches!(result.outcome, Outcome::Equal | Outcome::OnlyDefinitionDiffers);
-        if self.is_healing(&result.table) && result.outcome != Outcome::Equal {
-            // The task is about to remove the difference, or else reports it itself.
-            return;
-        } else if has_equal_rows && !is_obsolete && !self.is_healing(&result.table) {
-            self.clear_suspicion(&result.table, result.serial);
-        }
-        match result.outcome {
-            Outcome::Different | Outcome::OnlyDefinitionDiffers => {
-                let record = self.edit(&result.table);
-                record.different = true;
-                record.has_equal_rows = result.outcome == Outcome::OnlyDefinitionDiffers && !is_obsolete;
-            }
-            Outcome::Equal if !is_obsolete => {
-                let record = self.edit(&result.table);
-                record.cleared_serial = record.cleared_serial.max(result.serial);
-                (record.different, record.verified_at_ms) = (false, Some(now_ms));
-            }
-            Outcome::Equal | Outcome::NotCompared => {}
-        }
-    }
-
     /// Returns why a comparison of `table` that began at `serial` is no longer valid, if it is not.
     pub fn risk_since(&self, table: &TableName, serial: u64) -> Option<&str> {
         let risk = [table, &ALL_TABLES].into_iter().find_map(|key| self.records.get(key)?.risk_after(serial));
-        let is_replaced = self.records.get(table).is_some_and(|record| record.replaced_serial > serial);
+        let is_replaced =
+            |name: &TableName| self.records.get(name).is_some_and(|record| record.replaced_serial > serial);
+        let has_other_rules = is_replaced(&ALL_TABLES)
+            || self.records.get(table).is_some_and(|record| record.rules_changed_serial > serial);
         risk.map(|risk| risk.reason.as_str())
-            .or(is_replaced.then_some("it received the rows of another table"))
+            .or(is_replaced(table).then_some("it received the rows of another table"))
+            .or(has_other_rules.then_some("the task's rules have changed"))
     }
 
     pub fn state_of(&self, table: &TableName) -> TableState<'_> {
         let record = self.records.get(table);
-        if record.is_some_and(|record| record.different) && !self.is_healing(table) {
+        let is_different = record.is_some_and(|record| record.different && !record.is_acknowledged());
+        if is_different && !self.is_healing(table) {
             return TableState::Different;
-        } else if let Some(suspicion) = self.suspicion(table) {
+        }
+        if let Some(suspicion) = self.suspicion(table) {
             return TableState::Outdated(&suspicion.reason);
         }
+
         let cleared = record.map_or(0, |record| record.cleared_serial);
+        if record.is_some_and(|record| record.rules_changed_serial > cleared) {
+            return TableState::Outdated(RULES_REASON);
+        }
         let general = self.general_risk().filter(|risk| risk.serial > cleared);
         match (record.and_then(TableRecord::open_risk).or(general), record.and_then(|r| r.verified_at_ms)) {
             (Some(risk), _) => TableState::Outdated(&risk.reason),
             (None, Some(at)) => TableState::VerifiedAt(at),
             (None, None) => TableState::NeverVerified,
         }
-    }
-
-    /// Returns whether the last diff found a different table's rows equal.
-    pub fn has_equal_rows(&self, table: &TableName) -> bool {
-        self.records.get(table).is_some_and(|record| record.different && record.has_equal_rows)
     }
 
     fn general_risk(&self) -> Option<&Risk> {

@@ -1,10 +1,10 @@
 use dm_schema::TableName;
 
 use super::{
-    ALL_TABLES, Ledger, Outcome, TableEvent, TableRecord, TableResult,
+    ALL_TABLES, Ledger, Outcome, Shutdown, TableEvent, TableRecord, TableResult,
     TableState::{Different, NeverVerified, Outdated, VerifiedAt},
 };
-use crate::PrintedDefinition;
+use crate::{Difference, DifferingRows, PrintedDefinition};
 
 fn table(name: &str) -> TableName {
     TableName::new("d", name)
@@ -18,7 +18,7 @@ fn ledger_of(names: &[&str]) -> Ledger {
 }
 
 fn compare(ledger: &mut Ledger, name: &str, outcome: Outcome, serial: u64) {
-    ledger.add_result(&TableResult { table: table(name), outcome, serial }, 7);
+    ledger.add_result(&TableResult::new(table(name), outcome, serial, 7));
 }
 
 #[test]
@@ -126,4 +126,136 @@ fn a_load_that_empties_a_table_ends_its_kept_rows() {
         .begin(&[TableEvent::Truncated(table("a")), TableEvent::RowsReceived { from: None, to: table("a") }]);
     ledger.finish(pending);
     assert!(!ledger.facts(&table("a")).obstacles().iter().any(crate::Obstacle::concerns_rows));
+}
+
+/// Returns a ledger that has read what `ledger` stores, as on another worker.
+fn reopen(ledger: &Ledger) -> Ledger {
+    let stored = |record: &TableRecord| serde_json::from_value(serde_json::json!(record)).unwrap();
+    let records = ledger.records.iter().map(|(table, record)| (table.clone(), stored(record)));
+    let mut reopened = Ledger { heals: true, ..Ledger::default() };
+    reopened.restore(2, Some(ledger.serial()), records.collect());
+    reopened
+}
+
+fn set_rules(ledger: &mut Ledger, task: u64, tables: [u64; 2]) {
+    ledger.set_task_rules(task);
+    ledger.set_tables([table("a"), table("b")].into_iter().zip(tables).collect());
+}
+
+fn find_missing_row(ledger: &mut Ledger, digest: u64, is_background: bool) {
+    let missing = DifferingRows { count: 1, digest };
+    let difference = Difference { missing, is_complete: true, ..Difference::default() };
+    ledger.end_pass(0);
+    ledger.begin_pass();
+    let result = TableResult::new(table("a"), Outcome::Different, ledger.serial(), 7);
+    ledger.add_result(&TableResult { difference, is_background, ..result });
+}
+
+#[test]
+fn other_rules_outdate_only_the_tables_that_they_affect() {
+    let mut ledger = ledger_of(&[]);
+    set_rules(&mut ledger, 1, [10, 20]);
+    compare(&mut ledger, "a", Outcome::Equal, 0);
+    compare(&mut ledger, "b", Outcome::Equal, 0);
+    // The source has created a shard.
+    set_rules(&mut ledger, 1, [10, 21]);
+
+    let mut ledger = reopen(&ledger);
+    set_rules(&mut ledger, 2, [11, 21]);
+    compare(&mut ledger, "a", Outcome::Equal, 0);
+    assert!(ledger.has_changed_rules(&table("a")) && ledger.facts(&table("a")).may_heal());
+    assert_eq!(ledger.state_of(&table("b")), VerifiedAt(7));
+
+    let serial = ledger.serial();
+    compare(&mut ledger, "a", Outcome::Equal, serial);
+    assert_eq!(ledger.state_of(&table("a")), VerifiedAt(7));
+}
+
+#[test]
+fn a_record_without_conditions_adopts_the_present_ones() {
+    let mut ledger = ledger_of(&[]);
+    compare(&mut ledger, "a", Outcome::Equal, 0);
+
+    let mut ledger = reopen(&ledger);
+    set_rules(&mut ledger, 1, [10, 20]);
+    ledger.record_source_start(100, true, Shutdown::Unknown);
+    ledger.record_target_start(100);
+    assert_eq!(ledger.state_of(&table("a")), VerifiedAt(7));
+
+    let mut ledger = reopen(&ledger);
+    ledger.record_target_start(200);
+    assert!(matches!(ledger.state_of(&table("a")), Outdated(_)));
+}
+
+#[test]
+fn only_a_clean_restart_of_the_source_keeps_the_results() {
+    for previous_end in [Shutdown::Clean, Shutdown::Crash, Shutdown::Unknown] {
+        let mut ledger = ledger_of(&[]);
+        ledger.record_source_start(100, true, Shutdown::Unknown);
+        compare(&mut ledger, "a", Outcome::Equal, 0);
+
+        let mut ledger = reopen(&ledger);
+        ledger.record_source_start(200, true, previous_end);
+        let is_verified = ledger.state_of(&table("a")) == VerifiedAt(7);
+        assert_eq!(is_verified, previous_end == Shutdown::Clean, "{previous_end:?}");
+        assert!(ledger.facts(&table("a")).may_heal());
+
+        let serial = ledger.serial();
+        ledger.record_source_start(200, true, Shutdown::Crash);
+        assert_eq!(ledger.serial(), serial, "a resumed stream has passed the same start");
+    }
+}
+
+#[test]
+fn an_acknowledged_table_raises_nothing_until_it_differs_in_another_way() {
+    let mut ledger = reopen(&ledger_of(&["a"]));
+    assert!(!ledger.acknowledge(&table("a")));
+    find_missing_row(&mut ledger, 1, true);
+    assert!(ledger.facts(&table("a")).may_heal(), "the background verification only reports");
+
+    assert!(ledger.acknowledge(&table("a")));
+    let mut ledger = reopen(&ledger);
+    find_missing_row(&mut ledger, 1, true);
+    assert_eq!(ledger.state_of(&table("a")), VerifiedAt(7));
+    assert!(!ledger.facts(&table("a")).may_heal());
+
+    find_missing_row(&mut ledger, 2, true);
+    assert_eq!(ledger.state_of(&table("a")), Different);
+}
+
+#[test]
+fn the_background_verification_cannot_take_over_what_a_diff_has_found() {
+    let mut ledger = ledger_of(&["a"]);
+    find_missing_row(&mut ledger, 1, false);
+    find_missing_row(&mut ledger, 1, true);
+    assert_eq!(ledger.background_difference(&table("a")), None);
+
+    ledger.end_pass(0);
+    ledger.begin_pass();
+    let equal = TableResult::new(table("a"), Outcome::Equal, 0, 7);
+    ledger.add_result(&TableResult { is_background: true, ignores_extra_rows: true, ..equal });
+    assert_eq!(ledger.state_of(&table("a")), Different);
+}
+
+#[test]
+fn a_repair_during_a_pass_supersedes_the_rows_that_the_pass_has_read() {
+    let mut ledger = ledger_of(&["a"]);
+    ledger.begin_pass();
+    compare(&mut ledger, "a", Outcome::Equal, 0);
+    let stale = TableResult::new(table("a"), Outcome::Different, 0, 1);
+    ledger.add_result(&TableResult { is_background: true, ..stale });
+    assert_eq!(ledger.state_of(&table("a")), VerifiedAt(7));
+}
+
+#[test]
+fn a_pass_begins_with_the_outdated_tables_and_ends_with_the_latest_result() {
+    let mut ledger = ledger_of(&[]);
+    for (name, began_at_ms) in [("recent", 2), ("old", 1), ("outdated", 3)] {
+        ledger.add_result(&TableResult::new(table(name), Outcome::Equal, 0, began_at_ms));
+    }
+    ledger.add_risk(&table("outdated"), "skipped");
+
+    let mut names = ["recent", "old", "never", "outdated"];
+    names.sort_by_key(|name| ledger.pass_order(&table(name)));
+    assert_eq!(names, ["outdated", "never", "old", "recent"]);
 }

@@ -63,7 +63,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     spec.lanes = spec.lanes.max(more.end);
     opened.extend(open_lanes(&spec, more, attempt).await?);
     let lane = |(index, opened): (u32, IdentifiedLink)| {
-        Ok(Lane { index, link: opened.require_server(&spec, &server)?, seq: 0 })
+        Ok(Lane { index, link: opened.require_server(&spec, &server)?, seq: 0, checked: Default::default() })
     };
     let mut lanes = (0..).zip(opened).map(lane).collect::<Result<Vec<_>, TargetError>>()?;
     let mut ddl_link = ddl_link.require_server(&spec, &server)?;
@@ -168,6 +168,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         times: crate::ExecutionTimes::default(),
     };
     let seq = own.seq;
+    let has_lost_commits = spec.witness.reset(&found);
     let epoch_changed = previous.iter().any(|r| r.epoch != spec.epoch);
     let shared = Shared::new(
         spec,
@@ -182,6 +183,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
 
     for (lane, index) in lanes.iter_mut().zip(0..) {
         lane.seq = found.iter().find(|r| is_lane(r, &shared.spec, index)).map_or(0, |r| r.seq);
+        lane.checked = shared.spec.witness.seqs();
     }
     let done_ddl =
         done_ddl.into_iter().filter(|r| r.txn.as_ref().is_some_and(|t| !executed.contains(t))).collect();
@@ -194,6 +196,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         meta_was_removed,
         damage,
         is_sealed,
+        has_lost_commits,
         unfinished_ddl: unfinished,
         done_ddl,
         parts,

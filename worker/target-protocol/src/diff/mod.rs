@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 pub use self::script::{SCRIPT_IS_CURRENT, ScriptSection, read_script_page};
 use crate::{
-    AppliedState, Batch, ConnectionRole, MAIN_STREAM, TargetError, TargetSpec,
+    AppliedState, Batch, ConnectionRole, MAIN_STREAM, SEAL_ROW, TargetError, TargetSpec,
     link::Link,
     literal::{self, text_literal},
     meta::{KEY_COLUMN_OPTIONS, TABLE_OPTIONS},
@@ -142,10 +142,28 @@ impl DiffWriter {
         Ok(())
     }
 
-    /// Commits the statements of a repair if no lane has committed anything since `applied` was read. Otherwise
-    /// writes nothing and returns `false`. The lane rows stay locked until the commit, so no change can overtake it.
+    /// Returns whether a cutover has put the target in charge, or has begun to.
+    pub async fn is_sealed(&mut self) -> Result<bool, TargetError> {
+        let query = format!("SELECT 1 FROM {} WHERE {}", self.names.checkpoint, self.seal_condition());
+        let timeout = self.spec.limits.statement;
+        Ok(!self.connection().await?.rows::<u8>(&query, timeout).await?.is_empty())
+    }
+
+    fn seal_condition(&self) -> String {
+        format!("`source_id` = {} AND `stream` = {SEAL_ROW}", text_literal(&self.spec.source_id))
+    }
+
+    /// Commits the statements of a repair if no lane has committed anything since `applied` was read, and the target is not
+    /// sealed. Otherwise writes nothing and returns `false`. The lane rows stay locked until the commit, so no change can overtake it.
     pub async fn repair(&mut self, applied: &AppliedState, batch: &Batch) -> Result<bool, TargetError> {
         let mut request = self.begin(Some(applied));
+        // The masters may have forgotten the switch. Sealing changes the lane rows, so it cannot overtake this check.
+        let seal = format!(
+            "UPDATE {} SET `generation` = `generation` WHERE {}",
+            self.names.checkpoint,
+            self.seal_condition()
+        );
+        request.add_fence(&seal, 0);
         let lane = (CONTROL_LANE, rand::random());
         if let Some(marker) = meta_rows::origins_marker_sql(&self.spec, &self.names, lane, &batch.origins) {
             request.record(&marker);

@@ -9,8 +9,8 @@ use crate::{
     session,
 };
 
-/// The SQL condition that the script has not run before, that no repair or later script has superseded it, and that
-/// the task has applied no rows since the diff.
+/// The SQL condition that the script has not run before, that no repair or later script has superseded it, that
+/// the task has applied no rows since the diff, and that no cutover has put the target in charge.
 pub const SCRIPT_IS_CURRENT: &str = "@script_is_current";
 
 /// The parts of a script, in order. Deletions come first, because they free the values of unique keys.
@@ -85,9 +85,11 @@ impl DiffWriter {
     /// [`SCRIPT_IS_CURRENT`] requires that [`crate::AppliedState::row_requests`] is still `row_requests`, and that the
     /// SQL condition `unchanged` holds. Otherwise the script ends with an error.
     pub async fn finish_script(&mut self, row_requests: u64, unchanged: &str) -> Result<(), TargetError> {
-        let (MetaNames { lane, diff_sql, .. }, source) = (&self.names, text_literal(&self.spec.source_id));
+        let (MetaNames { lane, checkpoint, diff_sql, .. }, source) =
+            (&self.names, text_literal(&self.spec.source_id));
         let (settings, begin) = (session::writer_settings(&self.spec).join(";\n"), self.spec.profile.begin);
         let item = self.run.to_string();
+        let seal = self.seal_condition();
         let header = format!(
             "-- Written by dmctl diff. Run this script once on the target, with the mysql client.\n\
              {settings};\n{begin};\n\
@@ -95,7 +97,9 @@ impl DiffWriter {
              SET {SCRIPT_IS_CURRENT} = ROW_COUNT() > 0;\n\
              -- Nothing is changed if the task has applied any rows since the diff.\n\
              SET {SCRIPT_IS_CURRENT} = {SCRIPT_IS_CURRENT} AND (SELECT COALESCE(SUM(`seq`), 0) FROM {lane} WHERE `source_id` = {source} \
-             AND `stream` = {MAIN_STREAM} AND `lane` >= 0 FOR UPDATE) = {row_requests} AND {unchanged};\n"
+             AND `stream` = {MAIN_STREAM} AND `lane` >= 0 FOR UPDATE) = {row_requests} AND {unchanged};\n\
+             -- Nor is anything changed after a cutover has put this side in charge.\n\
+             SET {SCRIPT_IS_CURRENT} = {SCRIPT_IS_CURRENT} AND (SELECT COUNT(*) FROM {checkpoint} WHERE {seal}) = 0;\n"
         );
         // An invalid value is the only way to raise an error with a message conditionally, outside a stored program.
         let footer = format!(

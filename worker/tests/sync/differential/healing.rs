@@ -29,7 +29,13 @@ pub async fn wait_for_result(leader: &Leader) -> Result<SubtaskReport> {
 /// Returns the task's error, or else its finding about a table that it has left to the user.
 pub fn needs_operator(report: SubtaskReport) -> Option<ProcessError> {
     let codes = [Code::TablesDiffer, Code::VerificationNeeded].map(Code::number);
-    let findings = report.findings.into_iter().filter(|finding| codes.contains(&finding.code));
+    // The oracle must still see a difference that only the background verification has noticed.
+    let is_only_reported = report
+        .verification
+        .as_ref()
+        .is_some_and(|tables| tables.outdated == 0 && tables.different == tables.found_in_background);
+    let findings =
+        report.findings.into_iter().filter(|finding| codes.contains(&finding.code) && !is_only_reported);
     report.errors.into_iter().chain(findings).next()
 }
 

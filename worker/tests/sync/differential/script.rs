@@ -10,6 +10,7 @@
 //! | `source-file LINE`, `task-file LINE`, `syncer LINE` | adds a line to that configuration |
 //! | `route` | the task writes `d1` to `r1` |
 //! | `heal` | the task has `auto-repair`, and its accounts get the privileges that the pre-check says it needs |
+//! | `verify` | the task verifies itself in the background all the time, and must report nothing if it ends equal |
 //! | `start` | runs the pre-check and the load, and compares |
 //! | `start-slowly`, `round` | starts a load that copies two rows per round; waits for more rows |
 //! | `copying TABLE` | waits until that load has written the first rows of a table of `d1` |
@@ -29,13 +30,14 @@ use dm_tests::{Progress, SOURCE_USER, TARGET_USER, poll, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
+    background::find_false_alarms,
     healing,
     oracle::Oracle,
     outcome::{Outcome, stop_outcome},
     servers::Servers,
     snapshot::{Observer, Snapshot},
 };
-use crate::{healing::AUTO_REPAIR, leader::request_pre_check};
+use crate::leader::request_pre_check;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 const DDL_FAILPOINT: &str = "before_ddl";
@@ -92,6 +94,8 @@ pub struct Case<'a> {
     /// The queries for what another client owns on the target, or a filter has kept there.
     kept: Vec<String>,
     heals: bool,
+    /// The length of the worker's log at the `verify` step.
+    verifies_from: Option<u64>,
     advised_grants: Vec<(Side, String)>,
     /// The source's states since the last comparison. The last one is the present state.
     states: Vec<Snapshot>,
@@ -117,6 +121,7 @@ impl<'a> Case<'a> {
             ignored_event: None,
             kept: Vec::new(),
             heals: false,
+            verifies_from: None,
             advised_grants: Vec::new(),
             states: vec![Snapshot::default()],
             marker: 0,
@@ -152,10 +157,8 @@ impl<'a> Case<'a> {
             "route" => self.routed = true,
             "filter" => self.ignored_event = Some(argument.to_owned()),
             "keeps" => self.kept.push(argument.to_owned()),
-            "heal" => {
-                self.heals = true;
-                add_line(&mut self.task_lines, "", AUTO_REPAIR);
-            }
+            "heal" => self.heals = true,
+            "verify" => self.verifies_from = Some(std::fs::metadata(self.servers.fixture.log_path())?.len()),
             "start" | "start-slowly" => Box::pin(self.start(word != "start")).await?,
             "copying" => self.wait_for_first_rows(argument).await?,
             "round" => self.wait_for_round().await?,
@@ -191,6 +194,10 @@ impl<'a> Case<'a> {
     pub async fn finish(&mut self) -> Result<Outcome> {
         if self.script.last().is_none_or(|line| line != "compare") {
             self.run_step("compare").await?;
+        }
+        if let (None, Some(offset)) = (&self.outcome, self.verifies_from) {
+            let alarms = find_false_alarms(self.servers, offset).await?;
+            self.outcome = (!alarms.is_empty()).then_some(Outcome::Different(alarms));
         }
         self.servers.leader.assign(Vec::new()).await?;
         let mut reports = self.servers.leader.reports.clone();
@@ -293,6 +300,12 @@ impl<'a> Case<'a> {
 
     fn configure(&mut self) {
         let user = |side, standard| if self.own_accounts.contains(&side) { CASE_USER } else { standard };
+        let share = if self.verifies_from.is_some() { "100%" } else { "off" };
+        add_line(
+            &mut self.task_lines,
+            "",
+            &format!("diff: {{auto-repair: {}, background: {share}}}", self.heals),
+        );
         let fixture = &mut self.servers.fixture;
         fixture.source_user = user(Side::Source, SOURCE_USER);
         fixture.target_user = user(Side::Target, TARGET_USER);

@@ -31,6 +31,7 @@ impl Servers {
         fixture.load_first();
         fixture.worker().kill9()?;
         fixture.enable_failpoints = true;
+        fixture.has_fast_passes = true;
         fixture.start_worker()?;
         let mut source = Observer::open(&fixture.source, pair.0.flavor()).await?;
         let mut target = Observer::open(&fixture.target, pair.0.flavor()).await?;

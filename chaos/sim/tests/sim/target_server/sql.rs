@@ -189,23 +189,26 @@ impl<'a> Reader<'a> {
 
     /// Parses an optional clause of the form `WHERE a = 1 AND b >= 2`.
     pub fn condition(&mut self) -> Result<Condition, SqlError> {
+        if self.take("WHERE") { self.comparisons() } else { Ok(Condition(Vec::new())) }
+    }
+
+    /// Parses comparisons that are joined by AND. Stops before a parenthesis.
+    pub fn comparisons(&mut self) -> Result<Condition, SqlError> {
         let mut terms = Vec::new();
-        if self.take("WHERE") {
-            loop {
-                let column = self.name()?;
-                let compare = match (self.take_symbol(b'<'), self.take_symbol(b'>'), self.take_symbol(b'=')) {
-                    (false, false, true) => Compare::Equal,
-                    (false, true, true) => Compare::AtLeast,
-                    (true, true, false) => Compare::Unequal,
-                    _ => return Err(SqlError::syntax("unsupported comparison operator")),
-                };
-                terms.push((column, compare, self.literal()?));
-                if !self.take("AND") {
-                    break;
-                }
+        loop {
+            let column = self.name()?;
+            let compare = match (self.take_symbol(b'<'), self.take_symbol(b'>'), self.take_symbol(b'=')) {
+                (false, false, true) => Compare::Equal,
+                (false, true, true) => Compare::AtLeast,
+                (true, false, false) => Compare::Below,
+                (true, true, false) => Compare::Unequal,
+                _ => return Err(SqlError::syntax("unsupported comparison operator")),
+            };
+            terms.push((column, compare, self.literal()?));
+            if !self.take("AND") || self.tokens.first() == Some(&Token::Symbol(b'(')) {
+                return Ok(Condition(terms));
             }
         }
-        Ok(Condition(terms))
     }
 
     /// Parses a literal, `` `c` + 1 `` or `` IF(`c` = 1, 'a', 'b') ``.
@@ -235,6 +238,7 @@ pub enum Compare {
     Equal,
     Unequal,
     AtLeast,
+    Below,
 }
 
 /// Comparisons joined by AND.
@@ -248,6 +252,7 @@ impl Condition {
                 Compare::Equal => found == value,
                 Compare::Unequal => found != value,
                 Compare::AtLeast => found >= value,
+                Compare::Below => found < value,
             }
         })
     }

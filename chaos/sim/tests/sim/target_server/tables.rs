@@ -37,6 +37,10 @@ pub struct Tables {
 }
 
 impl Tables {
+    pub fn has_open_transaction(&self) -> bool {
+        self.tables.values().flat_map(|table| &table.slots).any(|slot| slot.owner.is_some())
+    }
+
     pub fn exists(&self, table: &str) -> bool {
         self.tables.contains_key(table)
     }

@@ -72,6 +72,7 @@ impl World {
                 let (low, high) = if self.switch == Switch::ClocksWrong { (50, 200) } else { (95, 105) };
                 self.hosts[at].rate = self.dice.between(low, high);
             }
+            14 => database().restore_after(self.dice.between(1, 5)),
             _ => {}
         }
     }

@@ -85,6 +85,7 @@ impl World {
         let adjust = match switch {
             Switch::NoEpoch => |spec: &mut dm_target::TargetSpec| spec.broken.no_epoch = true,
             Switch::NoSeq => |spec: &mut dm_target::TargetSpec| spec.broken.no_seq = true,
+            Switch::NoOtherLanes => |spec: &mut dm_target::TargetSpec| spec.broken.no_other_lanes = true,
             Switch::PositionFirst => |spec: &mut dm_target::TargetSpec| spec.broken.position_first = true,
             Switch::None => |spec: &mut dm_target::TargetSpec| {
                 Arc::make_mut(&mut spec.profile).buffer_pool_pages = Some(1536);

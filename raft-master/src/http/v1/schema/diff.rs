@@ -157,6 +157,8 @@ pub struct DiffTable {
     pub definition_differences: Vec<String>,
     /// Remarks that do not affect the state.
     pub notes: Vec<String>,
+    /// Why the extra rows may belong to somebody else.
+    pub other_owners: Vec<String>,
     /// The first differing rows. Empty without `with_samples`.
     pub samples: Vec<DiffRow>,
 }
@@ -224,15 +226,39 @@ pub struct Verification {
     pub different: u64,
     /// At most 50 of the tables that are not verified.
     pub tables: Vec<UnverifiedTable>,
-    /// The Unix time in milliseconds of the oldest result among the verified tables.
+    /// The Unix time in milliseconds at which the oldest comparison of a verified table began.
     pub oldest_verified_at_ms: u64,
+    /// The Unix time in milliseconds at which every row was last seen equal, apart from the tables that are not compared.
+    /// It is 0 while a table has never been found equal.
+    pub all_equal_at_ms: u64,
+    /// The tables, in any state, whose last comparison was skipped or incomplete.
+    pub not_compared: u64,
+    /// At most 50 of those tables.
+    pub not_compared_tables: Vec<UnverifiedTable>,
+    /// The tables whose difference a user has accepted.
+    pub acknowledged: u64,
+    /// Absent if the task does not replicate.
+    pub background: Option<BackgroundVerification>,
+}
+
+/// The comparison that a replicating task repeats by itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackgroundVerification {
+    /// `comparing`, `resting`, `waiting` or `off`.
+    pub state: String,
+    /// Why it is waiting or off.
+    pub reason: String,
+    /// How to turn it on.
+    pub advice: String,
+    /// The duration of the last pass, or of the current one if that is longer.
+    pub pass_seconds: u64,
 }
 
 /// A target table that needs a diff or a repair.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnverifiedTable {
     pub table: String,
-    /// `different`, `outdated` or `never-verified`.
+    /// `different`, `outdated`, `never-verified` or `not-compared`.
     pub state: String,
     pub reason: String,
 }

@@ -2,8 +2,8 @@
 use dm_proto::{error::Error, pb, status::diff_summary};
 
 use crate::http::v1::schema::{
-    Diff, DiffColumn, DiffMode, DiffObject, DiffObjectState, DiffObjects, DiffRow, DiffRowKind, DiffStage,
-    DiffState, DiffStatus, DiffTable, DiffValue, UnverifiedTable, Verification,
+    BackgroundVerification, Diff, DiffColumn, DiffMode, DiffObject, DiffObjectState, DiffObjects, DiffRow,
+    DiffRowKind, DiffStage, DiffState, DiffStatus, DiffTable, DiffValue, UnverifiedTable, Verification,
 };
 
 /// Converts a diff. Unless `with_tables` is set, the tables are absent, because an empty list would suggest that
@@ -115,6 +115,7 @@ fn table_json(table: pb::DiffTable) -> DiffTable {
         not_compared: table.not_compared,
         repaired: table.repaired,
         definition_differences: table.definition_differences,
+        other_owners: table.other_owners,
         notes: table.notes,
         samples: table.samples.into_iter().map(row_json).collect(),
     }
@@ -152,5 +153,17 @@ pub fn verification_json(verification: pb::Verification) -> Verification {
         different: verification.different,
         oldest_verified_at_ms: verification.oldest_verified_at_ms,
         tables: verification.tables.into_iter().map(table).collect(),
+        all_equal_at_ms: verification.all_equal_at_ms,
+        not_compared: verification.not_compared,
+        not_compared_tables: verification.not_compared_tables.into_iter().map(table).collect(),
+        acknowledged: verification.acknowledged,
+        background: verification.background.map(
+            |pb::BackgroundVerification { state, reason, advice, pass_seconds }| BackgroundVerification {
+                state,
+                reason,
+                advice,
+                pass_seconds,
+            },
+        ),
     }
 }

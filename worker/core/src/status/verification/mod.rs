@@ -1,10 +1,12 @@
 //! Shares the [`Ledger`] between the attempts of a subtask, and reports it. `crate::verification` loads and stores it.
+mod background;
 mod summary;
 
 use dm_table_state::{Ledger, TargetHistory};
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
 
+pub use self::background::BackgroundState;
 use self::summary::Summary;
 
 /// Shared by a subtask's units, its diff, its reports and the task that stores the ledger.
@@ -18,8 +20,10 @@ pub struct VerificationState {
     pub listing_requests: Notify,
     /// Current as of the last `read_provenance`.
     pub history: Mutex<TargetHistory>,
+    /// `None` unless the task replicates.
+    pub background: Mutex<Option<BackgroundState>>,
     changed: Notify,
-    background_task: Mutex<Option<AbortHandle>>,
+    reporting_task: Mutex<Option<AbortHandle>>,
 }
 
 impl VerificationState {
@@ -47,12 +51,16 @@ impl VerificationState {
 
     pub(super) fn summary(&self, task: &str) -> Summary {
         let (ledger, summary) = &mut *self.ledger.lock();
-        summary.get_or_insert_with(|| Summary::new(ledger, task)).clone()
+        let mut summary = summary.get_or_insert_with(|| Summary::new(ledger, task)).clone();
+        if let (Some(tables), Some(background)) = (&mut summary.verification, &*self.background.lock()) {
+            tables.background = Some(background.report(summary.pass_seconds));
+        }
+        summary
     }
 
     /// Aborts the task that stores the ledger, and registers its successor, if any.
-    pub fn replace_background_task(&self, next: Option<AbortHandle>) {
-        if let Some(previous) = std::mem::replace(&mut *self.background_task.lock(), next) {
+    pub fn replace_reporting_task(&self, next: Option<AbortHandle>) {
+        if let Some(previous) = std::mem::replace(&mut *self.reporting_task.lock(), next) {
             previous.abort();
         }
     }

@@ -29,8 +29,7 @@ async fn take_over(server: &Database, target: &SharedConnection, epoch: u64) -> 
 async fn verify_all(store: &LedgerStore, target: &SharedConnection) -> Result<(), Failure> {
     store.status.verification.update(|ledger| {
         let serial = ledger.serial();
-        tables()
-            .for_each(|table| ledger.add_result(&TableResult { table, outcome: Outcome::Equal, serial }, 1));
+        tables().for_each(|table| ledger.add_result(&TableResult::new(table, Outcome::Equal, serial, 1)));
     });
     store.save(target).await
 }

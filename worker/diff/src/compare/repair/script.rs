@@ -36,11 +36,11 @@ pub async fn append_to_script(
     let options = StepOptions { reinserts: true, guard: Some(SCRIPT_IS_CURRENT) };
     let (item, serial) =
         (plan.group.target.quoted(), verification::current_serial(&diff.servers.context).await?);
-    let (mut guard, mut writer) = (diff.script_guard.lock().await, diff.writer.lock().await);
+    let (mut guard, mut writer) = (diff.script_guard.lock().await, diff.writer().await?);
     let (mut outcomes, mut sections) = (Vec::new(), BTreeMap::<ScriptSection, String>::new());
     for (_, differences) in confirmed {
         let steps = plan_steps(plan, differences, options);
-        for Step { section, statement, count } in steps.as_deref().unwrap_or_default() {
+        for Step { section, statement, count, .. } in steps.as_deref().unwrap_or_default() {
             let guard = guard.get_or_insert(ScriptGuard { row_requests, serial });
             guard.row_requests = guard.row_requests.min(row_requests);
 
@@ -82,7 +82,7 @@ fn format_line(writer: &DiffWriter, statement: &RepairStatement) -> String {
 /// Completes the script after the last table.
 pub async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
     let current_serial = verification::serial_sql(&diff.servers.context).await?;
-    let (guard, mut writer) = (diff.script_guard.lock().await, diff.writer.lock().await);
+    let (guard, mut writer) = (diff.script_guard.lock().await, diff.writer().await?);
     let written = match &*guard {
         None => {
             writer

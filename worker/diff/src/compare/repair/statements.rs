@@ -16,6 +16,8 @@ pub struct Step {
     /// Orders the statements.
     pub section: ScriptSection,
     pub statement: RepairStatement,
+    /// The statement that first copies the row into the record of repairs. A script has none.
+    pub record: Option<String>,
     pub count: u64,
 }
 
@@ -57,6 +59,7 @@ pub fn plan_steps(
         steps.extend(statements.into_iter().map(|(section, statement)| Step {
             section,
             statement,
+            record: None,
             count: difference.count,
         }));
     }

@@ -14,7 +14,11 @@ use super::{
     RepairOutcome,
     statements::{Step, StepOptions, plan_steps},
 };
-use crate::compare::{Comparison, Difference};
+use crate::{
+    compare::{Comparison, Difference, DifferenceKind},
+    error::ensure_not_sealed,
+    repair_record,
+};
 
 /// A request locks the lane rows, so it must be short.
 const MAX_REQUEST_STATEMENTS: u64 = 500;
@@ -40,12 +44,17 @@ struct Fix {
     is_active: bool,
 }
 
+impl Step {
+    /// Returns the space that one execution needs in a request.
+    fn bytes(&self) -> usize {
+        let record = self.record.as_ref().map_or(0, |sql| sql.len() + STATEMENT_OVERHEAD_BYTES);
+        record + self.statement.sql.len() + STATEMENT_OVERHEAD_BYTES
+    }
+}
+
 impl Fix {
     fn bytes(&self) -> usize {
-        self.steps
-            .iter()
-            .map(|step| (step.statement.sql.len() + STATEMENT_OVERHEAD_BYTES) * step.count as usize)
-            .sum()
+        self.steps.iter().map(|step| step.bytes() * step.count as usize).sum()
     }
 }
 
@@ -65,7 +74,7 @@ pub async fn apply(
             "the idle side may have had a foreign write during the repair",
         ));
     }
-    let mut writer = comparison.diff.writer.lock().await;
+    let mut writer = comparison.diff.writer().await?;
     let mut outcomes = vec![RepairOutcome::Overtaken; confirmed.len()];
     let mut fixes = Vec::new();
     for (index, (_, differences)) in confirmed.iter().enumerate() {
@@ -73,6 +82,9 @@ pub async fn apply(
             Ok(fix) => fixes.push(fix),
             Err(outcome) => outcomes[index] = outcome,
         }
+    }
+    if fixes.iter().flat_map(|fix| &fix.steps).any(|step| step.record.is_some()) {
+        comparison.diff.record_upkeep.prepare(&comparison.diff.servers.context).await?;
     }
     fixes.sort_by_key(|fix| fix.steps.iter().map(|step| step.section).min());
     let mut requests =
@@ -89,7 +101,10 @@ pub async fn apply(
                 }
                 continue;
             }
-            Ok(false) => break,
+            Ok(false) => {
+                ensure_not_sealed(&mut writer, &comparison.diff.servers.context.task).await?;
+                break;
+            }
             // A replicated UPDATE writes all columns of its image, so it may have repaired the row already.
             Err(TargetError::RowsMissed { .. }) if request.iter().any(|fix| fix.is_active) => {
                 RepairOutcome::Postponed
@@ -117,7 +132,19 @@ fn plan_fix(
 ) -> Result<Fix, RepairOutcome> {
     let mut steps =
         plan_steps(comparison.plan, differences, StepOptions { reinserts, ..StepOptions::default() })?;
-    let bytes: usize = steps.iter().map(|step| step.statement.sql.len() + STATEMENT_OVERHEAD_BYTES).sum();
+    let context = &comparison.diff.servers.context;
+    if let Some(Ok(repair)) = &comparison.plan.repair {
+        let table = &comparison.plan.group.target;
+        let is_extra = differences.iter().all(|found| matches!(found.kind, DifferenceKind::Extra { .. }));
+        let action = if is_extra { repair_record::DELETED } else { repair_record::OVERWRITTEN };
+        for step in &mut steps {
+            step.record = step.statement.changed_row.as_ref().map(|condition| {
+                let values = repair.row_as_text(repair_record::max_row_bytes(context, max_packet));
+                repair_record::insert_sql(context, table, action, &values, condition)
+            });
+        }
+    }
+    let bytes: usize = steps.iter().map(Step::bytes).sum();
     if bytes > max_packet - max_packet / 16 {
         let reason = format!("a statement of {bytes} bytes exceeds the target's max_allowed_packet");
         return Err(RepairOutcome::Rejected { reason: reason.into(), is_collision: false });
@@ -183,12 +210,15 @@ fn build_batch(comparison: Comparison<'_>, fixes: &[Fix]) -> Batch {
     let mut steps: Vec<&Step> = fixes.iter().flat_map(|fix| &fix.steps).collect();
     steps.sort_by_key(|step| step.section);
     let mut utc_offset = 0;
-    for Step { statement, count, .. } in steps {
+    for Step { statement, record, count, .. } in steps {
         if statement.utc_offset != utc_offset {
             utc_offset = statement.utc_offset;
             batch.set_time_zone(utc_offset);
         }
         for _ in 0..*count {
+            if let Some(record) = record {
+                batch.push_statement(record.as_bytes(), Some(1), true);
+            }
             batch.push_statement(statement.sql.as_bytes(), Some(1), true);
             batch.expect_warnings(statement.mode.warnings, statement.mode.non_strict);
         }

@@ -15,6 +15,7 @@ mod definitions;
 mod printable;
 mod repair;
 pub(super) mod row_comparer;
+mod row_text;
 
 pub use change_keys::{ChangeKeys, TouchedRow};
 pub use comparison::{RowHash, ShardDefinition, Side, TableComparison};

@@ -8,6 +8,7 @@ use super::{
     RowValues, ShardDefinition, Side, TableComparison,
     conditions::{ValueSearch, conjunction},
     printable::{hex_literal, with_printable_strings},
+    row_text,
 };
 use crate::{
     Column, ExecutionMode, Generated, Key, StrictModeNeeds, TableModel, TypeKind, WriteError,
@@ -35,6 +36,8 @@ pub struct RepairStatement {
     pub mode: ExecutionMode,
     /// The UTC offset in minutes that the session needs, so that generated columns get the source's values.
     pub utc_offset: i16,
+    /// The condition for the row that the statement deletes or overwrites, if it does.
+    pub changed_row: Option<String>,
 }
 
 #[derive(Debug)]
@@ -162,6 +165,8 @@ pub struct RowRepair {
     shards: Vec<ShardWriter>,
     /// The quoted columns that have `ON UPDATE CURRENT_TIMESTAMP`.
     auto_updated: Vec<String>,
+    /// The target's columns, without the generated ones.
+    stored_columns: Vec<Column>,
     indexed: Vec<usize>,
     /// Whether the target computes stored generated columns again for the condition of a DELETE, as MariaDB does.
     recomputes_stored: bool,
@@ -194,6 +199,7 @@ impl RowRepair {
             table: target.name.quoted(),
             shards,
             auto_updated: auto_updated.map(|column| quote_identifier(&column.name)).collect(),
+            stored_columns: target.columns.iter().filter(|column| !column.is_generated()).cloned().collect(),
             indexed: target.keys.iter().filter(|key| !key.special).flat_map(key_columns).collect(),
             // Only MariaDB lacks this character set.
             recomputes_stored: target.lacks_gb18030,
@@ -226,7 +232,12 @@ impl RowRepair {
             Some(guard) => format!("{head} SELECT {values} FROM DUAL WHERE {guard}"),
             None => format!("{head} VALUES ({values})"),
         };
-        Ok(RepairStatement { sql, mode: writer.strict_mode.execution_mode(needs), utc_offset })
+        Ok(RepairStatement {
+            sql,
+            mode: writer.strict_mode.execution_mode(needs),
+            utc_offset,
+            changed_row: None,
+        })
     }
 
     /// Returns the statement that gives `columns` the source's values if they still have those of `target`. Returns
@@ -263,17 +274,21 @@ impl RowRepair {
         let condition = self.row_condition(target, is_unique.then_some(columns), utc_offset, guard);
         let limit = if is_unique { "" } else { " LIMIT 1" };
         let sql = format!("UPDATE {} SET {} WHERE {condition}{limit}", self.table, assignments.join(","));
-        Ok(Some(RepairStatement { sql, mode: writer.strict_mode.execution_mode(needs), utc_offset }))
+        let mode = writer.strict_mode.execution_mode(needs);
+        Ok(Some(RepairStatement { sql, mode, utc_offset, changed_row: Some(condition) }))
     }
 
     /// Returns the statement that deletes one row that has exactly these values.
     pub fn delete(&self, target: &RowValues, guard: Option<&str>) -> RepairStatement {
-        let sql = format!(
-            "DELETE FROM {} WHERE {} LIMIT 1",
-            self.table,
-            self.row_condition(target, None, 0, guard)
-        );
-        RepairStatement { sql, mode: ExecutionMode::default(), utc_offset: 0 }
+        let condition = self.row_condition(target, None, 0, guard);
+        let sql = format!("DELETE FROM {} WHERE {condition} LIMIT 1", self.table);
+        RepairStatement { sql, mode: ExecutionMode::default(), utc_offset: 0, changed_row: Some(condition) }
+    }
+
+    /// Returns an SQL expression for a whole row of the target, as in `` `id`=1, `name`='a' ``. In a row of more than
+    /// `max_bytes`, the length of each long value stands for that value.
+    pub fn row_as_text(&self, max_bytes: usize) -> String {
+        row_text::row_expression(&self.stored_columns, max_bytes)
     }
 
     /// Returns whether an UPDATE of these columns may collide with another damaged row in a unique key, and deleting

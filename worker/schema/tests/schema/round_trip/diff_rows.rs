@@ -115,7 +115,7 @@ impl<'a> Fixture<'a> {
 
     /// Runs a statement in a session with the character set `names`, and checks how many rows it matches.
     async fn execute(&mut self, statement: RepairStatement, names: &str, rows: u64) -> Result<()> {
-        let RepairStatement { sql, mode, utc_offset } = statement;
+        let RepairStatement { sql, mode, utc_offset, .. } = statement;
         ensure!(sql.bytes().all(|byte| matches!(byte, b' '..=b'~')), "not printable: {sql}");
         let (sign, minutes) = (if utc_offset < 0 { '-' } else { '+' }, utc_offset.abs());
         let zone = format!("{sign}{}:{:02}", minutes / 60, minutes % 60);

@@ -135,7 +135,12 @@ impl<'a> CatalogChanges<'a> {
             OnlineAction::Begin => {
                 self.forget_online_change(subject);
                 self.apply_statement(part, mode, included)?;
-                if let OnlineDdlRole::Shadow(real) = self.catalog.rules.online_ddl_role(subject) {
+                if let OnlineDdlRole::Shadow(first) = self.catalog.rules.online_ddl_role(subject) {
+                    // `__t_new` belongs to `_t` if that table exists, and otherwise to `t`.
+                    let originals = self.catalog.rules.possible_originals(subject);
+                    let known =
+                        originals.iter().find(|real| self.catalog.known_names().any(|name| name == *real));
+                    let real = known.or(originals.last()).cloned().unwrap_or(first);
                     let mut online = self.online_changes().to_vec();
                     online.push(StoredOnlineDdl {
                         schema: subject.schema.clone(),

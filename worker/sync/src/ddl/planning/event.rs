@@ -28,6 +28,7 @@ use crate::ddl::{
             find_affected_writer, removed_target_table, shared_rows_rejection, skips_shard_removal,
         },
         routing,
+        target_only_rows::{check_tablespace_steps, protect_target_only_rows},
     },
     session::{recomputed_columns, target::adapt_steps_to_target},
 };
@@ -101,6 +102,8 @@ pub fn plan_event(
     plan.pending.removes = removes;
     plan.steps.retain(|step| !skipped_ordinals.contains(&step.ordinal));
     databases::restrict_database_steps(facts, &mut plan, &statement)?;
+    check_tablespace_steps(&mut plan, heals)?;
+    protect_target_only_rows(facts, &mut plan, &statement.statements)?;
     if !plan.steps.is_empty() {
         reject_if_failed_on_source(&statement)?;
     }

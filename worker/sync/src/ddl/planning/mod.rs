@@ -11,3 +11,4 @@ pub mod lookalikes;
 pub mod online;
 pub mod other_writers;
 pub mod routing;
+pub mod target_only_rows;

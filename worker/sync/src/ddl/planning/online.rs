@@ -105,7 +105,8 @@ pub fn cutover_table(parts: &[DdlStatement], rules: &Rules) -> Result<Option<Tab
     };
     let swap = real == to
         && rules.online_ddl_role(trash) == OnlineDdlRole::Trash
-        && rules.online_ddl_role(shadow) == OnlineDdlRole::Shadow(real.clone())
+        && matches!(rules.online_ddl_role(shadow), OnlineDdlRole::Shadow(_))
+        && rules.possible_originals(shadow).contains(real)
         && rules.target_of(real)?.is_some();
     Ok(swap.then(|| real.clone()))
 }

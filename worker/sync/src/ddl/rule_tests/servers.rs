@@ -92,6 +92,11 @@ impl Servers {
                 cache.target_scans.insert(scan, self.scanned_rows.clone());
             }
             FactRequest::OtherSources => cache.other_sources = Some(BTreeMap::new()),
+            FactRequest::TargetOnlyRows(tables) => {
+                let facts =
+                    tables.iter().map(|table| (table.clone(), dm_table_state::TableFacts::new(table)));
+                cache.table_facts.extend(facts);
+            }
         }
     }
 

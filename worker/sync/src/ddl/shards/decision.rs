@@ -12,6 +12,7 @@ use dm_target::{DdlStep, strip_auto_increment};
 use dm_worker_core::{checkpoint::stored::StoredTable, tables::schema_tracker::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
+use crate::ddl::planning::target_only_rows::{may_lose_values, obstacle_to_losing_values};
 use crate::{
     ddl::{
         facts::{Facts, RuleError},
@@ -88,22 +89,31 @@ pub fn decide_shard_ddl(
             ..ShardDecision::default()
         })));
     };
+    let may_destroy = steps.iter().any(|step| may_lose_values(&String::from_utf8_lossy(&step.sql)));
+    let obstacle = if may_destroy && verdict == ShardVerdict::ShardOpen {
+        obstacle_to_losing_values(facts, &request.target)?
+    } else {
+        None
+    };
     Ok(merge_with_other_shards(
         facts.catalog,
         request,
         steps,
         &strip_auto_increment(create),
         (turn, verdict),
+        obstacle.map(|obstacle| obstacle.to_string()),
     )?)
 }
 
-/// Merges the steps with the target's definition `create` and the other shards.
+/// Merges the steps with the target's definition `create` and the other shards. `kept_rows` is the reason why the table has
+/// rows that belong to none of them, if it does.
 fn merge_with_other_shards(
     catalog: &SchemaTracker,
     request: &ShardDdlRequest,
     steps: &[DdlStep],
     create: &str,
     (turn, verdict): (&ShardTurn, ShardVerdict),
+    kept_rows: Option<String>,
 ) -> Result<TurnOutcome, Failure> {
     let target = StoredTable::from_create(&request.target, create.to_owned()).model()?;
     let extracted = catalog.rules.extracted_columns(&request.shard)?;
@@ -131,6 +141,7 @@ fn merge_with_other_shards(
             .with_turn(numbers.clone())
             .with_staging(turn.allows_staging)
             .with_resets(request.allows_resets && verdict == ShardVerdict::ShardOpen)
+            .with_kept_rows(kept_rows.clone())
             .with_definition(before.clone());
         if steps.is_empty() {
             merge.skip_alter(&request.report.ddl);

@@ -5,4 +5,4 @@ mod conflict;
 pub mod coordinator;
 mod decision;
 pub mod registration;
-mod request;
+pub mod request;

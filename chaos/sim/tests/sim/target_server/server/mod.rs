@@ -45,6 +45,8 @@ pub struct Database {
     pub commits: u64,
     /// Epoch and seq of each lane row as last committed.
     seen: BTreeMap<LaneKey, (i128, i128)>,
+    /// A dump, and the number of the commit after which it is restored.
+    dump: Option<(Tables, u64)>,
 }
 
 static DATABASE: LazyLock<Mutex<Database>> = LazyLock::new(|| {
@@ -60,6 +62,7 @@ static DATABASE: LazyLock<Mutex<Database>> = LazyLock::new(|| {
         violations: Vec::new(),
         commits: 0,
         seen: BTreeMap::new(),
+        dump: None,
     })
 });
 
@@ -74,6 +77,7 @@ impl Database {
 
     /// Makes all commits so far durable.
     pub fn flush(&mut self) {
+        self.dump = None;
         self.flushed = self.tables.clone();
         self.flushed.rollback_all();
     }
@@ -81,6 +85,7 @@ impl Database {
     /// Closes all sessions after a crash. With `lose_unflushed`, also discards the commits since the last
     /// flush.
     pub fn crash(&mut self, lose_unflushed: bool) {
+        self.dump = None;
         if lose_unflushed {
             self.tables = self.flushed.clone();
             self.seen.clear();
@@ -110,7 +115,33 @@ impl Database {
                 }
             }
         }
+        self.restore_dump_if_due();
         self.changed.notify_waiters();
+    }
+
+    /// Takes a dump now, and restores it after this many commits, without closing any session.
+    pub fn restore_after(&mut self, commits: u64) {
+        let mut dump = self.tables.clone();
+        dump.rollback_all();
+        self.dump = Some((dump, self.commits + commits));
+    }
+
+    fn restore_dump_if_due(&mut self) {
+        // The DROP TABLE of a restore waits for the open transactions.
+        let is_idle = !self.tables.has_open_transaction();
+        let Some((dump, _)) = self.dump.take_if(|(_, due)| is_idle && self.commits >= *due) else { return };
+        // No fence can tell a dump from before a takeover from the previous owner's own state.
+        let owners = |tables: &Tables| {
+            let names = tables.names_ending("_lane");
+            let rows = names.iter().flat_map(|table| tables.committed(table));
+            Vec::from_iter(
+                rows.map(|row| ["epoch", "attempt", "generation"].map(|column| number(row, column))),
+            )
+        };
+        if owners(&dump) == owners(&self.tables) {
+            self.tables = dump;
+            self.seen.clear();
+        }
     }
 
     fn rollback(&mut self, session: u64) {

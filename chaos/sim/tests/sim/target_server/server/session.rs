@@ -208,9 +208,39 @@ impl Session {
         Err(SqlError { code: 1242, message: "Subquery returns more than 1 row".to_owned() }.into())
     }
 
+    /// Evaluates `SELECT 1 UNION ALL SELECT 1 FROM t WHERE source_id = s AND ((…) OR (…)))`, which fails with error 1242
+    /// if a row matches.
+    fn lost_commits_guard(&self, database: &Database, reader: &mut Reader<'_>) -> Result<(), StatementError> {
+        for words in ["SELECT", "UNION ALL SELECT"] {
+            reader.expect(words)?;
+            reader.literal()?;
+        }
+        reader.expect("FROM")?;
+        let table = require_table(&database.tables, reader.table()?)?;
+        reader.expect("WHERE")?;
+        let rows = database.tables.select(self.id, &table, &reader.comparisons()?);
+
+        reader.expect_symbol(b'(')?;
+        while reader.take_symbol(b'(') {
+            let is_behind = reader.comparisons()?;
+            if rows.iter().any(|row| is_behind.holds(row)) {
+                return Err(
+                    SqlError { code: 1242, message: "Subquery returns more than 1 row".to_owned() }.into()
+                );
+            }
+            reader.expect_symbol(b')')?;
+            reader.take("OR");
+        }
+        Ok(())
+    }
+
     fn select(&self, database: &mut Database, reader: &mut Reader<'_>) -> Result<Outcome, StatementError> {
         let text = |text: &str| Value::Text(text.as_bytes().to_vec());
         let one = |row: Vec<Value>| Ok(Outcome { affected: 0, rows: vec![row] });
+        if reader.take_symbol(b'(') {
+            self.lost_commits_guard(database, reader)?;
+            return one(vec![Value::Number(1)]);
+        }
         if reader.take("GET_LOCK") {
             reader.expect_symbol(b'(')?;
             let name = lock_name(reader)?;

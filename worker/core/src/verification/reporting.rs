@@ -2,15 +2,24 @@
 //!
 //! The task outlives the attempt that started it, so that a paused or finished subtask is reported too. It holds no
 //! connection while it is idle.
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_dial::ServerIdentity;
 use dm_proto::config::{SourceConfig, SubtaskConfig};
 use dm_schema::TableName;
+use dm_target::DdlTracking;
 use dm_worker_db::{
     catalog,
     connection::{QueryTimeout, SharedConnection},
     failure::{Failure, RetryPolicy},
+    server::read_start_time,
 };
 use tokio::{
     sync::Notify,
@@ -19,9 +28,17 @@ use tokio::{
 use tracing::{Instrument, warn};
 
 use super::store::LedgerStore;
-use crate::{context::SubtaskContext, rules::Rules, status::Lookalikes};
+use crate::{
+    context::SubtaskContext,
+    rules::{
+        Rules,
+        hashes::{hash_table_rules, hash_task_rules},
+    },
+    status::Lookalikes,
+};
 
 const LIST_TABLES_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(120));
+const START_TIME_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
 /// Requests that arrive within this time of a step are served together.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 /// A step is followed by a pause of this multiple of its duration, which bounds the load on the servers.
@@ -36,15 +53,21 @@ pub fn start_reporting(context: &SubtaskContext) {
     }
     let servers =
         [&context.identity.server(), &context.profile.server].map(ServerIdentity::instance).join(" ");
-    context.status.verification.update(|ledger| ledger.set_servers(servers));
+    context.status.verification.update(|ledger| {
+        ledger.set_servers(servers);
+        ledger.set_task_rules(hash_task_rules(&context.subtask));
+    });
+    // The nodes of a TiDB cluster restart independently, and store no rows.
+    let has_target_uptime = context.profile.ddl != DdlTracking::Jobs;
     let run = run(
         LedgerStore::new(context),
         Arc::clone(&context.source),
         Arc::clone(&context.subtask),
         context.identity.grants.lacks_select(),
+        has_target_uptime,
     );
     let task = tokio::spawn(run.in_current_span());
-    context.status.verification.replace_background_task(Some(task.abort_handle()));
+    context.status.verification.replace_reporting_task(Some(task.abort_handle()));
 }
 
 async fn run(
@@ -52,6 +75,7 @@ async fn run(
     source: Arc<SourceConfig>,
     subtask: Arc<SubtaskConfig>,
     source_lacks_select: bool,
+    has_target_uptime: bool,
 ) {
     let state = &store.status.verification;
     let save = || async {
@@ -59,11 +83,17 @@ async fn run(
         store.load(&target).await?;
         store.save(&target).await
     };
+    // Any restart of the target ends the attempt, so one reading is enough.
+    let needs_start_time = AtomicBool::new(has_target_uptime);
     let list = || async {
+        if needs_start_time.load(Ordering::Relaxed) {
+            Box::pin(record_target_start(&store, &subtask)).await?;
+            needs_start_time.store(false, Ordering::Relaxed);
+        }
         let tables =
             Box::pin(list_target_tables(&source, &subtask, &store.status.lookalikes, source_lacks_select))
                 .await?;
-        state.update(|ledger| ledger.tables = Some(tables));
+        state.update(|ledger| ledger.set_tables(tables));
         // The remaining tables may all be verified, which clears a risk to all tables.
         state.save_requests.notify_one();
         store.status.notify_change();
@@ -73,6 +103,18 @@ async fn run(
         () = repeat_on_request(&state.save_requests, save) => {}
         () = repeat_on_request(&state.listing_requests, list) => {}
     }
+}
+
+async fn record_target_start(store: &LedgerStore, subtask: &SubtaskConfig) -> Result<(), Failure> {
+    let mut target = SharedConnection::new(subtask.target.clone());
+    store.load(&target).await?;
+    let reading = read_start_time(&mut target);
+    if let Some(started_at) =
+        START_TIME_TIMEOUT.query("cannot read the uptime of the target", reading).await?
+    {
+        store.status.verification.update(|ledger| ledger.record_target_start(started_at));
+    }
+    Ok(())
 }
 
 /// Runs `step` at once, after each request and after a failure. Returns when another worker owns the source.
@@ -97,13 +139,13 @@ async fn repeat_on_request<F: Future<Output = Result<(), Failure>>>(requests: &N
     }
 }
 
-/// Returns the target names of the source tables that the task migrates.
+/// Returns the target names of the source tables that the task migrates, each with the hash of its rules.
 async fn list_target_tables(
     source: &SourceConfig,
     subtask: &SubtaskConfig,
     lookalikes: &Lookalikes,
     source_lacks_select: bool,
-) -> Result<BTreeSet<TableName>, Failure> {
+) -> Result<BTreeMap<TableName, u64>, Failure> {
     let mut server = SharedConnection::new(source.from.clone());
     let listing = catalog::list_user_tables(&mut server);
     let tables = LIST_TABLES_TIMEOUT.query("cannot list the source's tables", listing).await?;
@@ -117,8 +159,16 @@ async fn list_target_tables(
         return Ok(tables
             .into_iter()
             .filter(|table| table.schema != subtask.meta_schema && rules.may_write_to(table))
+            .map(|table| (table, 0))
             .collect());
     }
-    // The task itself reports an ambiguous route when it meets the table.
-    Ok(tables.iter().filter_map(|table| route(&rules, table).ok().flatten()).collect())
+
+    let mut targets: BTreeMap<TableName, u64> = BTreeMap::new();
+    for table in &tables {
+        // The task itself reports an ambiguous route when it meets the table.
+        let Ok(Some(target)) = route(&rules, table) else { continue };
+        let hash = targets.entry(target).or_default();
+        *hash = hash.wrapping_add(hash_table_rules(subtask, &rules, table)?);
+    }
+    Ok(targets)
 }

@@ -1,0 +1,212 @@
+//! The background verification: a replicating task compares its tables again and again, and only reports.
+//!
+//! | module | job |
+//! |---|---|
+//! | this one | rests, gives way to other work, and asks the leader for a share of the servers' time |
+//! | `pass` | compares the tables that are due, and stores their results and its progress in the ledger |
+//! | `pacer` | pauses between reads, so that the work stays within the share |
+//! | `exclusions` | the tasks and tables that are not verified by default |
+mod exclusions;
+mod pacer;
+mod pass;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use dm_proto::{
+    config::{BackgroundShare, SubtaskConfig},
+    error::Code,
+    pb::DiffStage,
+    worker::VerificationShares,
+};
+use dm_worker_core::{
+    context::SubtaskContext,
+    status::{BackgroundState, SubtaskStatus},
+    verification,
+};
+use dm_worker_db::failure::Failure;
+use futures::future::BoxFuture;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+pub use self::{exclusions::exclude_harmful_read, pacer::Pacer};
+use self::{exclusions::find_task_exclusion, pass::Pass};
+use crate::context::spawn;
+
+const REST_BETWEEN_PASSES: Duration = Duration::from_secs(600);
+/// Leaves a starting stream time to catch up, and a user's first diff time to begin. It is also the delay after an error.
+const START_DELAY: Duration = Duration::from_secs(60);
+/// A stream with a higher lag needs the servers more.
+const MAX_LAG_SECONDS: u64 = 5;
+const GIVE_WAY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A single failure is usually a reconnect, which the user need not hear of.
+const FAILURES_BEFORE_FINDING: u32 = 3;
+/// The name of the finding that passes keep failing.
+const PASS_FAILED: &str = "background_verification";
+
+/// Returns the state to report until the subtask's sync unit runs.
+pub fn initial_background_state(subtask: &SubtaskConfig) -> BackgroundState {
+    match subtask.diff.background {
+        BackgroundShare::Off => exclusions::turned_off(subtask),
+        _ => BackgroundState::without_stream(),
+    }
+}
+
+/// Verifies the subtask's tables until the future is dropped. Returns at once if the verification is off.
+pub fn verify_in_background(context: &SubtaskContext) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        let Some(share) = context.subtask.diff.background.per_mille() else { return };
+        let _reset = ResetOnDrop(&context.status);
+        let verifier = BackgroundVerifier { context: context.clone(), pacer: Arc::new(Pacer::new(share)) };
+        if let Err(failure) = spawn(verifier.run()).await {
+            report_failure(&context.status, failure);
+        }
+    })
+}
+
+/// Withdraws the request for a share when the sync unit ends.
+struct ResetOnDrop<'a>(&'a SubtaskStatus);
+
+impl Drop for ResetOnDrop<'_> {
+    fn drop(&mut self) {
+        let is_off = matches!(*self.0.verification.background.lock(), Some(BackgroundState::Off { .. }));
+        if !is_off {
+            self.0.set_background(BackgroundState::without_stream());
+        }
+    }
+}
+
+struct BackgroundVerifier {
+    context: SubtaskContext,
+    pacer: Arc<Pacer>,
+}
+
+impl BackgroundVerifier {
+    async fn run(self) {
+        let status = &self.context.status;
+        status.set_background(BackgroundState::Resting);
+        let mut failures_in_a_row = 0;
+        let mut is_allowed = false;
+        loop {
+            let outcome = if is_allowed {
+                Box::pin(self.rest_and_run_pass()).await
+            } else {
+                match Box::pin(find_task_exclusion(&self.context)).await {
+                    Ok(Some(off)) => return status.set_background(off),
+                    Ok(None) => {
+                        is_allowed = true;
+                        sleep(rest_time(START_DELAY)).await;
+                        continue;
+                    }
+                    Err(failure) => Err(failure),
+                }
+            };
+
+            let Err(failure) = outcome else {
+                failures_in_a_row = 0;
+                status.set_findings(PASS_FAILED, &[]);
+                continue;
+            };
+            warn!(%failure, "the background verification was interrupted and will resume; replication continues");
+            status.set_background(BackgroundState::Waiting("it retries after an error".to_owned()));
+            failures_in_a_row += 1;
+            if failures_in_a_row >= FAILURES_BEFORE_FINDING {
+                report_failure(status, failure);
+            }
+            sleep(rest_time(START_DELAY)).await;
+        }
+    }
+
+    /// Waits until a pass is due, and runs or resumes it until it ends.
+    async fn rest_and_run_pass(&self) -> Result<(), Failure> {
+        let context = &self.context;
+        verification::current_serial(context).await?;
+        if let Some(ended_at_ms) = context.status.verification.read(|ledger| ledger.passes().ended_at_ms) {
+            context.status.set_background(BackgroundState::Resting);
+            let rested = Duration::from_millis(verification::unix_time_ms().saturating_sub(ended_at_ms));
+            sleep(rest_time(REST_BETWEEN_PASSES).saturating_sub(rested)).await;
+        }
+
+        loop {
+            let source_files = self.wait_for_share().await;
+            let mut pass = Pass::new(context, &source_files, Arc::clone(&self.pacer))?;
+            let outcome = tokio::select! {
+                outcome = Box::pin(pass.run()) => Some(outcome),
+                () = self.until_must_give_way() => None,
+            };
+            self.pacer.stop_working();
+
+            let Some(outcome) = outcome else {
+                pass.save().await?;
+                continue;
+            };
+            outcome?;
+            info!("a pass of the background verification has ended");
+            return Ok(());
+        }
+    }
+
+    /// Waits until nothing has priority and the leader has assigned a share. Returns the files of the task's sources.
+    async fn wait_for_share(&self) -> BTreeMap<String, String> {
+        let SubtaskContext { status, identity, profile, process, task, .. } = &self.context;
+        loop {
+            if let Some(reason) = self.reason_to_give_way() {
+                status.set_background(BackgroundState::Waiting(reason.to_owned()));
+            } else {
+                let servers = [identity.server().text, profile.server.text.clone()];
+                status.set_background(BackgroundState::Comparing { servers });
+                let shares = process.verification_shares.borrow();
+                if self.apply_share(&shares) {
+                    let files = shares.tasks.get(task).map(|sources| sources.files.clone());
+                    return files.into_iter().flatten().collect();
+                }
+            }
+            sleep(GIVE_WAY_POLL_INTERVAL).await;
+        }
+    }
+
+    async fn until_must_give_way(&self) {
+        while self.reason_to_give_way().is_none() {
+            // A new leader assigns the shares a moment later. The previous share holds until then.
+            self.apply_share(&self.context.process.verification_shares.borrow());
+            sleep(GIVE_WAY_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Passes this subtask's share to the pacer. Returns false if the leader has assigned none.
+    fn apply_share(&self, shares: &VerificationShares) -> bool {
+        let SubtaskContext { task, source_id, .. } = &self.context;
+        let own = shares.shares.iter().find(|share| share.task == *task && share.source_id == *source_id);
+        own.inspect(|share| self.pacer.divide_among(share.subtasks)).is_some()
+    }
+
+    fn reason_to_give_way(&self) -> Option<&'static str> {
+        let status = &self.context.status;
+        if self.context.desired.borrow().as_ref().is_none_or(|desired| desired.switching) {
+            Some("a switch is in progress")
+        } else if status.diff.stage() == DiffStage::DiffRunning {
+            Some("a diff is in progress")
+        } else if status.verification.read(|ledger| ledger.healing_tables().next().is_some()) {
+            Some("the task is healing a table")
+        } else if status.sync.lag_seconds() > MAX_LAG_SECONDS {
+            Some("replication lags")
+        } else {
+            None
+        }
+    }
+}
+
+fn report_failure(status: &SubtaskStatus, failure: Failure) {
+    let finding = Failure::new(Code::DiffFailed, "the background verification keeps failing")
+        .cause(failure.message_with_cause())
+        .workaround("Fix the reported cause. The verification resumes by itself.");
+    status.set_findings(PASS_FAILED, &[finding]);
+}
+
+/// Returns `usual`, unless a test has set another time.
+fn rest_time(usual: Duration) -> Duration {
+    #[cfg(feature = "test-switches")]
+    if let Some(time) = dm_worker_core::test_switches::background_rest() {
+        return time;
+    }
+    usual
+}

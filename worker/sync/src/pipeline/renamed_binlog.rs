@@ -1,0 +1,56 @@
+//! Follows a source that has restarted with another base name for its binlog files.
+//!
+//! The new files are numbered from 1, so their positions sort before those that are applied. The task therefore applies
+//! the files with the previous name, and then starts a new generation of its executed set at the first new file.
+use dm_binlog::BinlogPosition;
+use dm_proto::error::Code;
+use dm_target::ExecutedSet;
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+use super::{Pipeline, mariadb_gtids::PositionSwitch};
+
+impl Pipeline<'_> {
+    /// Handles the first event of a binlog file. If the file sorts before the previous one, builds the executed set with
+    /// which the next unit continues, unless the subtask is stopped first.
+    pub(super) async fn check_for_renamed_binlog(&mut self) -> Result<(), Failure> {
+        let start = BinlogPosition::new(&self.assembler.position().file, 4);
+        let previous = std::mem::replace(&mut self.file_start, start.clone());
+        if start >= previous || start.is_comparable_with(&previous) {
+            return Ok(());
+        }
+
+        let by_position = matches!(self.executed_at_start, ExecutedSet::Position(_));
+        let has_prepared_xa = self.prepared_xa.start_positions().next().is_some();
+        if self.rows.load.is_some() || (has_prepared_xa && by_position) {
+            let pending =
+                if has_prepared_xa { "an XA transaction is prepared" } else { "tables are being copied" };
+            let message = format!(
+                "the source's binlog continues in {} after {}, and positions with both names cannot be ordered while {pending}",
+                start.file, previous.file
+            );
+            return Err(Failure::new(Code::SourceIdentityChanged, message)
+                .reload_workaround(Code::LoadNotRestartable.entry().workaround));
+        }
+        if has_prepared_xa {
+            // A new stream would start before the XA PREPARE, and so arrive here again. GTIDs need no order of files.
+            return Ok(());
+        }
+
+        self.state.flush().await?;
+        let Some(drained) = self.context.drain.run_until_cancelled(self.target.drain()).await else {
+            return Ok(());
+        };
+        drained?;
+        self.state.wait_for_concurrent_ddl().await?;
+        self.state.stage_changed_definitions().await;
+
+        warn!(previous = %previous.file, next = %start.file, "the source has changed the name of its binlog");
+        let fingerprint = self.fingerprint_candidates.file_fingerprint(&start.file).to_text();
+        // The target assigns the real generation.
+        let executed =
+            if by_position { ExecutedSet::up_to_position(0, start) } else { self.target.executed() };
+        self.position_switch = Some(PositionSwitch { executed, fingerprint });
+        Ok(())
+    }
+}

@@ -1,0 +1,62 @@
+//! Outdates all tables after a restart of the source, unless its binlog shows a clean shutdown.
+//!
+//! The current settings say nothing about a crash. They may have been others before it, and no setting protects a
+//! non-transactional table.
+use dm_binlog::{EventHeader, FormatDescription};
+use dm_table_state::Shutdown;
+use dm_worker_core::verification;
+use dm_worker_db::failure::Failure;
+use tracing::warn;
+
+use super::Pipeline;
+
+/// What a stream has seen of the source's runs. A run lasts from a start of the server to its shutdown or crash.
+pub(super) struct SourceRuns {
+    /// The Unix time at which the current run began.
+    pub current_start: Option<u32>,
+    /// How the run would have ended if the next event began another one.
+    pub end_so_far: Shutdown,
+    has_reached_current_run: bool,
+}
+
+impl SourceRuns {
+    pub fn new() -> Self {
+        Self { current_start: None, end_so_far: Shutdown::Unknown, has_reached_current_run: false }
+    }
+}
+
+impl Pipeline<'_> {
+    /// Handles the first event of a binlog file.
+    pub(super) async fn check_for_source_restart(
+        &mut self,
+        header: &EventHeader,
+        format: &FormatDescription,
+    ) -> Result<(), Failure> {
+        let runs = &mut self.source_runs;
+        let previous_end = std::mem::replace(&mut runs.end_so_far, Shutdown::Crash);
+        if runs.has_reached_current_run || !self.reads_own_file {
+            return Ok(());
+        }
+
+        // The source erases `created` for some clients, so the time of the file has to identify the current run.
+        let is_startup = format.created != 0 && header.next_position().is_some();
+        let current_start = runs.current_start.filter(|started_at| header.timestamp >= *started_at);
+        let Some(started_at) = current_start.or(is_startup.then_some(format.created)) else { return Ok(()) };
+        runs.has_reached_current_run = current_start.is_some();
+        let previous_end = match previous_end {
+            // This can also be an ordinary rotation, or the file in which a stream reconnects.
+            Shutdown::Crash if !is_startup => Shutdown::Unknown,
+            end => end,
+        };
+        if previous_end == Shutdown::Crash {
+            let next_file = &self.assembler.position().file;
+            warn!(%next_file, "the source has crashed; its binlog may not match its tables");
+        }
+
+        // Store the risk before the checkpoint can pass this file.
+        verification::update_and_save(self.context, |ledger| {
+            ledger.record_source_start(started_at, current_start.is_some(), previous_end);
+        })
+        .await
+    }
+}

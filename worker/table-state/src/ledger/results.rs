@@ -1,0 +1,240 @@
+//! The part of the ledger that records the results of comparisons, and the differences that the user has acknowledged.
+use dm_schema::TableName;
+use serde::{Deserialize, Serialize};
+
+use super::{ALL_TABLES, Ledger, TableRecord};
+use crate::difference::Difference;
+
+/// The result of comparing one table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Equal,
+    Different,
+    /// The rows are equal, but the definitions are not.
+    OnlyDefinitionDiffers,
+    NotCompared,
+}
+
+/// The result of a comparison for one target table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TableResult {
+    pub table: TableName,
+    pub outcome: Outcome,
+    /// The serial from before the table's comparison began.
+    pub serial: u64,
+    /// The Unix time at which the comparison began. No row was read earlier.
+    pub began_at_ms: u64,
+    pub difference: Difference,
+    /// Why rows were not compared, if any were not.
+    pub reason: String,
+    pub is_background: bool,
+    /// Whether the comparison has not searched for extra rows, because they may have another owner.
+    pub ignores_extra_rows: bool,
+}
+
+impl TableResult {
+    /// Creates the result of a diff or of healing, without the details of a difference.
+    pub fn new(table: TableName, outcome: Outcome, serial: u64, began_at_ms: u64) -> Self {
+        Self {
+            table,
+            outcome,
+            serial,
+            began_at_ms,
+            difference: Difference::default(),
+            reason: String::new(),
+            is_background: false,
+            ignores_extra_rows: false,
+        }
+    }
+}
+
+/// The last comparison that has found a table different.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct DifferingResult {
+    difference: Difference,
+    serial: u64,
+    began_at_ms: u64,
+    /// Whether only the background verification has found the table different.
+    is_background: bool,
+}
+
+impl TableRecord {
+    pub(super) fn is_acknowledged(&self) -> bool {
+        match (&self.acknowledged, &self.differing_result) {
+            (Some(acknowledged), Some(found)) => acknowledged.covers(&found.difference),
+            _ => false,
+        }
+    }
+
+    /// Returns whether the last comparison has found rows that only the target has.
+    pub fn has_extra_rows(&self) -> bool {
+        self.differing_result.as_ref().is_some_and(|found| found.difference.extra.count > 0)
+    }
+
+    /// Returns whether the table has a difference that may be deliberate, so that healing must leave it alone. Missing
+    /// and wrong rows that only the background verification has seen do not count, because it merely reports.
+    pub(super) fn may_differ_deliberately(&self) -> bool {
+        let is_only_reported = self
+            .background_difference()
+            .is_some_and(|difference| difference.extra.count == 0 && difference.definitions.is_empty());
+        self.different && !is_only_reported
+    }
+
+    fn background_difference(&self) -> Option<&Difference> {
+        let found = self.differing_result.as_ref()?;
+        (found.is_background && !self.is_acknowledged()).then_some(&found.difference)
+    }
+
+    fn mark_verified(&mut self, serial: u64, began_at_ms: u64) {
+        self.cleared_serial = self.cleared_serial.max(serial);
+        self.verified_at_ms = Some(began_at_ms);
+    }
+}
+
+impl Ledger {
+    /// Records the result of a finished comparison.
+    pub fn add_result(&mut self, result: &TableResult) {
+        self.start_using();
+        if result.is_background && self.is_superseded(&result.table, result.serial) {
+            self.mark_compared(&result.table);
+            return;
+        }
+        if self.is_healing(&result.table) && result.outcome != Outcome::Equal {
+            // The task is about to remove the difference, or else reports it itself.
+            self.mark_compared(&result.table);
+            return;
+        }
+
+        let is_current = !self.is_obsolete(&result.table, result.serial);
+        let has_equal_rows = matches!(result.outcome, Outcome::Equal | Outcome::OnlyDefinitionDiffers);
+        if has_equal_rows && is_current && !self.is_healing(&result.table) {
+            self.clear_suspicion(&result.table, result.serial);
+        }
+
+        self.mark_compared(&result.table);
+        let record = self.edit(&result.table);
+        record.uncompared = (result.outcome == Outcome::NotCompared).then(|| result.reason.clone());
+        if is_current && !result.is_background {
+            // A table that no diff can compare would otherwise block the switch for ever.
+            record.attempted_serial = record.attempted_serial.max(result.serial);
+        }
+
+        match result.outcome {
+            Outcome::Different | Outcome::OnlyDefinitionDiffers => self.add_difference(result, is_current),
+            Outcome::Equal if is_current => self.add_equality(result),
+            Outcome::Equal | Outcome::NotCompared => {}
+        }
+    }
+
+    /// Reports the rows that a background comparison has found different so far, because it may need days to finish.
+    pub fn add_partial_difference(&mut self, result: &TableResult) {
+        let is_reported = self.records.get(&result.table).is_some_and(|record| record.different);
+        if !is_reported && !self.is_superseded(&result.table, result.serial) {
+            self.add_difference(result, false);
+        }
+    }
+
+    fn add_equality(&mut self, result: &TableResult) {
+        let record = self.edit(&result.table);
+        if result.ignores_extra_rows && record.different && record.background_difference().is_none() {
+            // The extra rows that a diff has found may still be there.
+            if record.is_acknowledged() {
+                record.mark_verified(result.serial, result.began_at_ms);
+            }
+            return;
+        }
+        record.different = false;
+        record.differing_result = None;
+        record.acknowledged = None;
+        record.mark_verified(result.serial, result.began_at_ms);
+    }
+
+    fn add_difference(&mut self, result: &TableResult, is_current: bool) {
+        let record = self.edit(&result.table);
+        let is_known_to_user =
+            record.different && !record.is_acknowledged() && record.background_difference().is_none();
+        let mut difference = result.difference.clone();
+        if result.ignores_extra_rows
+            && record.background_difference().is_none()
+            && let Some(earlier) = &record.differing_result
+        {
+            difference.extra = earlier.difference.extra;
+        }
+
+        record.different = true;
+        record.has_equal_rows = result.outcome == Outcome::OnlyDefinitionDiffers && is_current;
+        // Healing reports no details, and an acknowledgement must not cover unknown ones.
+        record.differing_result = (difference != Difference::default()).then_some(DifferingResult {
+            difference,
+            serial: result.serial,
+            began_at_ms: result.began_at_ms,
+            is_background: result.is_background && !is_known_to_user,
+        });
+        if record.is_acknowledged() && result.difference.is_complete && is_current {
+            record.mark_verified(result.serial, result.began_at_ms);
+        }
+    }
+
+    /// Accepts the difference that the last comparison has found in `table`, and an uncounted rebuild. Returns false if
+    /// there is neither, or if healing or an earlier release has recorded the difference without its details.
+    pub fn acknowledge(&mut self, table: &TableName) -> bool {
+        let was_rebuilt = self.records.get(table).is_some_and(|record| record.was_rebuilt_uncounted);
+        if was_rebuilt {
+            self.edit(table).was_rebuilt_uncounted = false;
+        }
+        let Some(found) = self.records.get(table).and_then(|record| record.differing_result.clone()) else {
+            return was_rebuilt;
+        };
+        if !self.is_healing(table) {
+            // Healing has given the table up, and withholds `synced` until the user decides.
+            self.clear_suspicion(table, self.serial);
+        }
+
+        let is_current = !self.is_obsolete(table, found.serial);
+        let record = self.edit(table);
+        if found.difference.is_complete && is_current {
+            record.mark_verified(found.serial, found.began_at_ms);
+        }
+        record.acknowledged = Some(found.difference);
+        true
+    }
+
+    /// Returns whether a comparison that began at `serial` has read other rows than the table has now, or under other
+    /// rules.
+    fn is_obsolete(&self, table: &TableName, serial: u64) -> bool {
+        let is_replaced =
+            |name: &TableName| self.records.get(name).is_some_and(|record| record.replaced_serial > serial);
+        // A serial from the future belongs to records that were deleted, and would clear risks yet to come.
+        is_replaced(table) || is_replaced(&ALL_TABLES) || serial > self.serial
+    }
+
+    /// Returns whether the rows that a background comparison has read since `serial` may have been repaired or replaced.
+    pub fn is_superseded(&self, table: &TableName, serial: u64) -> bool {
+        self.is_obsolete(table, serial) || self.is_suspected_since(table, serial) || !self.is_due(table)
+    }
+
+    /// Returns whether the last diff found a different table's rows equal.
+    pub fn has_equal_rows(&self, table: &TableName) -> bool {
+        self.records.get(table).is_some_and(|record| record.different && record.has_equal_rows)
+    }
+
+    pub fn is_acknowledged(&self, table: &TableName) -> bool {
+        self.records.get(table).is_some_and(TableRecord::is_acknowledged)
+    }
+
+    /// Returns the table's difference if only the background verification has found it.
+    pub fn background_difference(&self, table: &TableName) -> Option<&Difference> {
+        self.records.get(table)?.background_difference()
+    }
+
+    /// Returns why the last comparison of a table was incomplete, if it was.
+    pub fn uncompared_reason(&self, table: &TableName) -> Option<&str> {
+        self.records.get(table)?.uncompared.as_deref()
+    }
+
+    /// Returns when the last comparison began that found the table equal, whatever has happened since.
+    pub fn last_equal_at_ms(&self, table: &TableName) -> Option<u64> {
+        self.records.get(table)?.verified_at_ms
+    }
+}
