@@ -1,8 +1,8 @@
-//! Checks that a binlog stream omits nothing. The check reads only the events' headers and ROTATE events, and shares no
+//! Checks that a binlog stream omits nothing. The check reads only the events' headers, ROTATE events and GTIDs, and shares no
 //! state with the code that fetches or applies the events.
 use std::fmt;
 
-use crate::{BinlogPosition, Decoder, Event, EventHeader, Flavor, split_file_name, type_code};
+use crate::{BinlogPosition, Decoder, Event, EventHeader, Flavor, Gtid, GtidSet, split_file_name, type_code};
 
 /// The size of MariaDB's START_ENCRYPTION event, which some versions do not send. No transaction is that small.
 const START_ENCRYPTION_BYTES: u32 = 40;
@@ -35,8 +35,11 @@ enum FileEnd {
 #[derive(Debug)]
 pub struct StreamContinuity {
     decoder: Decoder,
-    /// Whether the stream was requested by GTID, so that the server omits the requested transactions.
-    omits_transactions: bool,
+    /// The transactions that the server was asked to omit. All are in its binlog, so this ends when the stream is idle.
+    omitted_gtids: Option<GtidSet>,
+    last_gtid: Option<Gtid>,
+    /// The first gap since that transaction which those GTIDs may explain.
+    requested_gap: Option<Gap>,
     file: String,
     /// The lower 32 bits of the next event's position, which is all that a header has.
     next: u32,
@@ -49,13 +52,20 @@ pub struct StreamContinuity {
 }
 
 impl StreamContinuity {
-    /// Creates the check for a stream that starts at `start`, or that was requested by GTID if that is `None`.
-    pub fn new(flavor: Flavor, start: Option<&BinlogPosition>) -> Self {
+    /// Creates the check for a stream that has asked the server to omit these transactions.
+    pub fn after_gtids(omitted: &GtidSet) -> Self {
+        let start = BinlogPosition::new("", 4);
+        Self { omitted_gtids: Some(omitted.clone()), ..Self::at_position(omitted.flavor(), &start) }
+    }
+
+    pub fn at_position(flavor: Flavor, start: &BinlogPosition) -> Self {
         Self {
             decoder: Decoder::new(flavor),
-            omits_transactions: start.is_none(),
-            file: start.map(|at| at.file.clone()).unwrap_or_default(),
-            next: start.map_or(4, |at| at.pos as u32),
+            omitted_gtids: None,
+            last_gtid: None,
+            requested_gap: None,
+            file: start.file.clone(),
+            next: start.pos as u32,
             file_end: FileEnd::Open,
             unexplained_end: None,
             follows_format: false,
@@ -88,6 +98,10 @@ impl StreamContinuity {
             type_code::ROTATE => self.check_rotate(&header, part),
             type_code::FORMAT_DESCRIPTION => self.check_format(&header, part),
             type_code::HEARTBEAT | type_code::HEARTBEAT_V2 => self.check_heartbeat(&header, part),
+            type_code::GTID | type_code::GTID_TAGGED | type_code::MARIA_GTID => {
+                self.check_position(&header)?;
+                self.check_gtid(part)
+            }
             _ => self.check_position(&header),
         }
     }
@@ -101,9 +115,12 @@ impl StreamContinuity {
 
         let is_encryption_header =
             std::mem::take(&mut self.follows_format) && omitted_bytes <= START_ENCRYPTION_BYTES;
-        let is_requested = self.omits_transactions && !continues_transaction(header);
-        if omitted_bytes != 0 && !is_encryption_header && !is_requested {
-            return Err(self.gap_to(&self.file, start));
+        if omitted_bytes != 0 && !is_encryption_header {
+            let gap = self.gap_to(&self.file, start);
+            if self.omitted_gtids.is_none() || continues_transaction(header) {
+                return Err(gap);
+            }
+            self.requested_gap.get_or_insert(gap);
         }
 
         self.next = end;
@@ -113,14 +130,40 @@ impl StreamContinuity {
         Ok(())
     }
 
+    /// Rejects a gap before a transaction if its GTID shows that a predecessor is missing which was not to be omitted. If the
+    /// source merely lacks that GTID, the next stream begins after `last_gtid`, and so does not see the same gap.
+    fn check_gtid(&mut self, event: &[u8]) -> Result<(), Gap> {
+        let Some(omitted) = &self.omitted_gtids else { return Ok(()) };
+        let gtid = match self.decoder.decode(event) {
+            Ok((_, Event::Gtid(event))) => event.gtid,
+            Ok((_, Event::MariaGtid(event))) => Some(event.gtid),
+            _ => None,
+        };
+        let missing =
+            self.last_gtid.as_ref().zip(gtid.as_ref()).and_then(|(last, next)| skipped_gtid(last, next));
+        self.last_gtid = gtid;
+        match (self.requested_gap.take(), missing) {
+            (Some(gap), Some(missing)) if !omitted.contains(&missing) => Err(gap),
+            _ => Ok(()),
+        }
+    }
+
     /// A heartbeat has the position up to which the server has sent its binlog.
     fn check_heartbeat(&mut self, header: &EventHeader, event: &[u8]) -> Result<(), Gap> {
         let is_about_file = matches!(self.decoder.decode(event), Ok((_, Event::Heartbeat(file))) if *file == *self.file.as_bytes());
         let omitted_bytes = header.log_pos.wrapping_sub(self.next);
         // A position beyond 4 GiB is not in the header.
         let is_ahead = header.log_pos != 0 && (START_ENCRYPTION_BYTES + 1..1 << 31).contains(&omitted_bytes);
-        if is_about_file && is_ahead && !self.omits_transactions {
-            return Err(self.gap_to(&self.file, header.log_pos));
+        if is_about_file && is_ahead {
+            let gap = self.gap_to(&self.file, header.log_pos);
+            if self.omitted_gtids.is_none() {
+                return Err(gap);
+            }
+            self.requested_gap.get_or_insert(gap);
+            self.next = header.log_pos;
+        } else if is_about_file && omitted_bytes == 0 {
+            // The server is waiting at the end of its binlog.
+            self.omitted_gtids = None;
         }
         Ok(())
     }
@@ -138,12 +181,12 @@ impl StreamContinuity {
         // This is the artificial event that names the file of the following events.
         let gap = self.gap_to(&file, start);
         if file == self.file {
-            return if start == self.next || self.omits_transactions { Ok(()) } else { Err(gap) };
+            return if start == self.next || self.omitted_gtids.is_some() { Ok(()) } else { Err(gap) };
         }
         match std::mem::replace(&mut self.file_end, FileEnd::Open) {
             _ if self.file.is_empty() => {}
             _ if goes_back(&self.file, &file) => return Err(gap),
-            _ if self.omits_transactions => {}
+            _ if self.omitted_gtids.is_some() => {}
             FileEnd::Rotated(announced) if announced != file => return Err(gap),
             FileEnd::Rotated(_) | FileEnd::Complete => {}
             FileEnd::Open => self.unexplained_end = Some(gap),
@@ -181,6 +224,23 @@ fn continues_transaction(header: &EventHeader) -> bool {
     matches!(header.type_code, type_code::XID | type_code::TABLE_MAP | type_code::TRANSACTION_PAYLOAD)
 }
 
+/// Returns the GTID before `next` if it belongs between these two of one sequence.
+fn skipped_gtid(last: &Gtid, next: &Gtid) -> Option<Gtid> {
+    match (last, next) {
+        (Gtid::MySql { sid: last_sid, tag: last_tag, gno: last }, Gtid::MySql { sid, tag, gno })
+            if last_sid == sid && last_tag == tag && gno.saturating_sub(*last) > 1 =>
+        {
+            Some(Gtid::MySql { sid: *sid, tag: tag.clone(), gno: gno - 1 })
+        }
+        (Gtid::MariaDb { domain: last_domain, seq: last, .. }, Gtid::MariaDb { domain, server, seq })
+            if last_domain == domain && seq.saturating_sub(*last) > 1 =>
+        {
+            Some(Gtid::MariaDb { domain: *domain, server: *server, seq: seq - 1 })
+        }
+        _ => None,
+    }
+}
+
 /// Returns whether `next` is an earlier file of the same sequence, as after a reset of the binlog.
 fn goes_back(file: &str, next: &str) -> bool {
     matches!((split_file_name(file), split_file_name(next)), (Some((a, m)), Some((b, n))) if a == b && n < m)
@@ -205,8 +265,11 @@ mod tests {
     }
 
     fn first_gap(start: Option<u64>, events: &[Vec<u8>]) -> Option<String> {
-        let start = start.map(|pos| BinlogPosition::new("b.000002", pos));
-        let mut continuity = StreamContinuity::new(Flavor::MySql, start.as_ref());
+        let mut continuity = match start {
+            Some(pos) => StreamContinuity::at_position(Flavor::MySql, &BinlogPosition::new("b.000002", pos)),
+            None => StreamContinuity::after_gtids(&GtidSet::new(Flavor::MySql)),
+        };
+        let events = [&[rotate("b.000002", 0)][..usize::from(start.is_none())], events].concat();
         events.iter().find_map(|event| continuity.check(event).err()).map(|gap| gap.found.to_string())
     }
 
@@ -218,6 +281,16 @@ mod tests {
         let by_gtid = |kind| [[ending_at(type_code::GTID, 1000)].as_slice(), &events(kind)].concat();
         assert_eq!(first_gap(None, &by_gtid(type_code::GTID)), None);
         assert!(first_gap(None, &by_gtid(type_code::XID)).is_some());
+    }
+
+    #[test]
+    fn a_request_by_gtid_explains_no_gap_once_the_stream_has_been_idle() {
+        let events = |heartbeat_at| {
+            let heartbeat = event(type_code::HEARTBEAT, heartbeat_at, b"b.000002");
+            [ending_at(type_code::GTID, 1000), heartbeat, ending_at(type_code::GTID, 1500)]
+        };
+        assert_eq!(first_gap(None, &events(1400)), None);
+        assert!(first_gap(None, &events(1000)).is_some());
     }
 
     #[test]

@@ -132,6 +132,7 @@ impl<'a> Pipeline<'a> {
         let batcher = Batcher::new(target, context, resume);
         let operators = PendingOperators::new(context);
         assembler.set_operators(operators.list().clone());
+        let source_runs = SourceRuns::new(context, start.fingerprint.as_ref());
         Ok(Self {
             context,
             metrics,
@@ -158,7 +159,7 @@ impl<'a> Pipeline<'a> {
             last_event: LastEvent::default(),
             blocked: None,
             reads_own_file: false,
-            source_runs: SourceRuns::new(),
+            source_runs,
             file_start: BinlogPosition::default(),
             should_look_ahead: false,
         })

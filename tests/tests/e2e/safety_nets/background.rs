@@ -62,7 +62,8 @@ async fn its_progress_within_a_table_survives_a_failover() -> Result<()> {
             m.start_task().await?;
 
             // The first cursor may precede the first chunk.
-            let query = "SELECT JSON_VALUE(record, '$**.cursor') FROM dm_meta.shop_verification WHERE record LIKE '%cursor%'";
+            let query = "SELECT REGEXP_SUBSTR(record, 'cursor\":\"[0-9a-f]+') FROM dm_meta.shop_verification \
+                         WHERE record LIKE '%cursor\":\"%'";
             let mut cursors = BTreeSet::new();
             poll(TIMEOUT, "a cursor that has advanced", async || {
                 cursors.extend(m.target.rows(query).await.unwrap_or_default());
@@ -73,7 +74,8 @@ async fn its_progress_within_a_table_survives_a_failover() -> Result<()> {
             m.kill_worker().await?;
 
             // The pass does not read the first row again, so only the next one misses it.
-            wait_until(TIMEOUT, "the end of the pass", async || Ok(m.cluster.background_log()?.passes > 0)).await?;
+            wait_until(TIMEOUT, "the end of the pass", async || Ok(m.cluster.background_log()?.passes > 0))
+                .await?;
             wait_for_text(m, "(1 missing").await?;
             wait_for_text(m, "(2 missing").await.map(drop)
         })

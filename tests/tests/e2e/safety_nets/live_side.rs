@@ -15,7 +15,8 @@ async fn masters_that_have_forgotten_a_switch_cannot_repair_the_live_side() -> R
             m.grant_everything().await?;
             m.start_task().await?;
             let snapshot = m.cluster.dir().join("snapshot");
-            m.command(&["snapshot", "save", &snapshot.display().to_string()]).await?;
+            let saved = m.cluster.dmctl(&["snapshot", "save", &snapshot.display().to_string()]).await?;
+            ensure!(saved.code == 0, "{saved:?}");
             m.command(&SWITCH).await?;
             m.target.run(&["INSERT INTO shop.t VALUES (2, 2)"]).await?;
 

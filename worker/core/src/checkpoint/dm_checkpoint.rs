@@ -206,7 +206,8 @@ impl DmCheckpoint {
             ExecutedSet::Position(set) => {
                 let BinlogPosition { file, pos } = &self.global.position;
                 let before = BinlogPosition::new(file, pos.saturating_sub(1));
-                set.low().is_some() && !set.reaches_past(&before)
+                // After the source has renamed its binlog, the row has our own last position under the previous name.
+                set.low().is_some_and(|low| low.is_comparable_with(&before)) && !set.reaches_past(&before)
             }
             ExecutedSet::MySql(set) => {
                 GtidSet::parse(Flavor::MySql, gtids).is_ok_and(|gtids| !gtids.is_subset_of(set))

@@ -74,12 +74,13 @@ impl BinlogFeed {
 
     /// Returns the check for a stream that starts `at`, unless the task ignores it.
     fn continuity_check(context: &SubtaskContext, at: &StartAt) -> Option<StreamContinuity> {
-        let start = match at {
-            StartAt::Position(position) => Some(position),
-            StartAt::Gtid(_) => None,
-        };
-        let is_checked = !is_ignored(&context.subtask, CONTINUITY_ITEM);
-        is_checked.then(|| StreamContinuity::new(context.identity.flavor, start))
+        if is_ignored(&context.subtask, CONTINUITY_ITEM) {
+            return None;
+        }
+        Some(match at {
+            StartAt::Position(position) => StreamContinuity::at_position(context.identity.flavor, position),
+            StartAt::Gtid(omitted) => StreamContinuity::after_gtids(omitted),
+        })
     }
 
     /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there

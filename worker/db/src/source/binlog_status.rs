@@ -2,6 +2,7 @@
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
+use dm_schema::quote_string;
 use mysql_async::{Conn, Row};
 
 use crate::{
@@ -59,4 +60,30 @@ pub fn binlog_status_sql(identity: &ServerInfo) -> &'static str {
 pub async fn list_binlog_files(conn: &mut Conn) -> mysql_async::Result<Vec<(String, u64)>> {
     let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
     Ok(rows.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
+}
+
+/// Returns whether the binlog from `from` up to the file `next_file` has a shutdown, and no file that a crash has ended.
+/// Returns false if it has too many events to tell.
+pub async fn has_only_clean_shutdowns(
+    conn: &mut Conn,
+    from: &BinlogPosition,
+    next_file: &str,
+) -> mysql_async::Result<bool> {
+    const MAX_EVENTS: usize = 1000;
+    let files = list_binlog_files(conn).await?;
+    let names = files.iter().map(|(name, _)| name).skip_while(|name| **name != from.file);
+
+    let mut has_shutdown = false;
+    for name in names.take_while(|name| *name != next_file) {
+        let start = if *name == from.file { from.pos } else { 4 };
+        let query = format!("SHOW BINLOG EVENTS IN {} FROM {start} LIMIT {MAX_EVENTS}", quote_string(name));
+        let events: Vec<Row> = conn.query(query).await?;
+        let last_type: Option<String> = events.last().and_then(|event| event.get_opt("Event_type")?.ok());
+        match last_type.as_deref() {
+            Some("Stop") => has_shutdown = true,
+            Some("Rotate") => {}
+            _ => return Ok(false),
+        }
+    }
+    Ok(has_shutdown)
 }

@@ -1,7 +1,7 @@
 //! Reads table definitions and other metadata from the source.
 use std::{collections::BTreeMap, time::Duration};
 
-use dm_binlog::BinlogLocation;
+use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
@@ -130,6 +130,22 @@ impl SourceCatalog {
     pub async fn start_time(&mut self) -> Result<Option<u32>, Failure> {
         let message = "cannot read the uptime of the source";
         self.run_query(message, |conn| Box::pin(crate::server::read_start_time(conn))).await
+    }
+
+    /// Returns whether the binlog between `from` and the file `next_file` shows that each restart was clean.
+    pub async fn has_only_clean_shutdowns(
+        &mut self,
+        from: &BinlogPosition,
+        next_file: &str,
+    ) -> Result<bool, Failure> {
+        let message = "cannot read how the source's previous binlog files end";
+        self.run_query(message, |conn| {
+            let (from, next_file) = (from.clone(), next_file.to_owned());
+            Box::pin(
+                async move { super::binlog_status::has_only_clean_shutdowns(conn, &from, &next_file).await },
+            )
+        })
+        .await
     }
 
     /// Returns the names of the collations that the source supports, by collation id.

@@ -2,10 +2,10 @@
 //!
 //! The current settings say nothing about a crash. They may have been others before it, and no setting protects a
 //! non-transactional table.
-use dm_binlog::{EventHeader, FormatDescription};
+use dm_binlog::{BinlogPosition, EventHeader, FormatDescription};
 use dm_table_state::Shutdown;
-use dm_worker_core::verification;
-use dm_worker_db::failure::Failure;
+use dm_worker_core::{context::SubtaskContext, verification};
+use dm_worker_db::{failure::Failure, source::SourceFingerprint};
 use tracing::warn;
 
 use super::Pipeline;
@@ -17,11 +17,22 @@ pub(super) struct SourceRuns {
     /// How the run would have ended if the next event began another one.
     pub end_so_far: Shutdown,
     has_reached_current_run: bool,
+    /// A position in this server's binlog that an earlier stream has passed.
+    passed_position: Option<BinlogPosition>,
 }
 
 impl SourceRuns {
-    pub fn new() -> Self {
-        Self { current_start: None, end_so_far: Shutdown::Unknown, has_reached_current_run: false }
+    pub fn new(context: &SubtaskContext, fingerprint: Option<&SourceFingerprint>) -> Self {
+        let own = fingerprint.filter(|fingerprint| fingerprint.server == context.identity.unique_id());
+        let passed_position = own.map(|SourceFingerprint { file, applied, .. }| {
+            BinlogPosition::new(file, applied.as_ref().map_or(4, |applied| applied.end))
+        });
+        Self {
+            current_start: None,
+            end_so_far: Shutdown::Unknown,
+            has_reached_current_run: false,
+            passed_position,
+        }
     }
 }
 
@@ -34,18 +45,19 @@ impl Pipeline<'_> {
     ) -> Result<(), Failure> {
         let runs = &mut self.source_runs;
         let previous_end = std::mem::replace(&mut runs.end_so_far, Shutdown::Crash);
-        if runs.has_reached_current_run || !self.reads_own_file {
+        let is_startup = format.created != 0 && header.next_position().is_some();
+        if (runs.has_reached_current_run && !is_startup) || !self.reads_own_file {
             return Ok(());
         }
 
         // The source erases `created` for some clients, so the time of the file has to identify the current run.
-        let is_startup = format.created != 0 && header.next_position().is_some();
         let current_start = runs.current_start.filter(|started_at| header.timestamp >= *started_at);
         let Some(started_at) = current_start.or(is_startup.then_some(format.created)) else { return Ok(()) };
         runs.has_reached_current_run = current_start.is_some();
         let previous_end = match previous_end {
             // This can also be an ordinary rotation, or the file in which a stream reconnects.
             Shutdown::Crash if !is_startup => Shutdown::Unknown,
+            Shutdown::Unknown => self.read_previous_end(started_at).await?,
             end => end,
         };
         if previous_end == Shutdown::Crash {
@@ -58,5 +70,26 @@ impl Pipeline<'_> {
             ledger.record_source_start(started_at, current_start.is_some(), previous_end);
         })
         .await
+    }
+
+    /// Asks the source how its previous run has ended. A stream that is requested by GTID omits the files that have only
+    /// applied transactions, and with them the shutdown.
+    async fn read_previous_end(&mut self, started_at: u32) -> Result<Shutdown, Failure> {
+        let has_restarted =
+            verification::update_and_save(self.context, |ledger| ledger.predates_source_start(started_at))
+                .await?;
+        let (true, Some(from)) = (has_restarted, &self.source_runs.passed_position) else {
+            return Ok(Shutdown::Unknown);
+        };
+
+        let next_file = &self.assembler.position().file;
+        match self.state.tables_mut().source_catalog().has_only_clean_shutdowns(from, next_file).await {
+            Ok(true) => Ok(Shutdown::Clean),
+            Ok(false) => Ok(Shutdown::Unknown),
+            Err(failure) => {
+                warn!(%failure, "cannot tell whether the source was shut down cleanly");
+                Ok(Shutdown::Unknown)
+            }
+        }
     }
 }

@@ -151,21 +151,36 @@ impl Ledger {
         self.edit(&ALL_TABLES).target_started_at = Some(started_at);
     }
 
+    /// Returns whether the results were found during an earlier run of the source than the one that began at this time.
+    pub fn predates_source_start(&self, started_at: u32) -> bool {
+        let stored = self.records.get(&ALL_TABLES).and_then(|all| all.source_started_at);
+        stored.is_some_and(|stored| !is_same_start(stored, started_at))
+    }
+
     /// Records that the stream has reached a run of the source that began at this Unix time. `is_current_run` is false
     /// if the source has restarted again since.
     pub fn record_source_start(&mut self, started_at: u32, is_current_run: bool, previous_end: Shutdown) {
         let stored = self.records.get(&ALL_TABLES).and_then(|all| all.source_started_at);
-        // A resumed stream can pass the same start again.
-        let is_known = stored.is_some_and(|stored| {
-            is_same_start(stored, started_at) || (!is_current_run && started_at < stored)
-        });
+        let is_earlier_run = !is_current_run && stored.is_some_and(|stored| started_at < stored);
+        // A resumed stream can pass the same start again. A crash can follow a start within the tolerance.
+        let is_known = is_earlier_run
+            || match previous_end {
+                Shutdown::Crash => self
+                    .records
+                    .get(&ALL_TABLES)
+                    .is_some_and(|all| all.source_recovered_at == Some(started_at)),
+                _ => stored.is_some_and(|stored| is_same_start(stored, started_at)),
+            };
         if is_known {
             return;
         }
 
         self.conditions.source_started_at = Some(started_at);
         match previous_end {
-            Shutdown::Crash => self.add_server_risk(CRASH_REASON),
+            Shutdown::Crash => {
+                self.add_server_risk(CRASH_REASON);
+                self.edit(&ALL_TABLES).source_recovered_at = Some(started_at);
+            }
             Shutdown::Unknown if stored.is_some() => self.add_server_risk(SOURCE_RESTART_REASON),
             Shutdown::Unknown | Shutdown::Clean => {}
         }

@@ -201,8 +201,11 @@ fn only_a_clean_restart_of_the_source_keeps_the_results() {
         assert!(ledger.facts(&table("a")).may_heal());
 
         let serial = ledger.serial();
-        ledger.record_source_start(200, true, Shutdown::Crash);
+        ledger.record_source_start(200, true, previous_end);
         assert_eq!(ledger.serial(), serial, "a resumed stream has passed the same start");
+
+        ledger.record_source_start(201, true, Shutdown::Crash);
+        assert!(matches!(ledger.state_of(&table("a")), Outdated(_)), "a crash has followed within a second");
     }
 }
 

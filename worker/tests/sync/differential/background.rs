@@ -38,17 +38,16 @@ fn read_log(servers: &Servers, offset: u64) -> Result<BackgroundLog> {
     Ok(log)
 }
 
-/// The oracle compares only `d1`, so it takes a true alarm about `d2` for a false one.
+/// The oracle does not compare the marker table, so it takes a true alarm about that table for a false one.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alarm_fails_a_case_that_ends_equal() -> Result<()> {
     let mut servers = Servers::start(pairs::MARIADB_TO_MARIADB, true).await?;
     let script = "verify
         CREATE DATABASE d1;; CREATE TABLE d1.t (id INT PRIMARY KEY)
-        CREATE DATABASE d2;; CREATE TABLE d2.t (id INT PRIMARY KEY);; INSERT INTO d2.t VALUES (1)
         start";
     assert!(matches!(servers.replay(script).await?, Outcome::Equal));
 
-    let outcome = servers.replay(&format!("{script}\non-target DELETE FROM d2.t")).await?;
+    let outcome = servers.replay(&format!("{script}\non-target DELETE FROM marker.m")).await?;
     assert!(
         matches!(&outcome, Outcome::Different(found) if found[0].starts_with("false alarm")),
         "{outcome}"
