@@ -122,8 +122,11 @@ impl Operator {
 
     /// Starts a switch away from `old_side` that keeps the way back.
     pub fn start_switch(&self, old_side: Side, timeout: Duration) -> Result<RunningCommand> {
-        let direction = if old_side == Side::Source { "--reverse" } else { "--back" };
-        self.start_command(&[direction, "--admin=root", &format!("--timeout={}ms", timeout.as_millis())])
+        // The checks write to the idle side on purpose, into the table `canary`.
+        let direction: &[&str] =
+            if old_side == Side::Source { &["--reverse"] } else { &["--back", "--allow=foreign-writes"] };
+        let timeout = format!("--timeout={}ms", timeout.as_millis());
+        self.start_command(&[direction, &["--admin=root", &timeout]].concat())
     }
 
     pub fn start_command(&self, args: &[&str]) -> Result<RunningCommand> {

@@ -102,7 +102,8 @@ pub(crate) struct DiffYaml {
     /// stopping. Only for tables whose rows all come from this task. Default: `false`.
     auto_repair: Option<bool>,
     /// Share of the time in which a replicating task compares its tables in the background, from `0.1%` to `100%`, or
-    /// `off`. Setting a share also includes the servers, tables and tasks that are excluded by default. Default: `5%`.
+    /// `off`. Setting a share also includes the servers, tables and tasks that are excluded by default. Default: 5% with
+    /// those exclusions.
     background: Option<String>,
     /// Time from the end of one diff to the automatic start of the next, such as `24h`; at least `1s`. `0s`
     /// disables periodic diffs. Default: `0s`.

@@ -619,7 +619,7 @@ codes! {
         "The task continues by itself when the cause ends. Keep the source's binlog until then.";
     DdlDestroysRows 51163 "sync-unit" Downstream High NeedsPerson,
         "A replicated statement would destroy rows or values that only the target has. It has not been executed.",
-        "To keep the target's rows, run `dmctl binlog skip`. To execute the statement, pass it to `dmctl binlog replace`.";
+        "To keep the target's rows, run `dmctl binlog skip`. To execute the statement, use binlog replace to replace it with itself.";
     UncountedRebuild 51164 "sync-unit" Downstream Medium NeedsPerson,
         "Healing has copied a table again without being able to check that the target had only the source's rows.",
         "If only the task writes to the target table, run `dmctl diff --acknowledge`. Otherwise restore the other client's rows first.";

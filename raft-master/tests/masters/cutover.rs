@@ -192,7 +192,7 @@ async fn stalls_and_foreign_writes_are_critical_until_they_are_resolved() {
     assert_metric(&cluster, "foreign_writes", 1).await;
     let checks = cluster.operate_cutover(request_with(Check, |o| o.back = true)).await.checks;
     assert!(
-        checks.iter().any(|line| line.message.contains("shop.orders") && !line.is_blocker()),
+        checks.iter().any(|line| line.message.contains("shop.orders") && line.is_blocker()),
         "{checks:?}"
     );
 

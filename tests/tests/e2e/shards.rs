@@ -223,7 +223,7 @@ async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
     let matching_rows =
         || system.target.rows("SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
     wait_until(TIMEOUT, "rows of both kinds", async || Ok(matching_rows().await?.len() >= 6)).await?;
-    one.run(&["TRUNCATE TABLE shop.t_3", "DROP TABLE shop.t_3"]).await?;
+    one.run(&["ALTER TABLE shop.t_3 DROP COLUMN b, MODIFY v BIGINT"]).await?;
     one.run(&["ALTER TABLE shop.t_2 DROP COLUMN b, MODIFY v BIGINT"]).await?;
     run_on_all_sources(system, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"])
         .await?;
@@ -234,6 +234,13 @@ async fn independent_ddl_scenario(system: &mut ShardCluster) -> Result<()> {
         Ok(system.target.rows("SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
     })
     .await?;
+    one.run(&[
+        "TRUNCATE TABLE shop.t_3",
+        "DROP TABLE shop.t_3",
+        "INSERT INTO shop.t_1 (id, a) VALUES (78, 8)",
+    ])
+    .await?;
+    system.target.wait_for_row("SELECT 1 FROM shop.t WHERE id = 78").await?;
     ensure!(
         system.target.rows("SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
         "the rows of a dropped shard must be kept, as in DM"

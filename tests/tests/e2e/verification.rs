@@ -239,6 +239,8 @@ routes: {r: {schema-pattern: shop, table-pattern: 'b*', target-schema: shop, tar
         query("SELECT id FROM shop.a UNION ALL SELECT id FROM shop.b ORDER BY 1").await?,
         ["1", "1", "2"]
     );
+    // The DROP would be skipped while the table has the kept rows.
+    f.target.run(&["DELETE FROM shop.a"]).await?;
     f.source.run(&["DROP TABLE shop.a"]).await?;
     wait_until(TIMEOUT, "the mark to be removed", async || Ok(query(&marked).await? == ["b"])).await
 }

@@ -298,9 +298,14 @@ async fn grant_shares(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::
     if message.shares.is_empty() {
         return;
     }
-    let authority = Some(state.lock().authority.clone());
     // The test may have killed the worker already.
-    let _ = down.send(Down { authority, body: Some(down::Body::VerificationShares(message)) }).await;
+    let Ok(slot) = down.reserve().await else { return };
+    // The lock keeps an assignment with a later revision from overtaking this message.
+    let state = state.lock();
+    slot.send(Down {
+        authority: Some(state.authority.clone()),
+        body: Some(down::Body::VerificationShares(message)),
+    });
 }
 
 /// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for

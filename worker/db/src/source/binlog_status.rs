@@ -62,28 +62,42 @@ pub async fn list_binlog_files(conn: &mut Conn) -> mysql_async::Result<Vec<(Stri
     Ok(rows.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
 }
 
-/// Returns whether the binlog from `from` up to the file `next_file` has a shutdown, and no file that a crash has ended.
-/// Returns false if it has too many events to tell.
-pub async fn has_only_clean_shutdowns(
+/// The last event of a closed binlog file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileEnd {
+    Rotate,
+    Stop,
+    /// Any other event, which only a crash leaves there.
+    Abrupt,
+    /// The file has too many further events to read them.
+    Unknown,
+}
+
+/// Returns how each file ends, from the position `from` up to the file `next_file`. The result is empty if the server has
+/// purged that position.
+pub async fn read_file_ends(
     conn: &mut Conn,
     from: &BinlogPosition,
     next_file: &str,
-) -> mysql_async::Result<bool> {
+) -> mysql_async::Result<Vec<(String, FileEnd)>> {
     const MAX_EVENTS: usize = 1000;
-    let files = list_binlog_files(conn).await?;
-    let names = files.iter().map(|(name, _)| name).skip_while(|name| **name != from.file);
+    let mut names = Vec::from_iter(list_binlog_files(conn).await?.into_iter().map(|(name, _)| name));
+    // The last file is still open.
+    names.pop();
 
-    let mut has_shutdown = false;
-    for name in names.take_while(|name| *name != next_file) {
-        let start = if *name == from.file { from.pos } else { 4 };
-        let query = format!("SHOW BINLOG EVENTS IN {} FROM {start} LIMIT {MAX_EVENTS}", quote_string(name));
+    let mut ends = Vec::new();
+    for name in names.into_iter().take_while(|name| name != next_file).skip_while(|name| *name != from.file) {
+        let start = if name == from.file { from.pos } else { 4 };
+        let query = format!("SHOW BINLOG EVENTS IN {} FROM {start} LIMIT {MAX_EVENTS}", quote_string(&name));
         let events: Vec<Row> = conn.query(query).await?;
         let last_type: Option<String> = events.last().and_then(|event| event.get_opt("Event_type")?.ok());
-        match last_type.as_deref() {
-            Some("Stop") => has_shutdown = true,
-            Some("Rotate") => {}
-            _ => return Ok(false),
-        }
+        let end = match last_type.as_deref() {
+            Some("Rotate") => FileEnd::Rotate,
+            Some("Stop") => FileEnd::Stop,
+            _ if events.len() == MAX_EVENTS => FileEnd::Unknown,
+            _ => FileEnd::Abrupt,
+        };
+        ends.push((name, end));
     }
-    Ok(has_shutdown)
+    Ok(ends)
 }

@@ -19,7 +19,7 @@ pub use binlog::{
     next_event_part, open_binlog, pin_binlog_file,
 };
 pub use binlog_scan::BinlogScan;
-pub use binlog_status::{BinlogStatus, binlog_status_sql, list_binlog_files, read_binlog_status};
+pub use binlog_status::{BinlogStatus, FileEnd, binlog_status_sql, list_binlog_files, read_binlog_status};
 pub use connect::{connect, connect_for_scan};
 pub use end_reader::{BinlogEndReader, SourceEnd, read_source_end};
 pub use exact_definition::{ExactDefinition, exact_definition};

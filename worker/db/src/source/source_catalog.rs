@@ -12,7 +12,12 @@ use dm_target::strip_auto_increment;
 use futures::future::BoxFuture;
 use mysql_async::Conn;
 
-use super::{connect, exact_definition::exact_definition, list_binlog_files, read_binlog_status};
+use super::{
+    binlog_status::{FileEnd, read_file_ends},
+    connect,
+    exact_definition::exact_definition,
+    list_binlog_files, read_binlog_status,
+};
 use crate::{
     catalog,
     connection::QueryTimeout,
@@ -132,18 +137,16 @@ impl SourceCatalog {
         self.run_query(message, |conn| Box::pin(crate::server::read_start_time(conn))).await
     }
 
-    /// Returns whether the binlog between `from` and the file `next_file` shows that each restart was clean.
-    pub async fn has_only_clean_shutdowns(
+    /// Returns how the binlog files end, from the position `from` up to the file `next_file`.
+    pub async fn file_ends(
         &mut self,
         from: &BinlogPosition,
         next_file: &str,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Vec<(String, FileEnd)>, Failure> {
         let message = "cannot read how the source's previous binlog files end";
         self.run_query(message, |conn| {
             let (from, next_file) = (from.clone(), next_file.to_owned());
-            Box::pin(
-                async move { super::binlog_status::has_only_clean_shutdowns(conn, &from, &next_file).await },
-            )
+            Box::pin(async move { read_file_ends(conn, &from, &next_file).await })
         })
         .await
     }

@@ -162,11 +162,6 @@ impl EncodedChange {
         self.is_replay
     }
 
-    /// Keeps the change from being merged or compacted with another.
-    pub fn keep_separate(&mut self) {
-        self.standalone = true;
-    }
-
     /// Returns whether the change may be part of a multi-row statement.
     pub fn may_merge(&self) -> bool {
         !self.standalone

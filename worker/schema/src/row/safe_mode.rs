@@ -50,8 +50,23 @@ impl RowWriter {
         self.encode_with_mode(out, change, WriteMode::Replay)
     }
 
+    /// Encodes a replayed INSERT as a DELETE of the row with the same identity, and an ordinary INSERT. Unlike a REPLACE,
+    /// that fails if another row has one of its other unique values.
+    pub fn encode_replay_by_identity(
+        &self,
+        out: &mut SqlFragments,
+        after: RowImage<'_, '_>,
+    ) -> Result<[EncodedChange; 2], WriteError> {
+        self.check_replacing_row(after)?;
+        let mode = if self.is_keyless() { WriteMode::Replay } else { WriteMode::ReplayByKey };
+        let delete = self.encode_with_mode(out, RowChange::Delete { before: after }, mode)?;
+        let insert = self.encode(out, RowChange::Insert { after })?;
+        // Neither may be merged with another change, which could alter their order or their conditions.
+        Ok([delete, insert].map(|change| EncodedChange { standalone: true, ..change }))
+    }
+
     /// Fails if a row that takes the place of an existing one would lack some of its values.
-    pub fn check_replacing_row(&self, after: RowImage<'_, '_>) -> Result<(), WriteError> {
+    fn check_replacing_row(&self, after: RowImage<'_, '_>) -> Result<(), WriteError> {
         if let Some(column) = &self.safe.target_only_column {
             let table = self.target().quoted();
             return Err(WriteError::TargetColumnOnly { table, column: column.clone() });

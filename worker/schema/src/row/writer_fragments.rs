@@ -22,6 +22,8 @@ pub(super) enum WriteMode {
     Normal,
     /// The change may have been applied before.
     Replay,
+    /// Like `Replay`, for a DELETE of whichever row has the identity key.
+    ReplayByKey,
     /// The columns that the after image omits get the source's defaults, as in an INSERT.
     ResetOmitted,
 }
@@ -82,7 +84,8 @@ impl RowWriter {
         for image in [before, after].into_iter().flatten() {
             self.check_column_count(image)?;
         }
-        let (is_replay, resets) = (mode == WriteMode::Replay, mode == WriteMode::ResetOmitted);
+        let is_replay = matches!(mode, WriteMode::Replay | WriteMode::ReplayByKey);
+        let resets = mode == WriteMode::ResetOmitted;
         let begin = out.text.len();
         let key = out.next_index();
         self.push_identity_condition(&mut out.text, before, after)?;
@@ -97,7 +100,9 @@ impl RowWriter {
         out.end_fragment();
         let key_bytes = out.text.len() - begin;
         let extra_condition = out.next_index();
-        if let Some(before) = before {
+        if let Some(before) = before
+            && mode != WriteMode::ReplayByKey
+        {
             match if is_replay { self.nullable_key_condition(before)? } else { None } {
                 Some(condition) => out.text.extend_from_slice(&condition),
                 None => self.push_full_row_condition(&mut out.text, before)?,

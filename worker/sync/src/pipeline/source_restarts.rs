@@ -5,7 +5,10 @@
 use dm_binlog::{BinlogPosition, EventHeader, FormatDescription};
 use dm_table_state::Shutdown;
 use dm_worker_core::{context::SubtaskContext, verification};
-use dm_worker_db::{failure::Failure, source::SourceFingerprint};
+use dm_worker_db::{
+    failure::Failure,
+    source::{FileEnd, SourceFingerprint},
+};
 use tracing::warn;
 
 use super::Pipeline;
@@ -43,8 +46,9 @@ impl Pipeline<'_> {
         header: &EventHeader,
         format: &FormatDescription,
     ) -> Result<(), Failure> {
+        let file = self.assembler.position().file.clone();
         let runs = &mut self.source_runs;
-        let previous_end = std::mem::replace(&mut runs.end_so_far, Shutdown::Crash);
+        let previous_end = std::mem::replace(&mut runs.end_so_far, Shutdown::Crash(file.clone()));
         let is_startup = format.created != 0 && header.next_position().is_some();
         if (runs.has_reached_current_run && !is_startup) || !self.reads_own_file {
             return Ok(());
@@ -56,13 +60,12 @@ impl Pipeline<'_> {
         runs.has_reached_current_run = current_start.is_some();
         let previous_end = match previous_end {
             // This can also be an ordinary rotation, or the file in which a stream reconnects.
-            Shutdown::Crash if !is_startup => Shutdown::Unknown,
-            Shutdown::Unknown => self.read_previous_end(started_at).await?,
+            Shutdown::Crash(_) if !is_startup => Shutdown::Unknown,
+            Shutdown::Unknown => self.read_previous_end(&file).await,
             end => end,
         };
-        if previous_end == Shutdown::Crash {
-            let next_file = &self.assembler.position().file;
-            warn!(%next_file, "the source has crashed; its binlog may not match its tables");
+        if let Shutdown::Crash(file) = &previous_end {
+            warn!(%file, "the source has crashed; its binlog may not match its tables");
         }
 
         // Store the risk before the checkpoint can pass this file.
@@ -74,22 +77,24 @@ impl Pipeline<'_> {
 
     /// Asks the source how its previous run has ended. A stream that is requested by GTID omits the files that have only
     /// applied transactions, and with them the shutdown.
-    async fn read_previous_end(&mut self, started_at: u32) -> Result<Shutdown, Failure> {
-        let has_restarted =
-            verification::update_and_save(self.context, |ledger| ledger.predates_source_start(started_at))
-                .await?;
-        let (true, Some(from)) = (has_restarted, &self.source_runs.passed_position) else {
-            return Ok(Shutdown::Unknown);
+    async fn read_previous_end(&mut self, next_file: &str) -> Shutdown {
+        let Some(from) = self.source_runs.passed_position.as_ref().filter(|from| from.file != next_file)
+        else {
+            return Shutdown::Unknown;
         };
-
-        let next_file = &self.assembler.position().file;
-        match self.state.tables_mut().source_catalog().has_only_clean_shutdowns(from, next_file).await {
-            Ok(true) => Ok(Shutdown::Clean),
-            Ok(false) => Ok(Shutdown::Unknown),
+        let ends = match self.state.tables_mut().source_catalog().file_ends(from, next_file).await {
+            Ok(ends) => ends,
             Err(failure) => {
                 warn!(%failure, "cannot tell whether the source was shut down cleanly");
-                Ok(Shutdown::Unknown)
+                return Shutdown::Unknown;
             }
+        };
+
+        let find = |wanted| ends.iter().rfind(|(_, end)| *end == wanted).map(|(file, _)| file.clone());
+        match (find(FileEnd::Abrupt), find(FileEnd::Unknown), find(FileEnd::Stop)) {
+            (Some(file), ..) => Shutdown::Crash(file),
+            (None, None, Some(_)) => Shutdown::Clean,
+            _ => Shutdown::Unknown,
         }
     }
 }

@@ -284,19 +284,12 @@ impl TransactionChanges {
             self.push(table, change, encoded, cascades && row.is_none());
         }
         let Some(after) = row else { return Ok(()) };
-        if !self.protects_other_rows {
+        if self.protects_other_rows {
+            for encoded in table.writer.encode_replay_by_identity(&mut self.fragments, after)? {
+                self.push(table, change, encoded, false);
+            }
+        } else {
             let encoded = table.writer.encode_replay(&mut self.fragments, RowChange::Insert { after })?;
-            self.push(table, change, encoded, false);
-            return Ok(());
-        }
-
-        // Only the row with the same identity goes. A row that has the value of another unique key makes the INSERT fail.
-        table.writer.check_replacing_row(after)?;
-        let delete = table.writer.encode_replay(&mut self.fragments, RowChange::Delete { before: after })?;
-        let insert = table.writer.encode(&mut self.fragments, RowChange::Insert { after })?;
-        for mut encoded in [delete, insert] {
-            // Compaction would turn the pair into a REPLACE again.
-            encoded.keep_separate();
             self.push(table, change, encoded, false);
         }
         Ok(())

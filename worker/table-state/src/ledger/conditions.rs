@@ -38,10 +38,11 @@ pub(super) struct RulesStamp {
 }
 
 /// What the binlog shows before the first file of a run of the source.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shutdown {
     Clean,
-    Crash,
+    /// A crash has ended the binlog file with this name.
+    Crash(String),
     /// The stream has not read the end of the previous run.
     Unknown,
 }
@@ -151,12 +152,6 @@ impl Ledger {
         self.edit(&ALL_TABLES).target_started_at = Some(started_at);
     }
 
-    /// Returns whether the results were found during an earlier run of the source than the one that began at this time.
-    pub fn predates_source_start(&self, started_at: u32) -> bool {
-        let stored = self.records.get(&ALL_TABLES).and_then(|all| all.source_started_at);
-        stored.is_some_and(|stored| !is_same_start(stored, started_at))
-    }
-
     /// Records that the stream has reached a run of the source that began at this Unix time. `is_current_run` is false
     /// if the source has restarted again since.
     pub fn record_source_start(&mut self, started_at: u32, is_current_run: bool, previous_end: Shutdown) {
@@ -164,11 +159,10 @@ impl Ledger {
         let is_earlier_run = !is_current_run && stored.is_some_and(|stored| started_at < stored);
         // A resumed stream can pass the same start again. A crash can follow a start within the tolerance.
         let is_known = is_earlier_run
-            || match previous_end {
-                Shutdown::Crash => self
-                    .records
-                    .get(&ALL_TABLES)
-                    .is_some_and(|all| all.source_recovered_at == Some(started_at)),
+            || match &previous_end {
+                Shutdown::Crash(file) => {
+                    self.records.get(&ALL_TABLES).is_some_and(|all| all.crashed_file.as_ref() == Some(file))
+                }
                 _ => stored.is_some_and(|stored| is_same_start(stored, started_at)),
             };
         if is_known {
@@ -177,9 +171,9 @@ impl Ledger {
 
         self.conditions.source_started_at = Some(started_at);
         match previous_end {
-            Shutdown::Crash => {
+            Shutdown::Crash(file) => {
                 self.add_server_risk(CRASH_REASON);
-                self.edit(&ALL_TABLES).source_recovered_at = Some(started_at);
+                self.edit(&ALL_TABLES).crashed_file = Some(file);
             }
             Shutdown::Unknown if stored.is_some() => self.add_server_risk(SOURCE_RESTART_REASON),
             Shutdown::Unknown | Shutdown::Clean => {}
@@ -202,6 +196,7 @@ impl Ledger {
         let all = self.edit(&ALL_TABLES);
         all.source_started_at = source;
         all.target_started_at = target;
+        all.crashed_file = None;
     }
 
     fn add_server_risk(&mut self, reason: &str) {

@@ -70,9 +70,9 @@ pub struct TableRecord {
     source_started_at: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     target_started_at: Option<u32>,
-    /// For [`ALL_TABLES`]: the time in the binlog at which the source started after its last crash.
+    /// For [`ALL_TABLES`]: the binlog file that the last crash of the source has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
-    source_recovered_at: Option<u32>,
+    crashed_file: Option<String>,
     /// For [`ALL_TABLES`]: the progress of the background verification.
     #[serde(skip_serializing_if = "Option::is_none")]
     passes: Option<Passes>,

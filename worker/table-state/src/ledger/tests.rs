@@ -189,13 +189,13 @@ fn a_record_without_conditions_adopts_the_present_ones() {
 
 #[test]
 fn only_a_clean_restart_of_the_source_keeps_the_results() {
-    for previous_end in [Shutdown::Clean, Shutdown::Crash, Shutdown::Unknown] {
+    for previous_end in [Shutdown::Clean, Shutdown::Crash("b.1".to_owned()), Shutdown::Unknown] {
         let mut ledger = ledger_of(&[]);
         ledger.record_source_start(100, true, Shutdown::Unknown);
         compare(&mut ledger, "a", Outcome::Equal, 0);
 
         let mut ledger = reopen(&ledger);
-        ledger.record_source_start(200, true, previous_end);
+        ledger.record_source_start(200, true, previous_end.clone());
         let is_verified = ledger.state_of(&table("a")) == VerifiedAt(7);
         assert_eq!(is_verified, previous_end == Shutdown::Clean, "{previous_end:?}");
         assert!(ledger.facts(&table("a")).may_heal());
@@ -204,7 +204,7 @@ fn only_a_clean_restart_of_the_source_keeps_the_results() {
         ledger.record_source_start(200, true, previous_end);
         assert_eq!(ledger.serial(), serial, "a resumed stream has passed the same start");
 
-        ledger.record_source_start(201, true, Shutdown::Crash);
+        ledger.record_source_start(201, true, Shutdown::Crash("b.2".to_owned()));
         assert!(matches!(ledger.state_of(&table("a")), Outdated(_)), "a crash has followed within a second");
     }
 }

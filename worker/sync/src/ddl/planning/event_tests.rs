@@ -98,9 +98,14 @@ fn a_plain_alter_table_needs_only_the_definition_on_the_target() {
 }
 
 #[test]
-fn a_plain_create_or_drop_needs_no_query() {
+fn a_plain_create_or_drop_needs_no_query_but_that_for_its_permit() {
+    let mut cache = FactCache::default();
+    let drop = plan_sql("DROP TABLE t", "8.0.36", &cache);
+    assert_eq!(missing_fact(drop), FactRequest::TargetOnlyRows(vec![table_name()]));
+    cache.table_facts.insert(table_name(), dm_table_state::TableFacts::new(&table_name()));
+
     for sql in ["DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY)"] {
-        let plan = plan_sql(sql, "8.0.36", &FactCache::default()).unwrap();
+        let plan = plan_sql(sql, "8.0.36", &cache).unwrap();
         assert_eq!((plan.steps.len(), plan.notes.len()), (1, 0), "{sql}");
     }
 }
