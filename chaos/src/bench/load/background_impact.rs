@@ -8,16 +8,18 @@ use dm_tests::{
     BACKGROUND_REST, Cluster, ClusterOptions, Database, Migration, SourceFile, TaskFile, wait_until,
 };
 use futures::future::try_join_all;
+use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     TIMEOUT,
     impact::{CLIENTS, Options, run_client, start_source},
+    rivals::run_command,
     wait_for_load_record,
 };
 use crate::bench::setting::Setting;
 
-const TURNS: u32 = 6;
+const TURNS: u32 = 12;
 
 pub async fn run(options: &Options) -> Result<()> {
     let (from, to) = options.servers.pair();
@@ -34,6 +36,7 @@ pub async fn run(options: &Options) -> Result<()> {
     wait_for_load_record(&mut migration.target.conn().await?, "sbtest", "chunk = -1 AND state = 'finished'")
         .await?;
 
+    separate_cores(&migration).await?;
     let turn = Duration::from_secs(options.seconds) / TURNS;
     let mut without = Vec::new();
     let mut with = Vec::new();
@@ -50,6 +53,26 @@ pub async fn run(options: &Options) -> Result<()> {
     let p99_with = print_row("with the background verification", with)?;
     let change = (p99_with.as_secs_f64() / p99_without.as_secs_f64() - 1.0) * 100.0;
     println!("The p99 latency changes by {change:+.1}%. Passes that have ended: {passes}.");
+    Ok(())
+}
+
+/// Gives the source and the application one core, and the target and the cluster another. They would be on separate machines
+/// in production, so the target's and the worker's share of the comparison must not count against the application.
+async fn separate_cores(migration: &Migration) -> Result<()> {
+    let application = [migration.source.pid()?, std::process::id()];
+    let others = [
+        migration.target.pid()?,
+        migration.cluster.member("m1")?.pid()?,
+        migration.cluster.member("w1")?.pid()?,
+    ];
+    for (core, pids) in [("0", &application[..]), ("1", &others)] {
+        for pid in pids {
+            let mut command = Command::new("taskset");
+            command.args(["--all-tasks", "--cpu-list", "--pid", core, &pid.to_string()]);
+            command.stdout(std::process::Stdio::null());
+            run_command(command, "taskset").await?;
+        }
+    }
     Ok(())
 }
 
