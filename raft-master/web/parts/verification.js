@@ -23,7 +23,13 @@ const rank = ({ state }) => Object.keys(STATES).indexOf(state);
 
 function tableRow({ source, table: name, state, reason }) {
   const [tone, text] = STATES[state] ?? STATES.outdated;
-  return [JSON.stringify([source, name, state]), h("code", name), source, badge(tone, text()), reason || h("span.hint.zero", "–")];
+  return [
+    JSON.stringify([source, name, state]),
+    h("code", name),
+    source,
+    badge(tone, text()),
+    reason || h("span.hint.zero", "–"),
+  ];
 }
 
 /** Describes the background verification of the subtasks, with each distinct state once. */
