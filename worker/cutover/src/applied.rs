@@ -39,8 +39,17 @@ pub async fn first_missing_write(
             Position { gtid: set.to_string(), ..Position::default() }
         }
         ResumePoint::Position(Some(position)) if is_same_server => {
-            if position >= end.in_binlog() {
+            if position.has_reached(&end.in_binlog()) {
                 return Ok(None);
+            }
+            if position >= end.in_binlog() {
+                let message = format!(
+                    "the task is at {}, and has not followed {} to its new binlog name",
+                    position.text(),
+                    old.main.server
+                );
+                return Err(Failure::new(Code::CutoverFailed, message)
+                    .workaround("Wait until the task is synced. Then start the switch again."));
             }
             end.moved_to(&position)
         }

@@ -5,6 +5,7 @@ use dm_tests::{FixtureOptions, Migration, Pair, SourceFile, pairs};
 use mysql_async::prelude::Queryable as _;
 
 use super::{SOURCE, TASK, prepare, start_verified, wait_for_tables, wait_for_text};
+use crate::migrate::user::run_in_client;
 
 async fn assert_follows_another_binlog_name(pair: Pair, gtid: bool) -> Result<()> {
     let mut options = FixtureOptions::between(pair, 1);
@@ -46,6 +47,34 @@ async fn mysql_without_gtids_is_followed_to_another_binlog_name() -> Result<()> 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_with_gtids_is_followed_to_another_binlog_name() -> Result<()> {
     assert_follows_another_binlog_name(pairs::MYSQL_80_TO_MARIADB, true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_return_to_an_earlier_binlog_name_loses_no_transaction() -> Result<()> {
+    let mut options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+    options.source.1.extra.extend(["log-bin=earlier", "log-bin-index=shared.index"].map(str::to_owned));
+    let migration = prepare(options).await?;
+    migration
+        .run(async |m| {
+            m.source.restart_with("log-bin=later").await?;
+            for id in 10..20 {
+                m.source.run(&[&format!("INSERT INTO shop.t VALUES ({id}, 0)")]).await?;
+            }
+            start_verified(m).await?;
+            m.command(&["pause-task", TASK]).await?;
+
+            // Row 2 gets a GTID that the task has applied, so a request by GTID would omit its file.
+            for (name, id) in [("earlier", 2), ("later", 3)] {
+                m.source.restart_with(&format!("log-bin={name}")).await?;
+                m.source.run(&[&format!("INSERT INTO shop.t VALUES ({id}, 0)")]).await?;
+            }
+            m.command(&["resume-task", TASK]).await?;
+
+            m.target.wait_for_row("SELECT 1 FROM shop.t WHERE id = 3").await?;
+            m.wait_replicated().await?;
+            m.assert_same_data().await
+        })
+        .await
 }
 
 /// Restores the target's rows and lanes from before `lost` commits, without closing a connection. Then writes once more.
@@ -90,6 +119,37 @@ async fn a_target_that_is_restored_under_the_task_gets_its_lost_commits_again() 
                 super::verify(m).await?;
             }
             Ok(())
+        })
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_task_notices_that_the_target_was_restored_from_a_dump() -> Result<()> {
+    let migration = prepare(FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1)).await?;
+    migration
+        .run(async |m| {
+            start_verified(m).await?;
+            let dump = tokio::process::Command::new("mariadb-dump")
+                .args(["--no-defaults", "--host=127.0.0.1", "--user=root", "--single-transaction"])
+                .arg(format!("--port={}", m.target.port()))
+                .args(["--databases", "dm_meta", "shop"])
+                .env("MYSQL_PWD", m.target.password())
+                .kill_on_drop(true)
+                .output()
+                .await?;
+            ensure!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
+            m.source.run(&["INSERT INTO shop.t VALUES (2, 2)"]).await?;
+            m.target.wait_for_row("SELECT 1 FROM shop.t WHERE id = 2").await?;
+            m.wait_replicated().await?;
+
+            // The worker keeps its connections, but does not see the half-restored target.
+            m.cluster.freeze("w1")?;
+            run_in_client(&m.target, &[], &dump.stdout).await?;
+            assert_eq!(m.target.rows("SELECT id FROM shop.t").await?, ["'1'"]);
+            m.cluster.thaw("w1")?;
+
+            m.wait_same_data().await?;
+            wait_for_text(m, "the target has gone back in time").await.map(drop)
         })
         .await
 }

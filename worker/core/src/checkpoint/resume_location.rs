@@ -71,7 +71,7 @@ impl ResumeLocation {
         let mut at = self.position.clone();
         let mut scan =
             BinlogScan::open(&context.source, &context.identity, StartAt::Position(at.clone())).await?;
-        while !wanted.is_empty() && at < end {
+        while !wanted.is_empty() && !at.has_reached(&end) {
             let (header, event) = scan.next(|| at.text()).await?;
             at.pos = header.next_position().map_or(at.pos, u64::from);
             match event {

@@ -19,7 +19,9 @@ pub async fn has_no_foreign_write(context: &SubtaskContext) -> Result<bool, Fail
         let key = (context.task.clone(), ServerInfo::of_target(&mut conn).await?.unique_id());
         let Some(end) = read_binlog_status(&mut conn).await? else { return Ok(false) };
         let mut sides = context.process.clean_idle_sides.subscribe();
-        Ok(sides.wait_for(|sides| sides.get(&key) >= Some(&end.location.position)).await.is_ok())
+        let watched = sides
+            .wait_for(|sides| sides.get(&key).is_some_and(|clean| clean.has_reached(&end.location.position)));
+        Ok(watched.await.is_ok())
     };
     tokio::time::timeout(WATCH_TIMEOUT, Box::pin(checking)).await.unwrap_or(Ok(false))
 }

@@ -2,9 +2,10 @@
 //!
 //! The new files are numbered from 1, so their positions sort before those that are applied. The task therefore applies
 //! the files with the previous name, and then starts a new generation of its executed set at the first new file.
-use dm_binlog::BinlogPosition;
+use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::error::Code;
 use dm_target::ExecutedSet;
+use dm_worker_core::transaction::gtid_order::GtidOrder;
 use dm_worker_db::failure::Failure;
 use tracing::warn;
 
@@ -46,11 +47,17 @@ impl Pipeline<'_> {
         self.state.stage_changed_definitions().await;
 
         warn!(previous = %previous.file, next = %start.file, "the source has changed the name of its binlog");
-        let fingerprint = self.fingerprint_candidates.file_fingerprint(&start.file).to_text();
+        let mut fingerprint = self.fingerprint_candidates.file_fingerprint(&start.file);
+        // MariaDB keeps a GTID state for each name, so this file may repeat GTIDs. A request by GTID could then omit it.
+        if let Some(gtids) = self.gtid_order.as_ref().and_then(GtidOrder::gtid_position) {
+            fingerprint.resume_at =
+                Some(BinlogLocation { position: start.clone(), gtids: gtids.to_string() });
+        }
+
         // The target assigns the real generation.
         let executed =
             if by_position { ExecutedSet::up_to_position(0, start) } else { self.target.executed() };
-        self.position_switch = Some(PositionSwitch { executed, fingerprint });
+        self.position_switch = Some(PositionSwitch { executed, fingerprint: fingerprint.to_text() });
         Ok(())
     }
 }

@@ -104,7 +104,7 @@ impl<'a> ValidationStream<'a> {
 
     fn advance_read_position(&self, position: &BinlogPosition) {
         self.validator.read_position.send_if_modified(|read| {
-            let further = *position > *read;
+            let further = *position > *read || !position.is_comparable_with(read);
             if further {
                 read.clone_from(position);
             }
