@@ -5,15 +5,16 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use dm_tests::{BackgroundLog, pairs, wait_until};
+use mysql_async::{Row, prelude::Queryable as _};
 
 use super::{outcome::Outcome, servers::Servers};
 
 const PASS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for one more complete pass, and returns the alarms after `offset` in the worker's log. The oracle has found no
-/// difference at any comparison of the case, so each alarm is false.
+/// difference at any comparison of the case, so an alarm is false unless the oracle cannot see its cause.
 pub async fn find_false_alarms(servers: &Servers, offset: u64) -> Result<Vec<String>> {
     let wanted = read_log(servers, offset)?.passes + 2;
     let is_off = || {
@@ -24,7 +25,39 @@ pub async fn find_false_alarms(servers: &Servers, offset: u64) -> Result<Vec<Str
         Ok(is_off() || read_log(servers, offset)?.passes >= wanted)
     })
     .await?;
-    Ok(read_log(servers, offset)?.alarms.into_iter().map(|line| format!("false alarm: {line}")).collect())
+
+    let mut false_alarms = Vec::new();
+    for line in read_log(servers, offset)?.alarms {
+        if !differs_for_applications(servers, &line).await? {
+            false_alarms.push(format!("false alarm: {line}"));
+        }
+    }
+    Ok(false_alarms)
+}
+
+/// Returns whether the table of an alarm has virtual columns whose values depend on a global variable that the case has
+/// changed. An application then reads other values on each server. The oracle cannot see that, because its sessions keep
+/// the default variables.
+async fn differs_for_applications(servers: &Servers, alarm: &str) -> Result<bool> {
+    let (_, rest) = alarm.split_once("[table=").context("the alarm names no table")?;
+    let (on_target, _) = rest.split_once("] [").context("the alarm names no table")?;
+    let on_source = on_target.replace("`r1`.", "`d1`.");
+
+    let mut changes = Vec::new();
+    for (server, table) in
+        [(&servers.fixture.source, on_source.as_str()), (&servers.fixture.target, on_target)]
+    {
+        let mut conn = server.conn().await?;
+        conn.query_drop("SET sql_select_limit = 1000000, sql_big_selects = 1").await?;
+        let query = format!("SELECT * FROM {table}");
+        // The table may have been dropped since the alarm.
+        let Ok(inherited) = conn.query::<Row, _>(&query).await else { return Ok(false) };
+        conn.query_drop("SET default_week_format = 0, div_precision_increment = 4, lc_time_names = 'en_US'")
+            .await?;
+        let default: Vec<Row> = conn.query(&query).await?;
+        changes.push(!inherited.into_iter().map(Row::unwrap).eq(default.into_iter().map(Row::unwrap)));
+    }
+    Ok(changes.contains(&true))
 }
 
 fn read_log(servers: &Servers, offset: u64) -> Result<BackgroundLog> {
@@ -52,5 +85,19 @@ async fn an_alarm_fails_a_case_that_ends_equal() -> Result<()> {
         matches!(&outcome, Outcome::Different(found) if found[0].starts_with("false alarm")),
         "{outcome}"
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alarm_about_a_virtual_column_that_applications_read_differently_is_true() -> Result<()> {
+    let mut servers = Servers::start(pairs::MARIADB_TO_MARIADB, true).await?;
+    let script = "verify
+        target-global default_week_format = 3
+        CREATE DATABASE d1;; CREATE TABLE d1.t (id INT PRIMARY KEY, day DATE, week INT AS (WEEK(day)))
+        INSERT INTO d1.t (id, day) VALUES (1, '2025-01-15')
+        start";
+
+    assert!(matches!(servers.replay(script).await?, Outcome::Equal));
+    assert_eq!(read_log(&servers, 0)?.alarms.len(), 1);
     Ok(())
 }
