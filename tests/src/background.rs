@@ -3,7 +3,7 @@
 /// The variable that sets every rest of the background verification, in milliseconds. An empty value keeps the real times.
 pub const BACKGROUND_REST: &str = "RAFT_DM_REST_MS";
 
-/// What the background verification has logged. Unlike the status, the log keeps an alarm that a later pass has cleared.
+/// The passes and alarms that the background verification has logged. Unlike the status, the log keeps an alarm that a later pass has cleared.
 #[derive(Debug, Default)]
 pub struct BackgroundLog {
     pub passes: usize,

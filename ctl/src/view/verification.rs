@@ -33,8 +33,11 @@ pub fn render_verification(overview: &GetOverviewResponse, max_tables: usize, sc
 
     let rows = overview.subtasks.iter().flat_map(|s| verification_rows(s, max_tables, overview.now_ms));
     let mut states = Grid::new(VERIFICATION_COLUMNS, rows).render(screen);
-    let notes = overview.subtasks.iter().filter(|_| max_tables > 0).filter_map(background_note);
-    states.extend(notes.flat_map(|text| paragraph(Tone::Faint, &text, screen)));
+    if max_tables > 0 {
+        for note in overview.subtasks.iter().filter_map(background_note) {
+            states.extend(paragraph(Tone::Faint, &note, screen));
+        }
+    }
     join_blocks([progress, states])
 }
 
@@ -85,13 +88,17 @@ fn verification_rows(subtask: &SubtaskView, max_tables: usize, now_ms: u64) -> V
     let detail = |name: &str, state: &str, reason: &str| {
         [&format!("  {name}"), state, "", reason].map(|text| Line::styled(Tone::Faint, text))
     };
-    let tables =
-        Vec::from_iter(verification.tables.iter().chain(&verification.not_compared_tables).take(max_tables));
+    // The entry of a table that is not compared also explains why it was never verified.
+    let uncompared = &verification.not_compared_tables;
+    let (repeated, others): (Vec<_>, Vec<_>) = verification.tables.iter().partition(|table| {
+        table.state == "never-verified" && uncompared.iter().any(|other| other.table == table.table)
+    });
+    let tables = Vec::from_iter(others.into_iter().chain(uncompared).take(max_tables));
     let unverified = verification.never_verified
         + verification.outdated
         + verification.different
         + verification.not_compared;
-    let omitted = (unverified as usize).saturating_sub(tables.len());
+    let omitted = (unverified as usize).saturating_sub(tables.len() + repeated.len());
     rows.extend(
         tables.iter().map(|table| detail(&table.table, &table.state.replace('-', " "), &table.reason)),
     );

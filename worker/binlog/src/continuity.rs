@@ -7,7 +7,7 @@ use crate::{BinlogPosition, Decoder, Event, EventHeader, Flavor, Gtid, GtidSet, 
 /// The size of MariaDB's START_ENCRYPTION event, which some versions do not send. No transaction is that small.
 const START_ENCRYPTION_BYTES: u32 = 40;
 
-/// A place at which a stream has omitted or repeated events without a reason.
+/// A position at which a stream has omitted or repeated events without a reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Gap {
     /// The position at which the next event had to start, modulo 4 GiB.
@@ -21,7 +21,7 @@ impl fmt::Display for Gap {
     }
 }
 
-/// How the events of the current file have ended so far.
+/// The end of the current file, as far as the stream has seen it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum FileEnd {
     Open,
@@ -150,18 +150,22 @@ impl StreamContinuity {
 
     /// A heartbeat has the position up to which the server has sent its binlog.
     fn check_heartbeat(&mut self, header: &EventHeader, event: &[u8]) -> Result<(), Gap> {
-        let is_about_file = matches!(self.decoder.decode(event), Ok((_, Event::Heartbeat(file))) if *file == *self.file.as_bytes());
+        let Ok((_, Event::Heartbeat(file))) = self.decoder.decode(event) else { return Ok(()) };
+        if *file != *self.file.as_bytes() {
+            return Ok(());
+        }
+
         let omitted_bytes = header.log_pos.wrapping_sub(self.next);
         // A position beyond 4 GiB is not in the header.
         let is_ahead = header.log_pos != 0 && (START_ENCRYPTION_BYTES + 1..1 << 31).contains(&omitted_bytes);
-        if is_about_file && is_ahead {
+        if is_ahead {
             let gap = self.gap_to(&self.file, header.log_pos);
             if self.omitted_gtids.is_none() {
                 return Err(gap);
             }
             self.requested_gap.get_or_insert(gap);
             self.next = header.log_pos;
-        } else if is_about_file && omitted_bytes == 0 {
+        } else if omitted_bytes == 0 {
             // The server is waiting at the end of its binlog.
             self.omitted_gtids = None;
         }
@@ -199,7 +203,9 @@ impl StreamContinuity {
     fn check_format(&mut self, header: &EventHeader, event: &[u8]) -> Result<(), Gap> {
         let Ok((_, Event::Format(format))) = self.decoder.decode(event) else { return Ok(()) };
         let is_startup = format.created != 0;
-        if let Some(gap) = self.unexplained_end.take().filter(|_| !is_startup) {
+        if let Some(gap) = self.unexplained_end.take()
+            && !is_startup
+        {
             return Err(gap);
         }
 

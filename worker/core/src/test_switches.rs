@@ -74,7 +74,7 @@ pub(crate) fn drops_event(event: &[u8]) -> bool {
 }
 
 /// Returns the row events that the stream applies for one event. The faults `lose_rows`, `repeat_rows` and `change_value`
-/// stand for bugs that no other check notices. The last one turns the text "right" into "wrong".
+/// imitate bugs that no other check notices. The last one turns the text "right" into "wrong".
 pub fn sabotage_rows(mut rows: SpooledRows) -> Vec<SpooledRows> {
     if takes_fault("lose_rows") {
         return Vec::new();

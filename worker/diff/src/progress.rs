@@ -9,7 +9,7 @@ use dm_proto::{
     pb::{DiffProgress, DiffRow, DiffTable, DiffTableState},
 };
 use dm_schema::TableName;
-use dm_table_state::{Difference, DifferingRows};
+use dm_table_state::{Coverage, Difference, DifferingRows};
 use dm_worker_core::{
     status::SubtaskStatus,
     verification::{Outcome, TableResult, unix_time_ms},
@@ -68,6 +68,16 @@ pub struct TableRecord {
     pub began_at_ms: u64,
     #[prost(message, optional, tag = "13")]
     digests: Option<RowDigests>,
+    /// The totals of the same fields of [`Findings`].
+    #[prost(uint64, tag = "14")]
+    filtered_rows: u64,
+    #[prost(uint64, tag = "15")]
+    other_origin_rows: u64,
+    /// Whether the comparison has reached the end of the table.
+    #[prost(bool, tag = "16")]
+    pub has_read_all_rows: bool,
+    #[prost(bool, tag = "17")]
+    pub has_uncompared_columns: bool,
 }
 
 impl TableRecord {
@@ -121,7 +131,21 @@ impl TableRecord {
         };
         let began_at_ms = if self.began_at_ms == 0 { unix_time_ms() } else { self.began_at_ms };
         let result = TableResult::new(self.name(), outcome, self.serial, began_at_ms);
-        TableResult { difference, reason: report.reason.clone(), ..result }
+        let explained_rows = self.filtered_rows + self.other_origin_rows;
+        let coverage = if !self.has_read_all_rows || explained_rows < report.not_compared {
+            Coverage::Interrupted
+        } else if self.has_uncompared_columns {
+            Coverage::SomeColumns
+        } else {
+            Coverage::AllThatRulesAllow
+        };
+        TableResult {
+            difference,
+            reason: report.reason.clone(),
+            ignores_extra_rows: self.other_origin_rows > 0,
+            coverage,
+            ..result
+        }
     }
 
     /// Discards the cursor and the results, except for the repairs.
@@ -134,6 +158,9 @@ impl TableRecord {
         (self.serial, self.checksum_rows, self.walk, self.last_key) = (serial, 0, 0, Vec::new());
         self.began_at_ms = unix_time_ms();
         self.digests = None;
+        self.filtered_rows = 0;
+        self.other_origin_rows = 0;
+        self.has_read_all_rows = false;
     }
 
     /// Adds the results of a chunk, except for its repairs.
@@ -141,6 +168,8 @@ impl TableRecord {
         let (total, chunk) = (&mut self.report, &findings.report);
         self.checksum_rows += findings.checksum_rows;
         self.digests.get_or_insert_default().merge(findings.digests);
+        self.filtered_rows += findings.filtered_rows;
+        self.other_origin_rows += findings.other_origin_rows;
         total.rows += chunk.rows;
         total.missing += chunk.missing;
         total.extra += chunk.extra;
@@ -196,7 +225,7 @@ struct State {
     objects: Option<Box<DiffProgress>>,
 }
 
-/// What has changed since the progress was last stored.
+/// The changes since the progress was last stored.
 #[derive(Default)]
 pub struct ProgressChanges {
     /// The encoded records by their names. `None` deletes a record.

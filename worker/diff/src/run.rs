@@ -23,8 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     compare::{repair::finish_script, survey_small_tables},
     context::{DiffContext, acquire, spawn},
-    error::ensure_not_sealed,
-    error::{Interruption, TableResult},
+    error::{Interruption, TableResult, ensure_not_sealed},
     objects::compare_objects,
     plan::{
         Definitions, TableGroup, TablePlan,

@@ -283,6 +283,8 @@ impl TableRun {
         self.record.report.definition_differences.clone_from(&plan.definition_report.differences);
         self.record.report.notes.clone_from(&plan.definition_report.notes);
         let columns = plan.comparison.uncompared_columns();
+        self.record.has_read_all_rows = true;
+        self.record.has_uncompared_columns = !columns.is_empty();
         self.record.conclude(
             (!columns.is_empty())
                 .then(|| format!("these columns cannot be compared: {}", columns.join(", "))),

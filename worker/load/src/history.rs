@@ -40,6 +40,13 @@ impl OtherRun {
     }
 }
 
+/// Another source of this task.
+struct OtherSource {
+    id: String,
+    /// The source's ID with its last epoch and attempt.
+    last_run: String,
+}
+
 pub fn read_target_history(context: &SubtaskContext) -> BoxFuture<'_, Result<TargetHistory, Failure>> {
     Box::pin(async move {
         let manifest = read_manifest(context).await?;
@@ -70,12 +77,12 @@ pub fn read_other_origins<'a>(
     Box::pin(async move {
         let mut origins = OtherOrigins::new();
         for source in read_other_sources(context).await? {
-            if !is_absent(context, &source.0) {
+            if !is_absent(context, &source.id) {
                 continue;
             }
             let tables = read_tables_of(context, std::slice::from_ref(&source)).await?.unwrap_or_default();
             let obstacle =
-                Obstacle::OtherOrigin(format!("source {}, which the task no longer reads", source.0));
+                Obstacle::OtherOrigin(format!("source {}, which the task no longer reads", source.id));
             origins.extend(tables.into_iter().map(|table| (table, obstacle.clone())));
         }
 
@@ -211,13 +218,13 @@ async fn read_other_runs(
 /// Lists the sources that have written to the target but are no longer part of the task, each with its last
 /// epoch and attempt.
 pub async fn list_removed_sources(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
-    Ok(read_removed_sources(context).await?.into_iter().map(|(_, last_run)| last_run).collect())
+    Ok(read_removed_sources(context).await?.into_iter().map(|source| source.last_run).collect())
 }
 
 /// Returns the folded target tables of removed sources, or `None` if the rules of one of them are unknown.
 async fn read_tables_of(
     context: &SubtaskContext,
-    removed_sources: &[(String, String)],
+    removed_sources: &[OtherSource],
 ) -> Result<Option<BTreeSet<TableName>>, Failure> {
     let mut tables = BTreeSet::new();
     if removed_sources.is_empty() {
@@ -227,7 +234,7 @@ async fn read_tables_of(
     let sql = rules_sql(&context.subtask.meta_schema, &context.task);
     let stored: Vec<(String, Vec<u8>)> =
         TARGET_SCAN_TIMEOUT.query(READ_ERROR, context.target_connection.clone().query_rows(sql)).await?;
-    for (source_id, _) in removed_sources {
+    for OtherSource { id: source_id, .. } in removed_sources {
         let Some((_, rules)) = stored.iter().find(|(id, _)| id == source_id) else { return Ok(None) };
         let Some(rules) = StoredRules::parse(rules)? else { return Ok(None) };
         let rules = parse_rules_text(&rules.rules)?;
@@ -238,10 +245,10 @@ async fn read_tables_of(
     Ok(Some(tables))
 }
 
-/// Returns the ID and the last run of each source that the task file no longer names.
-async fn read_removed_sources(context: &SubtaskContext) -> Result<Vec<(String, String)>, Failure> {
+/// Returns the sources that the task file no longer names.
+async fn read_removed_sources(context: &SubtaskContext) -> Result<Vec<OtherSource>, Failure> {
     let mut sources = read_other_sources(context).await?;
-    sources.retain(|(id, _)| !is_configured(context, id));
+    sources.retain(|source| !is_configured(context, &source.id));
     Ok(sources)
 }
 
@@ -257,8 +264,8 @@ fn is_absent(context: &SubtaskContext, source_id: &str) -> bool {
     is_stopped || !is_configured(context, source_id)
 }
 
-/// Returns the ID and the last run of each other source that has taken over the target for this task.
-async fn read_other_sources(context: &SubtaskContext) -> Result<Vec<(String, String)>, Failure> {
+/// Returns the other sources that have taken over the target for this task.
+async fn read_other_sources(context: &SubtaskContext) -> Result<Vec<OtherSource>, Failure> {
     let message = "cannot read the task's previous sources from the target's meta schema";
     let lanes = TableName::new(context.subtask.meta_schema.as_str(), MetaTable::Lane.name(&context.task));
     let sql = format!(
@@ -267,5 +274,6 @@ async fn read_other_sources(context: &SubtaskContext) -> Result<Vec<(String, Str
     );
     let found: Vec<(String, String)> =
         TARGET_SCAN_TIMEOUT.query(message, context.target_connection.clone().query_rows(sql)).await?;
-    Ok(found.into_iter().filter(|(id, _)| *id != context.source_id).collect())
+    let sources = found.into_iter().map(|(id, last_run)| OtherSource { id, last_run });
+    Ok(sources.filter(|source| source.id != context.source_id).collect())
 }

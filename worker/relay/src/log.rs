@@ -1,5 +1,9 @@
 //! The state of one source's relay log, shared by the writer, the readers and purging.
-use std::{path::Path, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use dm_binlog::{
     BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHasher, EventHeader, Flavor, GtidSet, hash_event,
@@ -65,7 +69,7 @@ pub struct RelayLog {
     pub(crate) head: watch::Sender<RelayHead>,
     pub(crate) flavor: Flavor,
     /// The paths of the files in which a reader has found an error.
-    damaged: parking_lot::Mutex<std::collections::BTreeSet<std::path::PathBuf>>,
+    damaged: parking_lot::Mutex<BTreeSet<PathBuf>>,
 }
 
 impl RelayLog {
@@ -189,7 +193,7 @@ impl RelayLog {
     }
 
     /// Keeps readers out of a file, so that they get its events from the source.
-    pub(crate) fn mark_damaged(&self, path: std::path::PathBuf) {
+    pub(crate) fn mark_damaged(&self, path: PathBuf) {
         self.damaged.lock().insert(path);
     }
 

@@ -107,10 +107,10 @@ pub struct RelayReader {
     omissions: Omissions,
 }
 
-/// Why a reader has returned no events for a part of the binlog.
+/// The parts of the binlog for which a reader has returned no events, with good reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Omissions {
-    /// The bytes that stand for transactions which the source did not send to the relay log.
+    /// The size of the padding that replaces transactions which the source did not send to the relay log.
     pub padding_bytes: u64,
     /// Whether a file has ended at its recorded size.
     pub has_completed_file: bool,

@@ -3,6 +3,7 @@
 //! A subdirectory holds one continuous binlog history of one server. Whenever the stream restarts, the source
 //! must first send the last stored event again, at the same position.
 use std::{
+    collections::BTreeMap,
     fs::{File, OpenOptions},
     io::Write as _,
     path::PathBuf,
@@ -53,7 +54,7 @@ pub struct RelayWriter {
     buffer: Vec<u8>,
     meta_written: Instant,
     /// The final sizes of the subdirectory's earlier files.
-    file_sizes: std::collections::BTreeMap<String, u64>,
+    file_sizes: BTreeMap<String, u64>,
     // The remaining fields describe the current stream.
     decoder: Decoder,
     verifier: EventVerifier,
@@ -82,7 +83,8 @@ impl RelayWriter {
         let dir = |name: &String| log.dir.path().join(name);
         let meta = last.as_ref().map(|name| RelayMeta::read(&dir(name))).transpose()?.flatten();
         let meta = meta.filter(|meta| meta.server == server);
-        let last = last.filter(|_| meta.is_some());
+        // Another server's files get a subdirectory of their own.
+        let last = if meta.is_some() { last } else { None };
         let found = last.as_ref().map(|name| recover_tail(&dir(name), flavor)).transpose()?.flatten();
         let (tail, gtids) =
             found.map_or((None, GtidTracker::new(flavor)), |(tail, gtids)| (Some(tail), gtids));

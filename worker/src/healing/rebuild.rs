@@ -227,7 +227,8 @@ async fn find_own_work(
         return Ok(has_rows.then(|| Obstacle::ForeignRows("the task has not written its rows".to_owned())));
     }
     let is_marked = context.status.verification.read(|ledger| ledger.foreign_definition(target).is_some());
-    let (true, Some(tracked)) = (is_marked, tracked) else {
+    let marked = if is_marked { tracked } else { None };
+    let Some(tracked) = marked else {
         return find_restored_index(context, registry, (source, target)).await;
     };
     let tracked = tracked.model()?;

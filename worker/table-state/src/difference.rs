@@ -11,7 +11,7 @@ pub struct DifferingRows {
     pub digest: u64,
 }
 
-/// What a comparison has found in one table. The target stores it as JSON, so the field names must not change.
+/// The differences that a comparison has found in one table. The target stores them as JSON, so the field names must not change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Difference {

@@ -11,8 +11,8 @@ pub use self::{
     fingerprint::{DefinitionFingerprint, PrintedDefinition, storage_options},
     history::{OtherOrigins, TargetHistory},
     ledger::{
-        ALL_TABLES, Ledger, Outcome, Passes, PendingEvents, Shutdown, TableEvent, TableRecord, TableResult,
-        TableState,
+        ALL_TABLES, Coverage, Ledger, Outcome, Passes, PendingEvents, Shutdown, TableEvent, TableRecord,
+        TableResult, TableState,
     },
     permit::{Action, Consent, Obstacle, Permit, TableFacts, action},
     suspicion::{Ownership, RowEffect, Suspicion},

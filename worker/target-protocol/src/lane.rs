@@ -75,9 +75,12 @@ impl Lane {
     /// task would otherwise report `synced` for a restored target.
     async fn ping(&mut self, shared: &Shared) -> Result<(), TargetError> {
         let time_limit = shared.spec.limits.statement;
-        let guard =
-            lost_commits_guard(&shared.spec, &shared.names, &shared.spec.witness.seqs(), &LaneSeqs::new());
-        let Some(guard) = guard.filter(|_| self.index == 0) else { return self.link.ping(time_limit).await };
+        let guard = if self.index == 0 {
+            lost_commits_guard(&shared.spec, &shared.names, &shared.spec.witness.seqs(), &LaneSeqs::new())
+        } else {
+            None
+        };
+        let Some(guard) = guard else { return self.link.ping(time_limit).await };
 
         self.link.tolerates_errors = true;
         let outcome = self.link.rows::<u8>(&guard, time_limit).await;

@@ -291,8 +291,11 @@ async fn grant_shares(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::
     let mut message = VerificationShares::default();
     for source in &report.sources {
         for subtask in source.subtasks.iter().filter(|subtask| !subtask.verifies_on.is_empty()) {
-            let (source_id, task) = (source.source_id.clone(), subtask.task.clone());
-            message.shares.push(VerificationShare { source_id, task, subtasks: 1 });
+            message.shares.push(VerificationShare {
+                source_id: source.source_id.clone(),
+                task: subtask.task.clone(),
+                subtasks: 1,
+            });
         }
     }
     if message.shares.is_empty() {

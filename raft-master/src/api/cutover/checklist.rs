@@ -152,7 +152,8 @@ pub fn is_loading(ctx: &LeaderContext, proposed: &Cutover) -> bool {
 fn observe(ctx: &LeaderContext, state: &State, channel: &Channel) -> Option<CheckedSubtask> {
     let Channel { task, source_id, .. } = channel;
     let observed = ObservedSource::capture(ctx, state, source_id).filter(|observed| observed.is_alive);
-    let source = SourceView { source: source_id.clone(), enabled: true, ..SourceView::default() };
+    let worker = observed.as_ref().map(|observed| observed.binding.worker.clone()).unwrap_or_default();
+    let source = SourceView { source: source_id.clone(), worker, enabled: true, ..SourceView::default() };
     let view = subtask_view(
         task,
         &source,

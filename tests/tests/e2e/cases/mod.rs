@@ -22,7 +22,14 @@ macro_rules! case_files {
     )+};
 }
 
-case_files!(mysql_57_to_80, background_verification, target_only_rows, repairs, healing_and_foreign_rows);
+case_files!(
+    mysql_57_to_80,
+    background_verification,
+    target_only_rows,
+    target_only_rows_on_mariadb,
+    repairs,
+    healing_and_foreign_rows
+);
 
 fn directory() -> Result<PathBuf> {
     Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("tests/e2e/cases"))

@@ -57,6 +57,7 @@ async fn check_repair(fixture: &Fixture, browser: &Browser) -> Result<()> {
     browser.screenshot("diff-repair").await?;
     browser.confirm("Repair").await?;
     browser.wait_for_text(".diff-summary", &["Equal", "Repaired 4"]).await?;
+    browser.wait_for_text(".verification", &["Every row last seen equal", "Background verification"]).await?;
     browser.click("header", "中文").await?;
     browser.wait_for_text(".verification", &["已验证 2"]).await?;
     browser.screenshot("diff-chinese").await?;

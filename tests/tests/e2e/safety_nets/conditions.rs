@@ -2,8 +2,10 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{FixtureOptions, Flush, Pair, pairs};
+use mysql_async::prelude::Queryable as _;
 
 use super::{TASK, prepare, start_verified, verify, wait_for_status, wait_for_tables, wait_for_text};
+use crate::migrate::user::User;
 
 async fn assert_only_a_crash_outdates(pair: Pair) -> Result<()> {
     let mut options = FixtureOptions::between(pair, 1);
@@ -68,4 +70,30 @@ async fn a_restarted_source_stops_the_task_only_for_a_setting_that_loses_changes
             m.start_task().await
         })
         .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn migrate_accepts_no_verification_from_before_a_crash_in_a_myisam_update() -> Result<()> {
+    const FLAGS: [&str; 4] = ["--once", "--no-auto-repair", "--max-verification-age", "1h"];
+    let mut user = User::new().await?;
+    let table = "CREATE TABLE shop.plain (id INT PRIMARY KEY, v INT) ENGINE=MyISAM";
+    user.source.run(&[table, "INSERT INTO shop.plain VALUES (1, 0), (2, 0)", "FLUSH TABLES"]).await?;
+    user.migrate(&FLAGS)?.expect(0, &[]).await?;
+    user.migrate(&FLAGS)?.expect(0, &["from an earlier run"]).await?;
+
+    // The crash comes after the first row has changed, and before the statement is logged.
+    let mut writer = user.source.conn().await?;
+    let update =
+        writer.query_drop("UPDATE shop.plain SET v = 1 + SLEEP((id - 1) * 600) WHERE id > 0 ORDER BY id");
+    let sleeping = "SELECT 1 FROM information_schema.processlist WHERE state = 'User sleep'";
+    tokio::select! {
+        outcome = update => anyhow::bail!("the UPDATE has ended before the crash: {outcome:?}"),
+        found = user.source.wait_for_row(sleeping) => found?,
+    }
+    user.source.restart().await?;
+    assert_eq!(user.source.rows("SELECT v FROM shop.plain").await?, ["'0'", "'1'"]);
+
+    let output = user.migrate(&FLAGS)?.expect(1, &["shop.plain"]).await?;
+    ensure!(!output.contains("from an earlier run"), "{output}");
+    Ok(())
 }

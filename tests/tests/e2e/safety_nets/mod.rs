@@ -3,7 +3,9 @@
 mod background;
 mod conditions;
 mod live_side;
+mod priorities;
 mod stream;
+mod tablespaces;
 
 use std::time::Duration;
 
@@ -26,6 +28,12 @@ async fn prepare(options: FixtureOptions) -> Result<Migration> {
 /// Sets every rest of the background verification. An empty text keeps the real times.
 fn with_rest(mut options: FixtureOptions, milliseconds: &str) -> FixtureOptions {
     options.cluster.env.push((BACKGROUND_REST.to_owned(), milliseconds.to_owned()));
+    options
+}
+
+/// Lets the tests stop the workers at hold points.
+fn with_holds(mut options: FixtureOptions) -> FixtureOptions {
+    options.cluster.holds = true;
     options
 }
 

@@ -62,6 +62,16 @@ impl RowFilter {
         }
     }
 
+    /// Returns whether every inserted row reaches the target, so that a skipped DELETE leaves a row behind.
+    pub fn keeps_all_inserts(&self) -> bool {
+        let filters_inserts = self
+            .expressions
+            .iter()
+            .flat_map(|rule| &rule.parts)
+            .any(|(image, _)| matches!(image, RowImageKind::Insert));
+        self.actions[0] == EventAction::Keep && !filters_inserts
+    }
+
     /// Returns whether the event filters skip every INSERT, UPDATE and DELETE of the table.
     pub fn skips_all(&self) -> bool {
         self.actions.iter().all(|k| *k == EventAction::Skip)

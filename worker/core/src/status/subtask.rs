@@ -399,14 +399,7 @@ impl SubtaskStatus {
             }),
             validation: s.validation.clone(),
             diff: self.diff.progress(),
-            verifies_on: self
-                .verification
-                .background
-                .lock()
-                .iter()
-                .flat_map(BackgroundState::servers)
-                .cloned()
-                .collect(),
+            verifies_on: self.verification.servers_to_share(),
         };
         s.add_shard_wait(&mut report);
         // A lock on the target and a wait for other shards have their own reports.

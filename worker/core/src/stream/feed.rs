@@ -43,7 +43,7 @@ pub struct BinlogFeed {
     continuity: Option<StreamContinuity>,
 }
 
-/// What a feed needs to go back from the relay log to the source.
+/// The settings with which a feed returns from the relay log to the source.
 struct FeedOrigin {
     source: Arc<SourceConfig>,
     identity: ServerInfo,

@@ -59,7 +59,11 @@ pub async fn read_facts_for_ddl(
     for table in targets {
         let mut facts = TableFacts::new(table);
         facts.extend(origins.get(&table.folded()).cloned());
-        facts.extend(read_records(context, table).await?.iter().filter_map(TableRecord::row_obstacle));
+        let records = read_records(context, table).await?;
+        facts.extend(records.iter().filter_map(TableRecord::row_obstacle));
+        if records.iter().any(TableRecord::has_ignored_deletes) {
+            facts.extend([Obstacle::KeptRows("a filter has ignored a DELETE of its rows".to_owned())]);
+        }
         all.push(facts);
     }
     Ok(all)

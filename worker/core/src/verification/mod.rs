@@ -62,6 +62,16 @@ pub async fn kept_rows_reason(
     Ok(stored_records(context, table).await?.into_iter().find_map(|record| record.kept_rows))
 }
 
+/// Marks `table` as the only copy of deleted rows. The mark is stored before the DELETE enters the executed set.
+pub async fn record_ignored_delete(context: &SubtaskContext, table: &TableName) -> Result<(), Failure> {
+    load(context).await?;
+    let is_marked = |ledger: &Ledger| ledger.record(table).is_some_and(TableRecord::has_ignored_deletes);
+    if context.status.verification.read(is_marked) {
+        return Ok(());
+    }
+    update_and_save(context, |ledger| ledger.record_ignored_delete(table)).await
+}
+
 /// Returns the obstacles that the target has stored for the rows of `table`. Unlike the ledger, this needs no takeover.
 pub async fn stored_row_obstacles(
     context: &SubtaskContext,

@@ -145,7 +145,8 @@ impl SourceCatalog {
     ) -> Result<Vec<(String, FileEnd)>, Failure> {
         let message = "cannot read how the source's previous binlog files end";
         self.run_query(message, |conn| {
-            let (from, next_file) = (from.clone(), next_file.to_owned());
+            let from = from.clone();
+            let next_file = next_file.to_owned();
             Box::pin(async move { read_file_ends(conn, &from, &next_file).await })
         })
         .await

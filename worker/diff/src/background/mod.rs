@@ -6,7 +6,9 @@
 //! | `pass` | compares the tables that are due, and stores their results and its progress in the ledger |
 //! | `pacer` | pauses between reads, so that the work stays within the share |
 //! | `exclusions` | the tasks and tables that are not verified by default |
+//! | `failures` | raises a finding while it keeps failing |
 mod exclusions;
+mod failures;
 mod pacer;
 mod pass;
 
@@ -14,7 +16,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::{
     config::{BackgroundShare, SubtaskConfig},
-    error::Code,
     pb::DiffStage,
     worker::VerificationShares,
 };
@@ -29,7 +30,7 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 pub use self::{exclusions::exclude_harmful_read, pacer::Pacer};
-use self::{exclusions::find_task_exclusion, pass::Pass};
+use self::{exclusions::find_task_exclusion, failures::FailureCount, pass::Pass};
 use crate::context::spawn;
 
 const REST_BETWEEN_PASSES: Duration = Duration::from_secs(600);
@@ -38,10 +39,6 @@ const START_DELAY: Duration = Duration::from_secs(60);
 /// A stream with a higher lag needs the servers more.
 const MAX_LAG_SECONDS: u64 = 5;
 const GIVE_WAY_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A single failure is usually a reconnect, which the user need not hear of.
-const FAILURES_BEFORE_FINDING: u32 = 3;
-/// The name of the finding that passes keep failing.
-const PASS_FAILED: &str = "background_verification";
 
 /// Returns the state to report until the subtask's sync unit runs.
 pub fn initial_background_state(subtask: &SubtaskConfig) -> BackgroundState {
@@ -56,9 +53,14 @@ pub fn verify_in_background(context: &SubtaskContext) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let Some(share) = context.subtask.diff.background.per_mille() else { return };
         let _reset = ResetOnDrop(&context.status);
-        let verifier = BackgroundVerifier { context: context.clone(), pacer: Arc::new(Pacer::new(share)) };
+        let failures = Arc::new(FailureCount::new(Arc::clone(&context.status)));
+        let verifier = BackgroundVerifier {
+            context: context.clone(),
+            pacer: Arc::new(Pacer::new(share)),
+            failures: Arc::clone(&failures),
+        };
         if let Err(failure) = spawn(verifier.run()).await {
-            report_failure(&context.status, failure);
+            failures.report(&failure);
         }
     })
 }
@@ -78,40 +80,38 @@ impl Drop for ResetOnDrop<'_> {
 struct BackgroundVerifier {
     context: SubtaskContext,
     pacer: Arc<Pacer>,
+    failures: Arc<FailureCount>,
 }
 
 impl BackgroundVerifier {
     async fn run(self) {
         let status = &self.context.status;
         status.set_background(BackgroundState::Resting);
-        let mut failures_in_a_row = 0;
-        let mut is_allowed = false;
+        if let Some(off) = self.retry(|| Box::pin(find_task_exclusion(&self.context))).await {
+            return status.set_background(off);
+        }
+
+        sleep(rest_time(START_DELAY)).await;
         loop {
-            let outcome = if is_allowed {
-                Box::pin(self.rest_and_run_pass()).await
-            } else {
-                match Box::pin(find_task_exclusion(&self.context)).await {
-                    Ok(Some(off)) => return status.set_background(off),
-                    Ok(None) => {
-                        is_allowed = true;
-                        sleep(rest_time(START_DELAY)).await;
-                        continue;
-                    }
-                    Err(failure) => Err(failure),
+            self.retry(|| Box::pin(self.rest_and_run_pass())).await;
+        }
+    }
+
+    /// Repeats a step until it succeeds, and raises a finding if it keeps failing.
+    async fn retry<'a, T>(&self, step: impl Fn() -> BoxFuture<'a, Result<T, Failure>>) -> T {
+        let status = &self.context.status;
+        loop {
+            let failure = match step().await {
+                Ok(result) => {
+                    self.failures.record_progress();
+                    return result;
                 }
+                Err(failure) => failure,
             };
 
-            let Err(failure) = outcome else {
-                failures_in_a_row = 0;
-                status.set_findings(PASS_FAILED, &[]);
-                continue;
-            };
             warn!(%failure, "the background verification was interrupted and will resume; replication continues");
             status.set_background(BackgroundState::Waiting("it retries after an error".to_owned()));
-            failures_in_a_row += 1;
-            if failures_in_a_row >= FAILURES_BEFORE_FINDING {
-                report_failure(status, failure);
-            }
+            self.failures.record_failure(&failure);
             sleep(rest_time(START_DELAY)).await;
         }
     }
@@ -128,7 +128,8 @@ impl BackgroundVerifier {
 
         loop {
             let source_files = self.wait_for_share().await;
-            let mut pass = Pass::new(context, &source_files, Arc::clone(&self.pacer))?;
+            let mut pass =
+                Pass::new(context, &source_files, Arc::clone(&self.pacer), Arc::clone(&self.failures))?;
             let outcome = tokio::select! {
                 outcome = Box::pin(pass.run()) => Some(outcome),
                 () = self.until_must_give_way() => None,
@@ -176,7 +177,9 @@ impl BackgroundVerifier {
     fn apply_share(&self, shares: &VerificationShares) -> bool {
         let SubtaskContext { task, source_id, .. } = &self.context;
         let own = shares.shares.iter().find(|share| share.task == *task && share.source_id == *source_id);
-        own.inspect(|share| self.pacer.divide_among(share.subtasks)).is_some()
+        let Some(share) = own else { return false };
+        self.pacer.divide_among(share.subtasks);
+        true
     }
 
     fn reason_to_give_way(&self) -> Option<&'static str> {
@@ -193,13 +196,6 @@ impl BackgroundVerifier {
             None
         }
     }
-}
-
-fn report_failure(status: &SubtaskStatus, failure: Failure) {
-    let finding = Failure::new(Code::DiffFailed, "the background verification keeps failing")
-        .cause(failure.message_with_cause())
-        .workaround("Fix the reported cause. The verification resumes by itself.");
-    status.set_findings(PASS_FAILED, &[finding]);
 }
 
 /// Returns `usual`, unless a test has set another time.

@@ -17,7 +17,7 @@ use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Pacer, rest_time};
+use super::{Pacer, failures::FailureCount, rest_time};
 use crate::{
     context::DiffContext,
     plan::{TableGroup, listing::list_groups},
@@ -38,6 +38,7 @@ const MAX_BATCH_ROWS: u64 = 2_000;
 pub struct Pass {
     diff: Arc<DiffContext>,
     pacer: Arc<Pacer>,
+    failures: Arc<FailureCount>,
     /// The tables that are being compared.
     batch: Vec<TableGroup>,
 }
@@ -47,9 +48,10 @@ impl Pass {
         context: &SubtaskContext,
         source_files: &BTreeMap<String, String>,
         pacer: Arc<Pacer>,
+        failures: Arc<FailureCount>,
     ) -> Result<Self, Failure> {
         let diff = DiffContext::for_background(Servers::new(context, source_files)?, Arc::clone(&pacer));
-        Ok(Self { diff: Arc::new(diff), pacer, batch: Vec::new() })
+        Ok(Self { diff: Arc::new(diff), pacer, failures, batch: Vec::new() })
     }
 
     fn context(&self) -> &SubtaskContext {
@@ -174,6 +176,8 @@ impl Pass {
         if results.is_empty() && cursor.is_none() {
             return Ok(());
         }
+        let has_advanced = !results.is_empty()
+            || cursor != context.status.verification.read(|ledger| ledger.passes().cursor);
 
         verification::update_and_save(context, |ledger| {
             // An earlier save may have stored some of the results.
@@ -188,6 +192,9 @@ impl Pass {
             ledger.advance_pass(cursor, self.take_elapsed_ms());
         })
         .await?;
+        if has_advanced {
+            self.failures.record_progress();
+        }
         context.status.notify_change();
         Ok(())
     }
@@ -205,7 +212,8 @@ impl Pass {
             }
         }
         let result = record.to_result(record.outcome().unwrap_or(Outcome::Different));
-        Ok(Some(TableResult { is_background: true, ignores_extra_rows: group.ignores_extra_rows, ..result }))
+        let ignores_extra_rows = group.ignores_extra_rows || result.ignores_extra_rows;
+        Ok(Some(TableResult { is_background: true, ignores_extra_rows, ..result }))
     }
 
     fn take_elapsed_ms(&self) -> u64 {

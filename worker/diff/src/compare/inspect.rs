@@ -319,9 +319,17 @@ impl<'a> Inspection<'a> {
 
     /// Counts rows as not compared, and records the first reason.
     fn give_up(&mut self, doubt: Doubt, rows: u64) {
-        let (report, context) = (&mut self.findings.report, &self.comparison.diff.servers.context);
         // Without a key, even an equal number of rows can be in doubt.
-        report.not_compared += rows.max(1);
+        let rows = rows.max(1);
+        match doubt {
+            Doubt::Filtered => self.findings.filtered_rows += rows,
+            Doubt::OtherOrigin => self.findings.other_origin_rows += rows,
+            Doubt::InTransit | Doubt::NotApplied => {}
+        }
+
+        let context = &self.comparison.diff.servers.context;
+        let report = &mut self.findings.report;
+        report.not_compared += rows;
         if !report.reason.is_empty() {
             return;
         }

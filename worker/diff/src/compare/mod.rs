@@ -56,6 +56,10 @@ pub struct Findings {
     /// The counts, the samples and the reason. The other fields are unused.
     pub report: DiffTable,
     pub digests: RowDigests,
+    /// The rows that are not compared because a filter explains their difference.
+    pub filtered_rows: u64,
+    /// The extra rows that are not compared because they may have another origin.
+    pub other_origin_rows: u64,
     pub checksum_rows: u64,
     pub collisions: Collisions,
 }

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use super::Pipeline;
 
-/// What a stream has seen of the source's runs. A run lasts from a start of the server to its shutdown or crash.
+/// The source's runs, as far as a stream has seen them. A run lasts from a start of the server to its shutdown or crash.
 pub(super) struct SourceRuns {
     /// The Unix time at which the current run began.
     pub current_start: Option<u32>,

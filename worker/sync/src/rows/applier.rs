@@ -1,5 +1,5 @@
 //! Applies the row events of a transaction.
-use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
+use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, RowsKind, position_before};
 use dm_schema::TableName;
 use dm_target::TxnId;
 use dm_worker_core::{
@@ -13,6 +13,7 @@ use dm_worker_core::{
         assembler::Transaction,
         spool::{SpooledEvent, SpooledRows},
     },
+    verification,
 };
 use dm_worker_db::{
     failure::{Failure, TableFault},
@@ -245,6 +246,7 @@ impl<'a> RowApplier<'a> {
                 }
                 if skipped > 0 {
                     self.context.status.sync.count_filtered(skipped);
+                    record_skipped_rows(self.context, &table, rows.kind).await?;
                 }
                 self.metrics.event_rows.observe(count as f64);
                 self.metrics.rows.count_read(table.writer.target(), rows.kind, count);
@@ -255,10 +257,27 @@ impl<'a> RowApplier<'a> {
                 if !already_applied && state.tables_mut().counts_as_filtered(&rows.table, table.as_deref()) {
                     self.context.status.sync.count_filtered(count);
                 }
+                if let Some(table) = &table
+                    && !already_applied
+                {
+                    record_skipped_rows(self.context, table, rows.kind).await?;
+                }
                 Ok(0)
             }
         }
     }
+}
+
+/// Marks a table that an ignored DELETE makes an archive, so that replicated DDL does not destroy it.
+async fn record_skipped_rows(
+    context: &SubtaskContext,
+    table: &ReplicatedTable,
+    kind: RowsKind,
+) -> Result<(), Failure> {
+    if kind == RowsKind::Delete && table.filter.keeps_all_inserts() {
+        Box::pin(verification::record_ignored_delete(context, table.writer.target())).await?;
+    }
+    Ok(())
 }
 
 /// Returns the load's decision on each row of an event, or an empty list if the target needs all of them.

@@ -86,7 +86,9 @@ pub async fn prepare_stream_start(
     }
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let gtids = check_source_continuity(context, checkpoint, &executed).await?;
-    if let Some(source) = gtids.as_ref().filter(|_| checkpoint.source_identity != server) {
+    if let Some(source) = &gtids
+        && checkpoint.source_identity != server
+    {
         Box::pin(check_local_writes(context, source, &executed, fingerprint.as_ref())).await?;
     }
     // A MariaDB stream starts at its `ResumeLocation` instead, which also has the GTIDs at that position.

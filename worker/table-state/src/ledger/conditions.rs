@@ -37,7 +37,7 @@ pub(super) struct RulesStamp {
     table: Option<u64>,
 }
 
-/// What the binlog shows before the first file of a run of the source.
+/// The end of the source's previous run, as its binlog shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shutdown {
     Clean,
@@ -158,14 +158,13 @@ impl Ledger {
         let stored = self.records.get(&ALL_TABLES).and_then(|all| all.source_started_at);
         let is_earlier_run = !is_current_run && stored.is_some_and(|stored| started_at < stored);
         // A resumed stream can pass the same start again. A crash can follow a start within the tolerance.
-        let is_known = is_earlier_run
-            || match &previous_end {
-                Shutdown::Crash(file) => {
-                    self.records.get(&ALL_TABLES).is_some_and(|all| all.crashed_file.as_ref() == Some(file))
-                }
-                _ => stored.is_some_and(|stored| is_same_start(stored, started_at)),
-            };
-        if is_known {
+        let is_recorded = match &previous_end {
+            Shutdown::Crash(file) => {
+                self.records.get(&ALL_TABLES).is_some_and(|all| all.crashed_file.as_ref() == Some(file))
+            }
+            _ => stored.is_some_and(|stored| is_same_start(stored, started_at)),
+        };
+        if is_earlier_run || is_recorded {
             return;
         }
 
@@ -192,10 +191,10 @@ impl Ledger {
     fn add_failover_risk(&mut self) {
         self.add_server_risk(FAILOVER_REASON);
         // The start times are those of other servers.
-        let (source, target) = (self.conditions.source_started_at, self.conditions.target_started_at);
+        let Conditions { source_started_at, target_started_at, .. } = self.conditions;
         let all = self.edit(&ALL_TABLES);
-        all.source_started_at = source;
-        all.target_started_at = target;
+        all.source_started_at = source_started_at;
+        all.target_started_at = target_started_at;
         all.crashed_file = None;
     }
 

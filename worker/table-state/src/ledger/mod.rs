@@ -21,7 +21,7 @@ pub use self::{
     conditions::Shutdown,
     events::TableEvent,
     passes::Passes,
-    results::{Outcome, TableResult},
+    results::{Coverage, Outcome, TableResult},
 };
 use self::{
     conditions::{Conditions, FAILOVER_REASON, RULES_REASON, RulesStamp},
@@ -102,6 +102,10 @@ pub struct TableRecord {
     /// Whether healing has emptied the table without a count of its rows. Only an acknowledgement clears this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     was_rebuilt_uncounted: bool,
+    /// The serial of the first DELETE that a filter has ignored, or 0. An equal result clears this, and unlike `kept_rows`,
+    /// it does not restrict a repair: the user may have removed the filter.
+    #[serde(skip_serializing_if = "is_zero")]
+    ignored_delete_serial: u64,
     /// Why the table has rows that the source has removed. No diff clears this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kept_rows: Option<String>,
@@ -129,6 +133,11 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl TableRecord {
+    /// Returns whether the table has kept rows because a filter has ignored their DELETE.
+    pub fn has_ignored_deletes(&self) -> bool {
+        self.ignored_delete_serial > 0
+    }
+
     fn risk_after(&self, serial: u64) -> Option<&Risk> {
         self.risk.as_ref().filter(|risk| risk.serial > serial)
     }
@@ -287,6 +296,11 @@ impl Ledger {
         self.edit(table).was_merged_from_empty = true;
     }
 
+    /// Records that a filter has ignored a DELETE, so that the target has the only copy of its rows.
+    pub fn record_ignored_delete(&mut self, table: &TableName) {
+        self.edit(table).ignored_delete_serial = self.next_serial();
+    }
+
     /// Records the events of a statement that is about to run. This only makes states worse, so the result is
     /// safe whether the statement runs, fails or is repeated after a crash.
     pub fn begin(&mut self, events: &[TableEvent]) -> PendingEvents {
@@ -332,6 +346,7 @@ impl Ledger {
             record.foreign_definition =
                 record.foreign_definition.take().or_else(|| next.foreign_definition.clone());
             record.kept_rows = record.kept_rows.take().or_else(|| next.kept_rows.clone());
+            record.ignored_delete_serial = record.ignored_delete_serial.max(next.ignored_delete_serial);
             if let Some(reason) = next.inherited_reason() {
                 record.risk = Some(Risk { serial, reason, ..Risk::default() });
             }
@@ -356,6 +371,7 @@ impl Ledger {
         for table in &pending.truncated {
             let record = self.edit(table);
             record.kept_rows = None;
+            record.ignored_delete_serial = 0;
             record.foreign_rows = None;
         }
         for (table, suspicion) in &pending.suspicions {
@@ -402,6 +418,8 @@ impl Ledger {
                     record.cleared_serial = record.cleared_serial.min(origin.cleared_serial);
                     record.risk = current(to).open_risk().cloned();
                     record.kept_rows = record.kept_rows.or_else(|| origin.kept_rows.clone());
+                    record.ignored_delete_serial =
+                        record.ignored_delete_serial.max(origin.ignored_delete_serial);
                     record.foreign_rows = record.foreign_rows.or_else(|| origin.foreign_rows.clone());
                     pending
                         .suspicions

@@ -2,7 +2,7 @@
 use dm_schema::TableName;
 use serde::{Deserialize, Serialize};
 
-use super::{ALL_TABLES, Ledger, TableRecord};
+use super::{ALL_TABLES, Ledger, TableRecord, TableState};
 use crate::difference::Difference;
 
 /// The result of comparing one table.
@@ -13,6 +13,17 @@ pub enum Outcome {
     /// The rows are equal, but the definitions are not.
     OnlyDefinitionDiffers,
     NotCompared,
+}
+
+/// The part of a table that a result of [`Outcome::NotCompared`] has found equal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Coverage {
+    /// The comparison has skipped rows that another attempt may find different.
+    Interrupted,
+    /// Like `AllThatRulesAllow`, but some columns cannot be compared.
+    SomeColumns,
+    /// All rows, apart from those whose difference a filter or another owner explains.
+    AllThatRulesAllow,
 }
 
 /// The result of a comparison for one target table.
@@ -30,6 +41,7 @@ pub struct TableResult {
     pub is_background: bool,
     /// Whether the comparison has not searched for extra rows, because they may have another owner.
     pub ignores_extra_rows: bool,
+    pub coverage: Coverage,
 }
 
 impl TableResult {
@@ -44,6 +56,7 @@ impl TableResult {
             reason: String::new(),
             is_background: false,
             ignores_extra_rows: false,
+            coverage: Coverage::Interrupted,
         }
     }
 }
@@ -86,6 +99,21 @@ impl TableRecord {
         (found.is_background && !self.is_acknowledged()).then_some(&found.difference)
     }
 
+    /// Returns whether the extra rows that a diff has found may still be there, although `result` reports none.
+    fn may_keep_extra_rows(&self, result: &TableResult) -> bool {
+        let may_have_had_some = self.differing_result.is_none() || self.has_extra_rows();
+        result.ignores_extra_rows
+            && self.different
+            && self.background_difference().is_none()
+            && may_have_had_some
+    }
+
+    fn clear_difference(&mut self) {
+        self.different = false;
+        self.differing_result = None;
+        self.acknowledged = None;
+    }
+
     fn mark_verified(&mut self, serial: u64, began_at_ms: u64) {
         self.cleared_serial = self.cleared_serial.max(serial);
         self.verified_at_ms = Some(began_at_ms);
@@ -123,6 +151,7 @@ impl Ledger {
         match result.outcome {
             Outcome::Different | Outcome::OnlyDefinitionDiffers => self.add_difference(result, is_current),
             Outcome::Equal if is_current => self.add_equality(result),
+            Outcome::NotCompared if is_current => self.add_partial_equality(result),
             Outcome::Equal | Outcome::NotCompared => {}
         }
     }
@@ -137,17 +166,34 @@ impl Ledger {
 
     fn add_equality(&mut self, result: &TableResult) {
         let record = self.edit(&result.table);
-        if result.ignores_extra_rows && record.different && record.background_difference().is_none() {
-            // The extra rows that a diff has found may still be there.
+        if record.may_keep_extra_rows(result) {
             if record.is_acknowledged() {
                 record.mark_verified(result.serial, result.began_at_ms);
             }
             return;
         }
-        record.different = false;
-        record.differing_result = None;
-        record.acknowledged = None;
+
+        record.clear_difference();
         record.mark_verified(result.serial, result.began_at_ms);
+        if !result.ignores_extra_rows && record.ignored_delete_serial <= result.serial {
+            record.ignored_delete_serial = 0;
+        }
+    }
+
+    /// Ends the findings of a table that no comparison can find equal, such as an archive. They would otherwise stay for ever.
+    fn add_partial_equality(&mut self, result: &TableResult) {
+        let record = self.edit(&result.table);
+        if result.coverage == Coverage::Interrupted || record.may_keep_extra_rows(result) {
+            return;
+        }
+        record.clear_difference();
+
+        let is_outdated = matches!(self.state_of(&result.table), TableState::Outdated(_));
+        if is_outdated && result.coverage == Coverage::AllThatRulesAllow {
+            let record = self.edit(&result.table);
+            record.cleared_serial = record.cleared_serial.max(result.serial);
+            record.verified_at_ms = None;
+        }
     }
 
     fn add_difference(&mut self, result: &TableResult, is_current: bool) {

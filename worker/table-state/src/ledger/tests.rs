@@ -1,7 +1,7 @@
 use dm_schema::TableName;
 
 use super::{
-    ALL_TABLES, Ledger, Outcome, Shutdown, TableEvent, TableRecord, TableResult,
+    ALL_TABLES, Coverage, Ledger, Outcome, Shutdown, TableEvent, TableRecord, TableResult,
     TableState::{Different, NeverVerified, Outdated, VerifiedAt},
 };
 use crate::{Difference, DifferingRows, PrintedDefinition};
@@ -233,11 +233,43 @@ fn the_background_verification_cannot_take_over_what_a_diff_has_found() {
     find_missing_row(&mut ledger, 1, true);
     assert_eq!(ledger.background_difference(&table("a")), None);
 
+    let mut with_extra_row = TableResult::new(table("a"), Outcome::Different, 0, 7);
+    with_extra_row.difference.extra.count = 1;
+    ledger.add_result(&with_extra_row);
     ledger.end_pass(0);
     ledger.begin_pass();
     let equal = TableResult::new(table("a"), Outcome::Equal, 0, 7);
     ledger.add_result(&TableResult { is_background: true, ignores_extra_rows: true, ..equal });
     assert_eq!(ledger.state_of(&table("a")), Different);
+}
+
+#[test]
+fn a_table_that_cannot_be_found_equal_loses_its_findings_with_its_differences() {
+    let mut ledger = ledger_of(&["a"]);
+    find_missing_row(&mut ledger, 1, false);
+    ledger.add_risk(&table("a"), "a risk");
+    let result = TableResult::new(table("a"), Outcome::NotCompared, ledger.serial(), 7);
+
+    for (coverage, expected) in [
+        (Coverage::Interrupted, Different),
+        (Coverage::SomeColumns, Outdated("a risk")),
+        (Coverage::AllThatRulesAllow, NeverVerified),
+    ] {
+        ledger.add_result(&TableResult { coverage, ..result.clone() });
+        assert_eq!(ledger.state_of(&table("a")), expected);
+    }
+}
+
+#[test]
+fn only_a_later_equal_result_ends_the_mark_of_an_ignored_delete() {
+    let mut ledger = ledger_of(&["a"]);
+    let earlier = ledger.serial();
+    ledger.record_ignored_delete(&table("a"));
+
+    for (serial, is_marked) in [(earlier, true), (ledger.serial(), false)] {
+        ledger.add_result(&TableResult::new(table("a"), Outcome::Equal, serial, 7));
+        assert_eq!(ledger.record(&table("a")).unwrap().has_ignored_deletes(), is_marked);
+    }
 }
 
 #[test]

@@ -154,7 +154,8 @@ impl DiffWriter {
     }
 
     /// Commits the statements of a repair if no lane has committed anything since `applied` was read, and the target is not
-    /// sealed. Otherwise writes nothing and returns `false`. The lane rows stay locked until the commit, so no change can overtake it.
+    /// sealed. Otherwise writes nothing and returns `false`. The lane rows stay locked until the commit, so no change can
+    /// overtake the repair.
     pub async fn repair(&mut self, applied: &AppliedState, batch: &Batch) -> Result<bool, TargetError> {
         let mut request = self.begin(Some(applied));
         // The masters may have forgotten the switch. Sealing changes the lane rows, so it cannot overtake this check.

@@ -1,7 +1,7 @@
 //! The state of a subtask's background verification.
 use dm_proto::pb::BackgroundVerification;
 
-/// What the background verification is doing.
+/// The current activity of the background verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackgroundState {
     Off {
@@ -21,14 +21,6 @@ impl BackgroundState {
     /// Returns the state of a task whose sync unit is not running.
     pub fn without_stream() -> Self {
         Self::Waiting("the task is not replicating".to_owned())
-    }
-
-    /// Returns the identities of the servers for which the subtask needs a share.
-    pub fn servers(&self) -> &[String] {
-        match self {
-            Self::Comparing { servers } => servers,
-            _ => &[],
-        }
     }
 
     pub(super) fn report(&self, pass_seconds: u64) -> BackgroundVerification {

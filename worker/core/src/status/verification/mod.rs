@@ -58,6 +58,14 @@ impl VerificationState {
         summary
     }
 
+    /// Returns the identities of the servers for which the background verification needs a share now.
+    pub(super) fn servers_to_share(&self) -> Vec<String> {
+        match &*self.background.lock() {
+            Some(BackgroundState::Comparing { servers }) => servers.to_vec(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Aborts the task that stores the ledger, and registers its successor, if any.
     pub fn replace_reporting_task(&self, next: Option<AbortHandle>) {
         if let Some(previous) = std::mem::replace(&mut *self.reporting_task.lock(), next) {

@@ -36,7 +36,8 @@ pub async fn append_to_script(
     let options = StepOptions { reinserts: true, guard: Some(SCRIPT_IS_CURRENT) };
     let (item, serial) =
         (plan.group.target.quoted(), verification::current_serial(&diff.servers.context).await?);
-    let (mut guard, mut writer) = (diff.script_guard.lock().await, diff.writer().await?);
+    let mut guard = diff.script_guard.lock().await;
+    let mut writer = diff.writer().await?;
     let (mut outcomes, mut sections) = (Vec::new(), BTreeMap::<ScriptSection, String>::new());
     for (_, differences) in confirmed {
         let steps = plan_steps(plan, differences, options);
@@ -82,7 +83,8 @@ fn format_line(writer: &DiffWriter, statement: &RepairStatement) -> String {
 /// Completes the script after the last table.
 pub async fn finish_script(diff: &DiffContext) -> Result<(), Failure> {
     let current_serial = verification::serial_sql(&diff.servers.context).await?;
-    let (guard, mut writer) = (diff.script_guard.lock().await, diff.writer().await?);
+    let guard = diff.script_guard.lock().await;
+    let mut writer = diff.writer().await?;
     let written = match &*guard {
         None => {
             writer

@@ -286,7 +286,7 @@ impl RowRepair {
     }
 
     /// Returns an SQL expression for a whole row of the target, as in `` `id`=1, `name`='a' ``. In a row of more than
-    /// `max_bytes`, the length of each long value stands for that value.
+    /// `max_bytes`, each long value is replaced by its length.
     pub fn row_as_text(&self, max_bytes: usize) -> String {
         row_text::row_expression(&self.stored_columns, max_bytes)
     }

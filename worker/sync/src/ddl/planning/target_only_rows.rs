@@ -20,7 +20,7 @@ use crate::ddl::{
     table_events::{has_words, parse_definition, redefines_columns},
 };
 
-/// What a step would do to a target table without a permit.
+/// A step that would change a target table without a permit.
 struct Refusal {
     /// The words between "the statement would" and the table's name.
     effect: String,
@@ -34,8 +34,13 @@ pub fn protect_target_only_rows(
     plan: &mut Plan,
     parts: &[DdlStatement],
 ) -> Result<(), RuleError> {
-    if altered_shard(facts.catalog, &plan.steps, parts)?.is_some() {
-        // The coordinator keeps the wider column instead.
+    if let Some((_, target)) = altered_shard(facts.catalog, &plan.steps, parts)? {
+        // The coordinator keeps the wider column and the partitions instead.
+        if plan.steps.iter().any(|step| ignores_duplicates(&String::from_utf8_lossy(&step.sql)))
+            && let Some(refusal) = check_permit::<action::Empty>(facts, &[target], "remove rows from")?
+        {
+            return Err(refusal.into_failure(plan.is_cutover).into());
+        }
         return Ok(());
     }
 
@@ -49,7 +54,7 @@ pub fn protect_target_only_rows(
                 );
                 plan.notes.push(PlanNote::warning(&String::from_utf8_lossy(&step.sql), text));
             }
-            Some((_, refusal)) => return Err(refusal.into_failure().into()),
+            Some((_, refusal)) => return Err(refusal.into_failure(plan.is_cutover).into()),
         }
     }
     Ok(())
@@ -96,12 +101,17 @@ fn check_statement(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<Refu
     if part.new_name.is_some() {
         return check_permit::<action::Rename>(facts, table, "rename");
     }
-    if removing_action(part).is_some() || has_words(sql, &["IGNORE", "TABLE"]) {
+    if removing_action(part).is_some() || ignores_duplicates(sql) {
         // EXCHANGE PARTITION removes rows from both of its tables.
         let tables = if has_words(sql, &["EXCHANGE", "PARTITION"]) { &part.tables } else { table };
         return check_permit::<action::Empty>(facts, tables, "remove rows from");
     }
     Ok(None)
+}
+
+/// Returns whether a statement is an ALTER IGNORE TABLE, which deletes the rows that violate a new unique key.
+fn ignores_duplicates(sql: &str) -> bool {
+    has_words(sql, &["IGNORE", "TABLE"])
 }
 
 /// Returns false for an ALTER TABLE that certainly keeps all values, so that most statements need no query.
@@ -137,16 +147,21 @@ fn check_permit<A: Action>(
 }
 
 impl Refusal {
-    fn into_failure(self) -> Failure {
+    /// `is_swap` means that the statement is the final RENAME TABLE of an online schema change.
+    fn into_failure(self, is_swap: bool) -> Failure {
         let Self { effect, table, obstacle } = self;
         let message = format!(
             "the statement would {effect} target table {table}, which has rows that the source lacks, because {obstacle}"
         );
-        Failure::new(Code::DdlDestroysRows, message).workaround(
+        let replacement = if is_swap {
+            "the RENAME TABLE with an ALTER TABLE of the original table that makes the same change"
+        } else {
+            "the statement with itself"
+        };
+        Failure::new(Code::DdlDestroysRows, message).workaround(format!(
             "To leave the table as it is, skip the statement with `binlog skip`; the source's removed rows then stay too. \
-             To execute the statement, first save the rows that you need, then use binlog replace to replace the \
-             statement with itself.",
-        )
+             To execute the statement, first save the rows that you need, then use binlog replace to replace {replacement}."
+        ))
     }
 }
 
@@ -159,12 +174,14 @@ pub fn check_tablespace_steps(plan: &mut Plan, heals: bool) -> Result<(), Failur
             has_words(&sql, &[verb, "TABLESPACE"])
                 || (has_words(&sql, &[verb, "PARTITION"]) && has_words(&sql, &["TABLESPACE"]))
         };
-        let Some(table) = step_table(&step).filter(|_| has_clause("DISCARD") || has_clause("IMPORT")) else {
+        let imports = has_clause("IMPORT");
+        let table = if imports || has_clause("DISCARD") { step_table(&step) } else { None };
+        let Some(table) = table else {
             plan.steps.push(step);
             continue;
         };
 
-        if has_clause("IMPORT") {
+        if imports {
             let reason =
                 format!("the rows that IMPORT TABLESPACE has added to {table} are not in the binlog");
             return Err(ddl_rejection(&reason).workaround(

@@ -12,11 +12,11 @@ use dm_target::{DdlStep, strip_auto_increment};
 use dm_worker_core::{checkpoint::stored::StoredTable, tables::schema_tracker::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
-use crate::ddl::planning::target_only_rows::{may_lose_values, obstacle_to_losing_values};
 use crate::{
     ddl::{
         facts::{Facts, RuleError},
         plan::Plan,
+        planning::target_only_rows::{may_lose_values, obstacle_to_losing_values},
     },
     pending_operators::is_operator_step,
 };
@@ -89,7 +89,10 @@ pub fn decide_shard_ddl(
             ..ShardDecision::default()
         })));
     };
-    let may_destroy = steps.iter().any(|step| may_lose_values(&String::from_utf8_lossy(&step.sql)));
+    // An ADD COLUMN replaces a column that the shard has dropped, if the target has kept that column.
+    let has_dropped_columns = !stored_merge_state(facts.catalog.get(&request.shard)).drop_counts.is_empty();
+    let may_destroy =
+        has_dropped_columns || steps.iter().any(|step| may_lose_values(&String::from_utf8_lossy(&step.sql)));
     let obstacle = if may_destroy && verdict == ShardVerdict::ShardOpen {
         obstacle_to_losing_values(facts, &request.target)?
     } else {
