@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context as _, Result};
 use dm_tests::{BackgroundLog, pairs, wait_until};
-use mysql_async::{Row, prelude::Queryable as _};
+use mysql_async::{Conn, Row, Value, prelude::Queryable as _};
 
 use super::{outcome::Outcome, servers::Servers};
 
@@ -41,6 +41,7 @@ pub async fn find_false_alarms(servers: &Servers, offset: u64) -> Result<Vec<Str
 async fn differs_for_applications(servers: &Servers, alarm: &str) -> Result<bool> {
     let (_, rest) = alarm.split_once("[table=").context("the alarm names no table")?;
     let (on_target, _) = rest.split_once("] [").context("the alarm names no table")?;
+    let on_target = on_target.trim_matches('"');
     let on_source = on_target.replace("`r1`.", "`d1`.");
 
     let mut changes = Vec::new();
@@ -49,15 +50,23 @@ async fn differs_for_applications(servers: &Servers, alarm: &str) -> Result<bool
     {
         let mut conn = server.conn().await?;
         conn.query_drop("SET sql_select_limit = 1000000, sql_big_selects = 1").await?;
-        let query = format!("SELECT * FROM {table}");
-        // The table may have been dropped since the alarm.
-        let Ok(inherited) = conn.query::<Row, _>(&query).await else { return Ok(false) };
+        let Some(inherited) = reopen_and_read(&mut conn, table).await? else { return Ok(false) };
         conn.query_drop("SET default_week_format = 0, div_precision_increment = 4, lc_time_names = 'en_US'")
             .await?;
-        let default: Vec<Row> = conn.query(&query).await?;
-        changes.push(!inherited.into_iter().map(Row::unwrap).eq(default.into_iter().map(Row::unwrap)));
+        let default = reopen_and_read(&mut conn, table).await?;
+        changes.push(Some(inherited) != default);
     }
     Ok(changes.contains(&true))
+}
+
+/// Returns a table's rows, or `None` if it has been dropped. A server binds the variables when a session opens the table.
+async fn reopen_and_read(conn: &mut Conn, table: &str) -> Result<Option<Vec<Vec<Value>>>> {
+    const NO_SUCH_TABLE: [u16; 2] = [1049, 1146];
+    conn.query_drop(format!("FLUSH LOCAL TABLES {table}")).await?;
+    match conn.query::<Row, _>(format!("SELECT * FROM {table}")).await {
+        Err(mysql_async::Error::Server(error)) if NO_SUCH_TABLE.contains(&error.code) => Ok(None),
+        rows => Ok(Some(rows?.into_iter().map(Row::unwrap).collect())),
+    }
 }
 
 fn read_log(servers: &Servers, offset: u64) -> Result<BackgroundLog> {
