@@ -29,7 +29,7 @@ const MAX_AGE: Duration = Duration::from_secs(30 * 24 * 3600);
 const MAX_RECORD_BYTES: u64 = 256 << 20;
 /// The space that a row needs apart from its values.
 const ROW_OVERHEAD_BYTES: u64 = 128;
-/// In hexadecimal digits, a row of this size fits into a response, or stays below TiDB's limit of 6 MiB.
+/// Hexadecimal literals double a row's size. It must then still fit into a response, and into TiDB's limit of 6 MiB.
 const MAX_ROW_BYTES: usize = 16 << 20;
 const MAX_ROW_BYTES_ON_TIDB: usize = 2 << 20;
 const MAX_PAGE_BYTES: u64 = 1 << 20;

@@ -33,7 +33,7 @@ pub struct PendingCascades {
     table: TableName,
     /// The foreign keys of the table and of its ancestors.
     cascades: Vec<Cascade>,
-    /// For each row that the backlog inserts or gives another parent, its values in the table's foreign keys.
+    /// The foreign key values of each row that the backlog inserts or gives another parent.
     attached_rows: Vec<Vec<String>>,
     /// The definitions of the source tables, by their name and their number of columns.
     models: BTreeMap<(TableName, usize), Option<Arc<TableModel>>>,

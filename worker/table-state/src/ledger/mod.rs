@@ -65,15 +65,15 @@ pub struct TableRecord {
     /// For [`ALL_TABLES`]: the source and the target to which the results apply.
     #[serde(skip_serializing_if = "String::is_empty")]
     servers: String,
-    /// For [`ALL_TABLES`]: the Unix times at which these servers started.
+    /// The Unix times at which the source and the target started. Only the record of [`ALL_TABLES`] has them.
     #[serde(skip_serializing_if = "Option::is_none")]
     source_started_at: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     target_started_at: Option<u32>,
-    /// For [`ALL_TABLES`]: the binlog file that the last crash of the source has ended.
+    /// The binlog file that the last crash of the source has ended. Only the record of [`ALL_TABLES`] has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     crashed_file: Option<String>,
-    /// For [`ALL_TABLES`]: the progress of the background verification.
+    /// The progress of the background verification. Only the record of [`ALL_TABLES`] has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     passes: Option<Passes>,
     #[serde(skip_serializing_if = "Option::is_none")]
