@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the programs and runs dm-chaos with these arguments. Benchmarks measure the profile that is shipped, and the demo
 # does not wait for the optimiser. `cutover` and `load` need test switches, which must stay out of release builds.
+# DM_BIN_DIR selects other programs to test, such as those of an earlier release.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -20,5 +21,5 @@ fi
 
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/target}"
 cargo build --profile "$profile" --locked "${packages[@]}"
-export DM_BIN_DIR="$CARGO_TARGET_DIR/$directory"
-exec "$DM_BIN_DIR/dm-chaos" "$@"
+export DM_BIN_DIR="${DM_BIN_DIR:-$CARGO_TARGET_DIR/$directory}"
+exec "$CARGO_TARGET_DIR/$directory/dm-chaos" "$@"

@@ -37,7 +37,7 @@ enum Command {
     /// and writes a report.
     Run {
         /// The faults to inject: `mixed`, a component (`leader`, `masters`, `worker`, `target`, `source`,
-        /// `disk`, `clock`, `ops`), or the name of one fault.
+        /// `disk`, `clock`, `ops`, `maintenance`), or the name of one fault. Commas separate several names.
         #[arg(long, default_value = "mixed")]
         scenario: Scenario,
         /// The seed that selects the faults, their victims and their durations. By default, a random seed is
@@ -50,6 +50,12 @@ enum Command {
         /// Continue past `--minutes` until this many faults have been injected.
         #[arg(long, default_value_t = 0)]
         faults: usize,
+        /// Begin with each fault of the scenario, once and in seeded order, even if that takes longer than `--minutes`.
+        #[arg(long)]
+        each_once: bool,
+        /// Replicate the first source by binlog position instead of GTID. Only the second source then fails over.
+        #[arg(long)]
+        by_position: bool,
         /// Round-trip times between the masters in milliseconds, such as `0,30,200`. Each applies to an equal
         /// share of the run.
         #[arg(long, value_delimiter = ',')]
@@ -221,6 +227,8 @@ async fn main() -> ExitCode {
             seed,
             minutes,
             faults,
+            each_once,
+            by_position,
             distances,
             target_distance,
             sources,
@@ -237,6 +245,8 @@ async fn main() -> ExitCode {
                         seed,
                         time,
                         faults,
+                        each_once,
+                        by_position,
                         distances,
                         target_distance,
                         force_duplicate,

@@ -25,6 +25,7 @@ pub struct HealthChecks {
     pub doctor_named_fault: u64,
     pub doctor_quiet: u64,
     pub incidents_survived: u64,
+    pub maintenance_survived: u64,
 }
 
 /// What the checks counted and found.
@@ -128,8 +129,8 @@ impl Checks<'_> {
         }
         for origin in &self.system.sources {
             let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.sources[0].id {
-                true => (&[TASK, SIDE_TASK], &[&origin.schema, SIDE_TASK]),
-                false => (&[TASK], &[&origin.schema]),
+                true => (&[TASK, SIDE_TASK], &[&origin.schema, &origin.altered_schema, SIDE_TASK]),
+                false => (&[TASK], &[&origin.schema, &origin.altered_schema]),
             };
             // A difference that remains when a task reports `synced` is a finding, so one comparison is enough.
             for task in tasks {

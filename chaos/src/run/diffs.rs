@@ -7,6 +7,7 @@ use serde::Serialize;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
+    background::wait_for_first_passes,
     history::SIDE_TASK,
     shards,
     system::{System, TASK},
@@ -151,6 +152,10 @@ impl DiffHistory {
     /// Runs the final diffs and judges all results. `clean` means that the run has no finding so far, and
     /// `timeout` limits the wait for each task to become idle. The writers must be stopped.
     pub async fn check(mut self, system: &System, clean: bool, timeout: Duration) -> DiffSummary {
+        if clean && let Err(error) = wait_for_first_passes(system, &self.timeline).await {
+            self.summary.disagreements.push(format!("{error:#}"));
+        }
+
         let sources: Vec<&str> = system.sources.iter().map(|source| source.id.as_str()).collect();
         for (task, sources) in [(TASK, &sources[..]), (SIDE_TASK, &sources[..1])] {
             let Err(error) = self.check_task(system, task, sources, timeout).await else { continue };
@@ -212,7 +217,9 @@ async fn run_checker(system: &System, task: &str) -> Result<Diff> {
     let sources = system.sources.iter().map(|source| source.database.opts()).collect();
     let mut all = shards::compare(sources, system.target.opts()).await?;
     for source in &system.sources {
-        let diff = compare_databases(&source.database, &system.target, &[&source.schema]).await?;
+        let diff =
+            compare_databases(&source.database, &system.target, &[&source.schema, &source.altered_schema])
+                .await?;
         all.only_in_source.extend(diff.only_in_source);
         all.only_in_target.extend(diff.only_in_target);
         all.tables.extend(diff.tables);

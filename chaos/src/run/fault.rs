@@ -1,11 +1,12 @@
 //! The kinds of fault, and the scenarios that select them.
 use std::str::FromStr;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use clap::ValueEnum;
 use dm_proto::FindingKind;
 use serde::Serialize;
 
+use super::maintenance::Procedure;
 use crate::incidents::Incident;
 
 /// A kind of fault. Its duration is chosen at random when it is injected.
@@ -118,6 +119,28 @@ pub enum Fault {
     OpsMembersCloned,
     OpsRestoreDrill,
     OpsLostMastersReturn,
+    /// Each source restarts on another port, to which its address then leads.
+    MaintenanceSourcePort,
+    /// Each source restarts with another `log-bin`.
+    MaintenanceSourceBinlogName,
+    /// Each source with GTIDs restarts with another `server_uuid`, or on MariaDB with another `server_id`.
+    MaintenanceSourceUuid,
+    // The target restarts with the same changes.
+    MaintenanceTargetPort,
+    MaintenanceTargetBinlogName,
+    MaintenanceTargetUuid,
+    /// A source's address moves to a replica before that replica has caught up.
+    MaintenanceLateReplica,
+    /// A source purges files that the paused task still needs, and that its relay log has.
+    MaintenanceRelayedPurge,
+    /// The same, but the source fails over to a replica without those files.
+    MaintenanceRelayedFailover,
+    // A relay file that the paused task still needs is removed, is truncated, or gets another byte.
+    MaintenanceRelayRemoved,
+    MaintenanceRelayTruncated,
+    MaintenanceRelayChanged,
+    /// pt-online-schema-change is killed once or twice, and then runs to its end.
+    MaintenanceSchemaChange,
 }
 
 impl Fault {
@@ -141,6 +164,19 @@ impl Fault {
             Self::OpsLostMastersReturn => Incident::LostMastersReturn,
             _ => return None,
         })
+    }
+
+    /// Returns whether the fault has several steps, and so does not overlap with another fault.
+    fn is_procedure(self) -> bool {
+        self.incident().is_some() || Procedure::of(self).is_some()
+    }
+
+    /// Returns whether `--scenario` selects the fault by this name.
+    fn is_selected_by(self, name: &str) -> bool {
+        name == "mixed"
+            || name == self.name()
+            || name == self.component()
+            || (name == "maintenance" && self == Self::SourcePurged)
     }
 
     /// Returns whether the fault needs a virtual network between the masters.
@@ -230,7 +266,7 @@ impl Fault {
         if both(Self::TargetPutBack, Self::SourcePurged) {
             return false;
         }
-        if self.incident().or(other.incident()).is_some() {
+        if self.is_procedure() || other.is_procedure() {
             return false;
         }
         let rolls = self == Self::RollingRestart || other == Self::RollingRestart;
@@ -239,7 +275,7 @@ impl Fault {
 }
 
 /// The faults that a run chooses from: all (`mixed`), those of one component (`leader`, `masters`, `worker`,
-/// `target`, `source`, `disk`, `clock`, `ops`), or one by name.
+/// `target`, `source`, `disk`, `clock`, `ops`, `maintenance`), or one by name. Commas separate several names.
 #[derive(Debug, Clone)]
 pub struct Scenario {
     pub name: String,
@@ -257,6 +293,7 @@ impl Scenario {
     pub fn behind_stand_in(mut self) -> Result<Self> {
         use Fault::{ConnectionsKilled, TargetKill, TargetPutBack, TargetStop};
         self.faults.retain(|f| !matches!(f, TargetKill | TargetStop | TargetPutBack | ConnectionsKilled));
+        self.faults.retain(|f| !matches!(Procedure::of(*f), Some(Procedure::RestartTarget(_))));
         self.faults.first().with_context(|| {
             format!("scenario `{}` is not supported with `--target tidb-stand-in`", self.name)
         })?;
@@ -276,22 +313,20 @@ impl Scenario {
 impl FromStr for Scenario {
     type Err = anyhow::Error;
 
-    fn from_str(name: &str) -> Result<Self> {
-        let all = Fault::value_variants().iter().copied();
-        let faults: Vec<Fault> = match name {
-            "mixed" => all.collect(),
-            name => all.filter(|f| f.component() == name || f.name() == name).collect(),
-        };
-        let known = || {
-            let names: Vec<String> = Fault::value_variants().iter().map(|f| f.name()).collect();
-            format!(
-                "unknown scenario `{name}`; use one of: mixed, leader, masters, worker, target, source, \
-                 disk, clock, ops, {}",
-                names.join(", ")
-            )
-        };
-        faults.first().with_context(known)?;
-        Ok(Self { name: name.to_owned(), faults })
+    fn from_str(names: &str) -> Result<Self> {
+        let all = Fault::value_variants();
+        if let Some(unknown) =
+            names.split(',').find(|name| !all.iter().any(|fault| fault.is_selected_by(name)))
+        {
+            bail!(
+                "unknown scenario `{unknown}`; use one of: mixed, leader, masters, worker, target, source, \
+                 disk, clock, ops, maintenance, {}",
+                Vec::from_iter(all.iter().map(|fault| fault.name())).join(", ")
+            );
+        }
+
+        let is_selected = |fault: &Fault| names.split(',').any(|name| fault.is_selected_by(name));
+        Ok(Self { name: names.to_owned(), faults: all.iter().copied().filter(is_selected).collect() })
     }
 }
 
@@ -335,6 +370,10 @@ mod tests {
                 && !Fault::SourcePurged.can_overlap(Fault::TargetPutBack)
                 && Fault::TargetPutBack.can_overlap(Fault::SourceKill)
         );
+        assert_eq!(faults("target-cut,leader-kill").unwrap(), [Fault::LeaderKill, Fault::TargetCut]);
+        assert!(faults("maintenance").unwrap().contains(&Fault::SourcePurged));
+        assert!(!Fault::MaintenanceLateReplica.can_overlap(Fault::LeaderKill));
+        assert!(faults("leader,nothing").is_err());
         assert!(faults("nothing").unwrap_err().to_string().contains("rolling-restart"));
     }
 }

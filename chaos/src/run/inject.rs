@@ -113,7 +113,7 @@ pub async fn inject(
                     return Ok(HealAction::ThawSource(n));
                 }
                 Fault::SourceSwitched => {
-                    source_failover::promote_replica(&mut origin.database).await?;
+                    source_failover::promote_replica(origin).await?;
                     return Ok(HealAction::Nothing);
                 }
                 Fault::SourceSlow => origin.proxy.delay(Duration::from_millis(random.random_range(DELAY_MS))),

@@ -1,5 +1,8 @@
 //! `dm-chaos run` injects seeded random faults under write load, checks the data and writes a report.
+mod address;
 mod audit;
+mod background;
+mod binlogs;
 pub(crate) mod checks;
 mod ddl_writer;
 mod diffs;
@@ -9,6 +12,7 @@ pub(crate) mod history;
 mod inject;
 mod leaders;
 mod leaks;
+mod maintenance;
 pub(crate) mod masters;
 pub(crate) mod members;
 pub(crate) mod nemesis;
@@ -31,7 +35,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use dm_net::Security;
 use dm_tests::{SourceFile, within};
-use rand::{SeedableRng, rngs::StdRng};
+use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use self::{
     checks::Checks,
@@ -49,7 +53,7 @@ pub use fault::{Fault, Scenario};
 pub use options::{Options, Sources, Target};
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
-const CHECKS_TIMEOUT: Duration = Duration::from_secs(900);
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(1500);
 /// The checks' shorter timeout when the cluster has already failed to recover from a fault.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -114,9 +118,12 @@ async fn inject_and_check(
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
         injected: Vec::new(),
+        scheduled: Vec::new(),
         health_checks: Default::default(),
     };
-    let register = Register::Source(SourceFile::new("", &system.sources[0].database));
+    let first = &system.sources[0];
+    let register =
+        Register::Source(SourceFile { port: first.proxy.port(), ..SourceFile::new("", &first.database) });
     let addresses = system.cluster.master_addrs();
     let operators = Operators::start(
         &Security::default(),
@@ -134,9 +141,16 @@ async fn inject_and_check(
         _ => true,
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
+    if options.each_once {
+        nemesis.scheduled.clone_from(&faults);
+        nemesis.scheduled.shuffle(&mut nemesis.random);
+    }
     let begun = tokio::time::Instant::now();
     let (mut findings, mut timeout, mut distance) = (Vec::new(), HEALTHY_TIMEOUT, None);
-    while begun.elapsed() < options.time || nemesis.injected.len() < options.faults {
+    while begun.elapsed() < options.time
+        || nemesis.injected.len() < options.faults
+        || !nemesis.scheduled.is_empty()
+    {
         if let Some(now) =
             options.distance_at(begun.elapsed(), nemesis.injected.len()).filter(|now| distance != Some(*now))
         {

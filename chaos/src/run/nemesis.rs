@@ -3,17 +3,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::wait_until_value;
-use futures::future::try_join_all;
 use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use serde::Serialize;
 
 use super::{
+    binlogs::needed_files,
     checks::HealthChecks,
     fault::Fault,
-    history::SIDE_TASK,
     inject::{Victim, heal, inject},
     leaders::NewLeader,
-    system::{System, TASK, WriteLoad},
+    maintenance::{Maintenance, Procedure},
+    system::{RELAYED_SOURCE, System, WriteLoad},
     timeline::{Kind, Timeline},
     timeouts::HEALTHY_TIMEOUT,
 };
@@ -22,7 +22,6 @@ use crate::{health, incidents::Incident};
 
 /// A fault that is held this long lasts until `dmctl doctor` has named it.
 const LASTING_FAULT: Duration = Duration::from_secs(4);
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// Covers durations both shorter and longer than a worker's lease.
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
 /// The minimum duration of `worker-asleep`.
@@ -86,6 +85,8 @@ pub struct Nemesis {
     pub random: StdRng,
     pub timeline: Timeline,
     pub injected: Vec<Injected>,
+    /// The faults that come before any random one, the next one last.
+    pub scheduled: Vec<Fault>,
     pub health_checks: HealthChecks,
 }
 
@@ -114,13 +115,15 @@ impl Nemesis {
         load: &WriteLoad,
         faults: &[Fault],
     ) -> Result<()> {
-        let first = *faults
-            .choose(&mut self.random)
-            .context("this machine supports none of the scenario's faults")?;
+        let first = self.scheduled.pop().or_else(|| faults.choose(&mut self.random).copied());
+        let first = first.context("this machine supports none of the scenario's faults")?;
         let alarms = system.cluster.count_alarms()?;
-        match first.incident() {
-            Some(incident) => Box::pin(self.run_incident(system, load, first, incident)).await?,
-            None => Box::pin(self.inject_and_heal(system, load, first, faults)).await?,
+        if let Some(incident) = first.incident() {
+            Box::pin(self.run_incident(system, load, first, incident)).await?;
+        } else if let Some(procedure) = Procedure::of(first) {
+            Box::pin(self.run_maintenance(system, load, first, procedure)).await?;
+        } else {
+            Box::pin(self.inject_and_heal(system, load, first, faults)).await?;
         }
         self.health_checks.members_returned += 1;
         if system.reports_digests {
@@ -153,9 +156,37 @@ impl Nemesis {
         let healed = Instant::now();
         self.timeline.record(format!("healed: {}", fault.name()));
         self.injected[position].healed = self.timeline.seconds(healed);
-        self.injected[position].first_row = Some(wait_for_replication(load, healed).await?.as_secs_f64());
+        self.injected[position].first_row = Some(load.wait_for_replication(healed).await?.as_secs_f64());
         self.health_checks.incidents_survived += 1;
         system.wait_healthy(HEALTHY_TIMEOUT).await
+    }
+
+    async fn run_maintenance(
+        &mut self,
+        system: &mut System,
+        load: &WriteLoad,
+        fault: Fault,
+        procedure: Procedure,
+    ) -> Result<()> {
+        let pause = Duration::from_millis(self.random.random_range(FAULT_INTERVAL_MS));
+        let whom = if matches!(procedure, Procedure::RestartTarget(_)) { "the target" } else { "a source" };
+        let began = self.timeline.seconds(Instant::now());
+        let position = self.injected.len();
+        self.injected
+            .push(Injected { whom: whom.to_owned(), ..Injected::from_command(&fault.name(), began, began) });
+        self.timeline.record(fault.name());
+
+        let maintenance = Maintenance { system, load, timeline: &self.timeline, random: &mut self.random };
+        let recovery = maintenance.run(procedure).await?;
+        self.injected[position].healed = self.timeline.seconds(recovery.healed);
+        self.injected[position].first_row = Some(recovery.first_row.as_secs_f64());
+
+        system.wait_healthy(HEALTHY_TIMEOUT).await?;
+        self.health_checks.maintenance_survived += 1;
+        self.timeline
+            .record(format!("recovered; replication resumed after {} ms", recovery.first_row.as_millis()));
+        tokio::time::sleep(pause).await;
+        Ok(())
     }
 
     /// Injects `first`, and sometimes a second one of `faults`. Heals them, and waits until all members have returned.
@@ -233,12 +264,12 @@ impl Nemesis {
             anyhow::Ok(Instant::now())
         };
         let first_row = if alone {
-            let (rows, healed) = tokio::join!(wait_for_replication(load, begun), healing);
+            let (rows, healed) = tokio::join!(load.wait_for_replication(begun), healing);
             healed?;
             rows?
         } else {
             let healed = healing.await?;
-            wait_for_replication(load, healed).await?
+            load.wait_for_replication(healed).await?
         };
         let fresh = if second.is_some() { 2 } else { 1 };
         for entry in self.injected.iter_mut().rev().take(fresh) {
@@ -293,16 +324,18 @@ impl Nemesis {
                 let n = system.sessions.iter().position(|(worker, _)| *worker == name);
                 Victim::Session(n.context("no such worker")?)
             }
-            SourceKill | SourceStop | SourceFreeze | SourceSlow | SourceSwitched | SourceCut
-            | SourceSilent => Victim::Source(self.random.random_range(0..system.sources.len())),
+            SourceKill | SourceStop | SourceFreeze | SourceSlow | SourceCut | SourceSilent => {
+                Victim::Source(self.random.random_range(0..system.sources.len()))
+            }
+            SourceSwitched => {
+                let n = self.random.random_range(0..system.sources.len());
+                Victim::Source(if system.sources[n].has_gtids { n } else { RELAYED_SOURCE })
+            }
             SourcePurged => {
                 let n = self.random.random_range(0..system.sources.len());
-                // Binlog file names sort in write order, and the applied position never moves back.
-                let mut applied = applied_binlog(system, TASK, n).await?;
-                if n == 0 {
-                    applied = applied.min(applied_binlog(system, SIDE_TASK, n).await?);
-                }
-                Victim::Binlogs(n, applied)
+                // The applied position never moves back.
+                let oldest = needed_files(system, n).await?.into_iter().next();
+                Victim::Binlogs(n, oldest.context("the tasks need no binlog file")?)
             }
             DiskFullMaster | DiskHungMaster | ClockMaster => {
                 let masters = system.cluster.names(true);
@@ -333,26 +366,4 @@ impl Nemesis {
         })
         .await
     }
-}
-
-/// Returns the binlog file of the task's applied position on a source, according to `query-status`.
-async fn applied_binlog(system: &System, task: &str, source: usize) -> Result<String> {
-    let id = &system.sources[source].id;
-    wait_until_value(HEALTHY_TIMEOUT, format!("the applied position of {id}"), async || {
-        let status = system.cluster.subtask(task, id).await?.context("no worker runs the task")?;
-        let position = status["sync"]["syncerBinlog"].as_str().unwrap_or_default();
-        let file = position.trim_start_matches('(').split_once(',').map(|(file, _)| file.to_owned());
-        file.filter(|f| !f.is_empty())
-            .with_context(|| format!("the status has no binlog position: {status}"))
-            .map(Some)
-    })
-    .await
-}
-
-/// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
-/// delay.
-async fn wait_for_replication(load: &WriteLoad, from: Instant) -> Result<Duration> {
-    let times =
-        try_join_all(load.probes.iter().map(|probe| probe.measure_failover(from, FAILOVER_TIMEOUT))).await?;
-    Ok(times.into_iter().max().unwrap_or_default())
 }

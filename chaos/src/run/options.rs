@@ -85,6 +85,10 @@ pub struct Options {
     pub time: Duration,
     /// The run continues past `time` until this many faults have been injected.
     pub faults: usize,
+    /// Whether the run begins with each fault of the scenario, once and in seeded order.
+    pub each_once: bool,
+    /// Whether the first source has no GTIDs.
+    pub by_position: bool,
     /// Round trips between the masters in milliseconds, each for an equal share of the run.
     pub distances: Vec<u64>,
     /// The round trip to the target in milliseconds.
@@ -105,6 +109,12 @@ impl Options {
         );
         if self.faults > 0 {
             command += &format!(" --faults {}", self.faults);
+        }
+        if self.each_once {
+            command += " --each-once";
+        }
+        if self.by_position {
+            command += " --by-position";
         }
         if !self.distances.is_empty() {
             let distances: Vec<String> = self.distances.iter().map(u64::to_string).collect();

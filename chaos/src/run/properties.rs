@@ -27,6 +27,11 @@ pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Prope
             summary.diffs.as_ref().map_or(0, |diffs| diffs.final_tables as u64),
             "tables",
         ),
+        (
+            "the background verification raises no false alarm",
+            summary.diffs.as_ref().map_or(0, |diffs| diffs.background_passes as u64),
+            "passes",
+        ),
         ("a stopped task leaks nothing", summary.leak_checks, "checks"),
         ("the command has caused a fault", faults(|fault| fault.effect.is_some()), "faults"),
         ("replication resumes", faults(|fault| fault.first_row.is_some()), "faults"),
@@ -36,6 +41,7 @@ pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Prope
         ("`dmctl doctor` names a lasting fault", health.doctor_named_fault, "faults"),
         ("`dmctl doctor` is quiet afterwards", health.doctor_quiet, "checks"),
         ("an incident ends as documented", health.incidents_survived, "incidents"),
+        ("maintenance needs no user", health.maintenance_survived, "procedures"),
     ];
     all.into_iter()
         .filter(|(_, count, _)| *count > 0)

@@ -1,5 +1,10 @@
 //! The system under test: the cluster, the databases and the proxies between them.
-use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::Ipv4Addr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
@@ -7,12 +12,15 @@ use dm_tests::{
     SourceFile, StandIn, Switch, TARGET_USER, TaskFile, Workload, WorkloadOptions, clocks_can_move,
     free_port, wait_until, within,
 };
+use futures::future::try_join_all;
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{
+    address::ClientAddress,
     ddl_writer::DdlWriter,
     history::{self, OperatorGate, SIDE_TASK, TaskOperators},
+    maintenance::schema_change,
     options::{Options, Target},
     shards,
     shards::ShardWriter,
@@ -22,6 +30,9 @@ use crate::probe::{Probe, create_table};
 
 /// Name of the task over all sources.
 pub const TASK: &str = "migration";
+
+/// The index of the source that is read through a relay log. The other source is read directly.
+pub const RELAYED_SOURCE: usize = 1;
 
 const MASTERS: usize = 3;
 const WORKERS: usize = 3;
@@ -35,7 +46,11 @@ const TPS: u32 = 200;
 pub struct SourceServer {
     pub id: String,
     pub schema: String,
+    /// The schema with the one table that pt-online-schema-change alters.
+    pub altered_schema: String,
     pub database: Database,
+    pub has_gtids: bool,
+    pub address: ClientAddress,
     /// The proxy through which workers reach the source.
     pub proxy: Proxy,
 }
@@ -47,6 +62,7 @@ pub struct System {
     pub cluster: Cluster,
     pub sources: Vec<SourceServer>,
     pub target: Database,
+    pub target_address: ClientAddress,
     pub to_target: Proxy,
     /// The TiDB stand-in between `to_target` and the target.
     _stand_in: Option<StandIn>,
@@ -69,6 +85,17 @@ pub struct WriteLoad {
     pub probes: Vec<Probe>,
     pub ddl_writers: Vec<DdlWriter>,
     pub shards: Vec<ShardWriter>,
+}
+
+impl WriteLoad {
+    /// Waits until a row inserted after `from` has reached the target from every source, and returns the longest
+    /// delay.
+    pub async fn wait_for_replication(&self, from: Instant) -> Result<Duration> {
+        let times =
+            try_join_all(self.probes.iter().map(|probe| probe.measure_failover(from, HEALTHY_TIMEOUT)))
+                .await?;
+        Ok(times.into_iter().max().unwrap_or_default())
+    }
 }
 
 impl System {
@@ -116,8 +143,10 @@ impl System {
         }
         let mut sources = Vec::new();
         for (n, server) in options.sources.0.into_iter().enumerate() {
+            let has_gtids = n == RELAYED_SOURCE || !options.by_position;
+            let options = DatabaseOptions { gtid: has_gtids, ..DatabaseOptions::default() };
             // Small binlog files ensure that there is always one to purge.
-            let options = DatabaseOptions::default().surviving_kills().line("max-binlog-size=1M");
+            let options = options.surviving_kills().line("max-binlog-size=1M");
             let options = match server {
                 Server::MySql80 | Server::MySql84 | Server::MySql97 => options,
                 // A replica can take the source's place only if it logs what it applies. MySQL does so by default since 8.0.
@@ -129,12 +158,15 @@ impl System {
             conn.query_drop(format!("CREATE DATABASE {schema}")).await?;
             create_table(&mut conn, &schema).await?;
             shards::create(&mut conn).await?;
+            let altered_schema = format!("altered{}", n + 1);
+            schema_change::create_table(&mut conn, &altered_schema).await?;
             if n == 0 {
                 history::create_table(&mut conn).await?;
             }
             conn.disconnect().await?;
             let proxy = Proxy::start(database.port()).await?;
-            sources.push(SourceServer { id, schema, database, proxy });
+            let address = ClientAddress::new(&database)?;
+            sources.push(SourceServer { id, schema, altered_schema, database, has_gtids, address, proxy });
         }
         let options = ClusterOptions {
             masters: MASTERS,
@@ -153,6 +185,7 @@ impl System {
             operator_gate: OperatorGate::default(),
             cluster,
             sources,
+            target_address: ClientAddress::new(&target)?,
             target,
             to_target,
             _stand_in: stand_in,
@@ -175,8 +208,8 @@ impl System {
         for (n, source) in self.sources.iter().enumerate() {
             let mut file = SourceFile::new(&source.id, &source.database);
             file.port = source.proxy.port();
-            // Read one source through a relay log and the other directly.
-            file.extra.push(format!("enable-relay: {}", n == 1));
+            file.gtid = source.has_gtids;
+            file.extra.push(format!("enable-relay: {}", n == RELAYED_SOURCE));
             self.cluster.create_source(&file).await?;
         }
         let mut yaml = task.yaml();
@@ -188,8 +221,19 @@ impl System {
             );
             yaml = yaml.replacen(list, &own, 1);
             let lists = "block-allow-list:\n";
-            let own =
-                format!("{lists}  {}:\n    do-dbs: [{}, {}]\n", source.id, source.schema, shards::SCHEMA);
+            let tables = [
+                (&*source.schema, "*"),
+                (shards::SCHEMA, "*"),
+                (&*source.altered_schema, schema_change::TABLE),
+            ];
+            let own = format!(
+                "{lists}  {}:\n    do-dbs: [{}]\n    do-tables: [{}]\n",
+                source.id,
+                tables.map(|(schema, _)| schema).join(", "),
+                tables
+                    .map(|(schema, table)| format!("{{db-name: {schema}, tbl-name: \"{table}\"}}"))
+                    .join(", ")
+            );
             yaml = yaml.replacen(&format!("\n{lists}"), &format!("\n{own}"), 1);
         }
         let yaml = yaml.replace("  ours:\n    do-dbs: []\n", "");
@@ -214,7 +258,7 @@ impl System {
 
     /// Starts the simulated operators who control the side task and transfer sources.
     pub fn start_operators(&self, random: &mut StdRng) -> Result<TaskOperators> {
-        let databases = (self.sources[0].database.opts(), self.target.opts());
+        let databases = (self.sources[0].address.opts(), self.target_address.opts());
         let random = StdRng::seed_from_u64(random.random());
         let sources = self.sources.iter().map(|source| source.id.clone()).collect();
         let members = (sources, self.cluster.names(false));
@@ -246,16 +290,17 @@ impl System {
                 heap_one_in: 10,
                 keyless: seed % 2 == 0,
             };
-            let writers = Workload::start(source.database.opts(), options).await?;
-            load.probes.push(Probe::start(source.database.opts(), self.target.opts(), &source.schema).await?);
+            let writers = Workload::start(source.address.opts(), options).await?;
+            load.probes
+                .push(Probe::start(source.address.opts(), self.target_address.opts(), &source.schema).await?);
             load.ddl_writers.push(DdlWriter::start(
-                source.database.opts(),
+                source.address.opts(),
                 &source.schema,
                 seed,
                 writers.pause_flag(),
             ));
             load.writers.push(writers);
-            load.shards.push(ShardWriter::start(source.database.opts(), seed));
+            load.shards.push(ShardWriter::start(source.address.opts(), seed));
         }
         Ok(load)
     }

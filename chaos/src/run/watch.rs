@@ -36,7 +36,7 @@ impl Monitors {
         let stop = CancellationToken::new();
         let masters = system.cluster.master_addrs();
         let members = members::watch(Security::default(), masters, timeline.clone(), stop.clone());
-        let owners = watch_takeovers(system.target.opts(), timeline.clone(), stop.clone());
+        let owners = watch_takeovers(system.target_address.opts(), timeline.clone(), stop.clone());
         let gauges = load.probes.iter().map(crate::probe::Probe::gauge).collect();
         let leaders = leaders::watch(&system.cluster, timeline.clone(), stop.clone());
         let pace = throttle::throttle_writers(load, timeline.clone(), stop.clone());

@@ -16,6 +16,7 @@ mod incidents;
 mod kills;
 mod load;
 mod locks;
+mod maintenance;
 mod partitions;
 mod pause;
 mod plain_build;

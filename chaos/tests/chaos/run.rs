@@ -12,7 +12,7 @@ use crate::fixture::dm_chaos;
 const RUN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
 /// Injects a number of faults, and returns the exit code, the output and the report.
-async fn run(
+pub async fn run(
     scenario: &str,
     seed: u64,
     faults: usize,

@@ -23,14 +23,10 @@ impl Database {
         let data = self.scratch.path().join("data");
         let installation = Installation::locate(self.server)?;
         let mut files = Vec::new();
-        for entry in fs::read_dir(&data)? {
-            let path = entry?.path();
-            let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
-            if name.strip_prefix("binlog.").is_some_and(|n| n.parse::<u64>().is_ok()) {
-                files.push(installation.inner_path(&path)?.display().to_string());
-            }
+        // Only the index has the order of files with different base names.
+        for name in fs::read_to_string(data.join("binlog.index"))?.lines() {
+            files.push(installation.inner_path(&data.join(name))?.display().to_string());
         }
-        files.sort();
         if files.is_empty() {
             bail!("no binlog files in {}", data.display());
         }

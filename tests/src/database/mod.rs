@@ -5,6 +5,7 @@ mod clusters;
 mod config;
 mod datadir;
 mod installation;
+mod maintenance;
 mod queries;
 mod replication;
 mod server;

@@ -35,7 +35,8 @@ pub use tasks::{SIDE_TASK, TaskOperators, create_table};
 const CLIENTS: usize = 3;
 const OPERATIONS_PER_FINDING: usize = 12;
 
-/// Operators hold the read lock during a request. An incident that loses commands by design holds the write lock.
+/// Operators hold the read lock during a request. An incident that loses commands by design holds the write lock, and
+/// so does maintenance during which a source must stay on its worker.
 pub type OperatorGate = Arc<tokio::sync::RwLock<()>>;
 
 /// Returns whether `source` was created by the simulated operators. No task uses such a source.

@@ -65,7 +65,8 @@ impl TaskOperators {
         mut random: StdRng,
     ) -> Result<Self> {
         let stop = CancellationToken::new();
-        let transfers = Transfers::start(masters, members, StdRng::seed_from_u64(random.random()))?;
+        let transfers =
+            Transfers::start(masters, members, gate.clone(), StdRng::seed_from_u64(random.random()))?;
         let operator = Operator {
             masters: masters::clients(&Security::default(), masters, REQUEST_TIMEOUT)?,
             yaml,

@@ -9,6 +9,7 @@ use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
+use super::OperatorGate;
 use crate::run::{masters, timeouts::HEALTHY_TIMEOUT};
 
 /// Allows for the previous worker to stop its subtasks gracefully.
@@ -26,6 +27,7 @@ impl Transfers {
     pub fn start(
         masters: &str,
         (sources, workers): (Vec<String>, Vec<String>),
+        gate: OperatorGate,
         random: StdRng,
     ) -> Result<Self> {
         let stop = CancellationToken::new();
@@ -35,7 +37,7 @@ impl Transfers {
             workers,
             random,
         };
-        Ok(Self { operator: AbortOnDropHandle::new(tokio::spawn(operator.work(stop.clone()))), stop })
+        Ok(Self { operator: AbortOnDropHandle::new(tokio::spawn(operator.work(gate, stop.clone()))), stop })
     }
 
     /// Stops the operator and returns the number of successful transfers.
@@ -53,13 +55,14 @@ struct Operator {
 }
 
 impl Operator {
-    async fn work(mut self, stop: CancellationToken) -> u64 {
+    async fn work(mut self, gate: OperatorGate, stop: CancellationToken) -> u64 {
         let mut done = 0;
         loop {
             let pause = Duration::from_millis(self.random.random_range(TRANSFER_INTERVAL_MS));
             if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
                 return done;
             }
+            let _pass = gate.read().await;
             done += u64::from(self.transfer().await);
         }
     }

@@ -1,0 +1,40 @@
+//! Runs each maintenance fault of `dm-chaos run` once. No task may stop, and no checker may find a difference.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_chaos::run::Scenario;
+use serde_json::Value as Json;
+
+use crate::run::run;
+
+async fn assert_survives_each_fault(seed: u64, flags: &[&str]) -> Result<()> {
+    let (code, text, report) = run("maintenance", seed, 0, &[&["--each-once"], flags].concat(), "").await?;
+    println!("{text}");
+    ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+
+    let injected = report["injected"].as_array().context("no faults")?;
+    for fault in "maintenance".parse::<Scenario>()?.faults {
+        let has_recovered = |entry: &Json| entry["fault"] == fault.name() && entry["first_row"].is_number();
+        ensure!(injected.iter().any(has_recovered), "{fault:?} is missing: {injected:#?}");
+    }
+    let passes = report["summary"]["diffs"]["background_passes"].as_u64();
+    ensure!(passes > Some(0), "the background verification has checked nothing: {text}");
+    Ok(())
+}
+
+mod heavy {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mariadb_by_position_and_mysql_80_by_gtid() -> Result<()> {
+        assert_survives_each_fault(1, &["--by-position"]).await
+    }
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn mysql_57_and_mariadb_by_gtid_to_mysql_80() -> Result<()> {
+        assert_survives_each_fault(2, &["--sources=mysql-5.7,mariadb", "--target=mysql-8.0"]).await
+    }
+}
