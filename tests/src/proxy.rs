@@ -59,6 +59,8 @@ struct Faults {
     /// The last reset affected only the client side. The server side stays open and silent until the proxy
     /// heals.
     keep_server_side: bool,
+    /// The version that replaces the server's in its greeting. It remains when the proxy heals.
+    greeting_version: Option<&'static str>,
 }
 
 /// Forwards TCP connections, initially without faults. Dropping the proxy closes them.
@@ -191,6 +193,11 @@ impl Proxy {
         self.faults.send_modify(|f| f.connection_speed = Some(mbit_per_second));
     }
 
+    /// Greets new connections with this version instead of the server's, as ProxySQL does.
+    pub fn greet_as(&self, version: &'static str) {
+        self.faults.send_modify(|f| f.greeting_version = Some(version));
+    }
+
     /// Returns the bytes that were forwarded to the server, and to the clients.
     pub fn forwarded_bytes(&self) -> [u64; 2] {
         self.faults.borrow().forwarded.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
@@ -213,6 +220,7 @@ impl Proxy {
                 base_latency: f.base_latency,
                 links: f.links.take(),
                 connection_speed: f.connection_speed,
+                greeting_version: f.greeting_version,
                 forwarded: Arc::clone(&f.forwarded),
                 ..Faults::default()
             }
@@ -245,6 +253,12 @@ async fn serve(
         return;
     };
     drop((client.set_nodelay(true), server.set_nodelay(true)));
+    let greeting_version = faults.borrow().greeting_version;
+    if let Some(version) = greeting_version
+        && let Err(error) = forward_greeting(&mut server, &mut client, version).await
+    {
+        return eprintln!("the proxy cannot forward a greeting: {error:#}");
+    }
     let cut = {
         let (client_read, client_write) = client.split();
         let (server_read, server_write) = server.split();
@@ -270,6 +284,19 @@ async fn serve(
         }
         drop(server.set_zero_linger());
     }
+}
+
+/// Forwards the server's first packet with another version in it.
+async fn forward_greeting(server: &mut TcpStream, client: &mut TcpStream, version: &str) -> Result<()> {
+    // The sequence number in the header's last byte is 0.
+    let mut greeting = vec![0; server.read_u32_le().await? as usize];
+    server.read_exact(&mut greeting).await?;
+
+    // The version follows one byte for the protocol, and ends with a zero byte.
+    let version_end = greeting.iter().position(|byte| *byte == 0).context("the greeting has no version")?;
+    greeting.splice(1..version_end, version.bytes());
+    client.write_u32_le(u32::try_from(greeting.len())?).await?;
+    Ok(client.write_all(&greeting).await?)
 }
 
 /// Forwards one direction of a connection with the configured delay, pausing while `held` returns true.

@@ -379,6 +379,7 @@ async fn print_lag(label: &str, source: &Database, target: &Database) -> Result<
 
 /// Returns the sequence number and the end offset of the source's last binlog file.
 pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
+    #[expect(clippy::disallowed_methods, reason = "no proxy is in front of the benchmark's servers")]
     let is_renamed = ((8, 2, 0)..(10, 0, 0)).contains(&conn.server_version());
     let query = conn.query_first(if is_renamed { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" });
     let row: Option<Row> = within(TIMEOUT, "read the binlog's end", query).await?;

@@ -1,7 +1,7 @@
 //! Pre-check of a source on which the task's range scans can truncate the results of the application's queries.
 use dm_proto::config::{SubtaskConfig, TaskMode};
 use dm_schema::TableName;
-use dm_worker_core::{guards::format_name_list, rules::Rules, scan::may_truncate_other_queries};
+use dm_worker_core::{guards::format_name_list, rules::Rules};
 use dm_worker_db::{failure::Failure, server::ServerInfo};
 use mysql_async::Conn;
 
@@ -17,7 +17,9 @@ pub async fn check_truncated_scans(
     cache: &CatalogCache,
     items: &mut CheckItems,
 ) -> Result<(), Failure> {
-    if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full) || !may_truncate_other_queries(source) {
+    if !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
+        || !identity.truncates_scans_of_other_clients()
+    {
         return Ok(());
     }
     let rules = Rules::new(subtask)?;

@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
-use dm_worker_core::scan::{SHORT_RESULT_READS, Throttle, may_truncate_other_queries, may_truncate_scans};
+use dm_worker_core::scan::Throttle;
 use dm_worker_db::{
     connection::{self, QueryTimeout},
     failure::{Failure, RetryPolicy, from_mysql, server_role},
@@ -38,7 +38,7 @@ pub struct Server {
     scope: Scope,
     /// The server's name in messages.
     description: String,
-    /// The identity of a source when it was first reached. All its positions must come from that one server.
+    /// The server's description when it was first reached. All positions of a source must come from that one server.
     identity: Mutex<Option<ServerInfo>>,
     idle: Mutex<Vec<Conn>>,
 }
@@ -58,25 +58,34 @@ impl Server {
         Ok(Session { server: self, conn: Some(conn), is_busy: false, in_snapshot: false })
     }
 
-    /// Connects to a source if necessary, and returns its identity.
+    /// Connects if necessary, and returns the server's description.
     pub async fn identity(&self) -> Result<ServerInfo, Failure> {
         if self.identity.lock().is_none() {
             drop(self.session().await?);
         }
-        self.identity.lock().clone().ok_or_else(|| Failure::internal("the target has no source identity"))
+        self.identity.lock().clone().ok_or_else(|| Failure::internal("a connected server has no description"))
     }
 
     async fn connect(&self) -> Result<Conn, Failure> {
         let mut conn = connection::connect_for_scan(&self.endpoint, self.scope, &self.description).await?;
-        if self.scope == Scope::Upstream {
-            let message = format!("cannot read the identity of {}", self.description);
-            let current = self.timeout().run(&message, ServerInfo::of_source(&mut conn)).await?;
-            let id = current.unique_id();
-            if self.identity.lock().get_or_insert(current).unique_id() != id {
-                return Err(source_changed_error(&self.description));
-            }
+        let is_source = self.scope == Scope::Upstream;
+        if !is_source && self.identity.lock().is_some() {
+            return Ok(conn);
+        }
+
+        let message = format!("cannot read the identity of {}", self.description);
+        let current = self.timeout().query(&message, ServerInfo::read(&mut conn)).await?;
+        let id = current.unique_id();
+        let has_changed = self.identity.lock().get_or_insert(current).unique_id() != id;
+        if is_source && has_changed {
+            return Err(source_changed_error(&self.description));
         }
         Ok(conn)
+    }
+
+    /// Returns whether the server can truncate scans. The server must have had a session.
+    pub fn truncates_scans(&self) -> bool {
+        self.identity.lock().as_ref().is_some_and(ServerInfo::truncates_scans)
     }
 
     /// Returns whether a statement is waiting for an exclusive metadata lock on one of `tables`. A new read then
@@ -204,56 +213,12 @@ impl Session<'_> {
         Ok(bytes)
     }
 
-    /// Returns whether the server needs [`Self::stream_confirmed`].
-    pub fn may_truncate_scans(&self) -> bool {
-        self.conn.as_ref().is_some_and(may_truncate_scans)
-    }
-
-    /// Returns whether a scan on this server can truncate the result of another client.
-    pub fn may_truncate_other_queries(&self) -> bool {
-        self.conn.as_ref().is_some_and(may_truncate_other_queries)
-    }
-
-    /// Works like [`Self::stream`], but repeats the queries that return fewer than two rows, which the server may have
-    /// truncated. The rows of different queries can arrive in any order.
-    pub async fn stream_confirmed(
-        &mut self,
-        queries: &[String],
-        throttle: Option<&Throttle>,
-        mut on_row: impl FnMut(usize, &Values) + Send,
-    ) -> TableResult<u64> {
-        // Each unconfirmed query's index and first row.
-        let mut pending: Vec<(usize, Option<Values>)> =
-            (0..queries.len()).map(|index| (index, None)).collect();
-        let mut bytes = 0;
-        let mut short_reads = 0;
-        while !pending.is_empty() && short_reads < SHORT_RESULT_READS {
-            let sql = Vec::from_iter(pending.iter().map(|(index, _)| queries[*index].clone()));
-            pending.iter_mut().for_each(|(_, first)| *first = None);
-            let mut counts = vec![0_u64; pending.len()];
-            let hold_first_row = |query: usize, values: &Values| {
-                let (index, first) = &mut pending[query];
-                counts[query] += 1;
-                if counts[query] == 1 {
-                    *first = Some(values.clone());
-                } else {
-                    first.take().iter().chain([values]).for_each(|row| on_row(*index, row));
-                }
-            };
-            bytes += self.stream(&sql, throttle, hold_first_row).await?;
-            pending = pending
-                .into_iter()
-                .zip(counts)
-                .filter(|(_, count)| *count < 2)
-                .map(|(query, _)| query)
-                .collect();
-            // Any long scan can cause the truncation of the next one.
-            short_reads = if pending.len() == sql.len() { short_reads + 1 } else { 0 };
+    /// Opens a snapshot, unless one is open.
+    pub async fn ensure_snapshot(&mut self) -> TableResult<()> {
+        if !self.in_snapshot {
+            self.begin_snapshot(&[], &[]).await?;
         }
-        for (index, first) in pending {
-            first.iter().for_each(|row| on_row(index, row));
-        }
-        Ok(bytes)
+        Ok(())
     }
 
     /// Sends `sql`, which consists of the queries with these `indexes`, and streams their rows.

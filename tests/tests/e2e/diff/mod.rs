@@ -14,5 +14,6 @@ mod rules;
 mod sql;
 mod tables;
 mod truncated_scans;
+mod truncating_clients;
 mod unusual_sources;
 mod writers;

@@ -9,7 +9,7 @@ use mysql_async::{Conn, Row, Value};
 use super::{
     SCAN_TIMEOUT,
     key_range::{KeyBound, KeyRange, SplitKey},
-    row_reader::select_modifiers,
+    row_query::select_modifiers,
 };
 
 /// The approximate size of a chunk, based on the server's estimate of the row length.

@@ -138,12 +138,12 @@ impl KeyRange {
 
     /// Returns the SQL condition `key > lower`, if the range has a lower bound.
     fn lower_condition(&self) -> Option<String> {
-        self.lower.as_ref().map(|bound| self.key.comparison_sql(bound, ">", ">"))
+        self.lower.as_ref().map(|bound| self.key.after_sql(bound))
     }
 
     /// Returns the SQL condition `key <= upper`, if the range has an upper bound.
     fn upper_condition(&self) -> Option<String> {
-        self.upper.as_ref().map(|bound| self.key.comparison_sql(bound, "<", "<="))
+        self.upper.as_ref().map(|bound| self.key.up_to_sql(bound))
     }
 }
 
@@ -297,6 +297,16 @@ impl SplitKey {
     pub fn bound(&self, values: &[&[u8]]) -> Option<KeyBound> {
         let literals = self.columns.iter().zip(values).map(|(column, value)| column.format_literal(value));
         (values.len() == self.columns.len()).then(|| KeyBound(literals.collect()))
+    }
+
+    /// Returns the condition that the key is greater than `bound`.
+    pub(super) fn after_sql(&self, bound: &KeyBound) -> String {
+        self.comparison_sql(bound, ">", ">")
+    }
+
+    /// Returns the condition that the key is at most `bound`.
+    pub(super) fn up_to_sql(&self, bound: &KeyBound) -> String {
+        self.comparison_sql(bound, "<", "<=")
     }
 
     /// Builds the condition that compares the key with `bound`. The last column uses `last_operator`, and the

@@ -12,6 +12,7 @@ mod key_range;
 mod overload;
 mod progress;
 mod reader_count;
+mod row_query;
 mod row_reader;
 mod snapshot;
 mod throttle;
@@ -33,7 +34,8 @@ pub use self::{
     key_range::{KeyBound, KeyRange, SplitKey},
     progress::{Progress, apply_rate_limit},
     reader_count::{ReaderCount, TRIAL_TIME},
-    row_reader::{RowQuery, RowReader, text_values},
+    row_query::RowQuery,
+    row_reader::{RowReader, row_bytes, text_values},
     snapshot::{
         Snapshot,
         bounds::{SourceSnapshot, read_binlog_end, wait_for_commits},
@@ -46,9 +48,7 @@ pub use self::{
         write_lock::{LockMethod, WriteLock, may_flush_behind_hidden_statement},
     },
     throttle::Throttle,
-    truncated_scans::{
-        SHORT_RESULT_READS, hide_from_optimiser, may_truncate_other_queries, may_truncate_scans,
-    },
+    truncated_scans::{MAX_SCAN_ATTEMPTS, TruncationRisk, further_row_sql, hide_from_optimiser},
 };
 pub use crate::tables::parse_definition;
 

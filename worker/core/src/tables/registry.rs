@@ -10,6 +10,7 @@ use dm_target::{DdlTracking, Profile};
 use dm_worker_db::{
     failure::{Failure, TableDefect},
     privileges::Grants,
+    server::ServerInfo,
     source::{SourceCatalog, corrupt_event_failure},
 };
 use tracing::warn;
@@ -295,6 +296,9 @@ impl TableRegistry {
         // TiDB evaluates an expression for many rows at once.
         if self.profile.ddl != DdlTracking::Jobs {
             writer.enable_scans(target_model, self.profile.warns_of_assignments);
+            if ServerInfo::of_version(&self.profile.version).truncates_scans() {
+                writer.avoid_key_ranges();
+            }
         }
         #[cfg(feature = "test-switches")]
         crate::test_switches::inject_writer_faults(&mut writer);

@@ -125,6 +125,12 @@ impl ServerInfo {
         }
     }
 
+    /// Describes a server of which only the variable `version` is known. The version in a connection's greeting is no
+    /// substitute, because a proxy replaces it with its own.
+    pub fn of_version(version: &str) -> Self {
+        Self::from_variables([("version".to_owned(), version.to_owned())])
+    }
+
     /// Describes a server for a unit test. `settings` has words of the form `name=value`, and each of `grants` has the
     /// form `SELECT ON *.*`.
     pub fn example(settings: &str, grants: &[&str]) -> Self {
@@ -242,6 +248,17 @@ impl ServerInfo {
             && self.version_at_least([9, 6])
             && !self.is_on("innodb_native_foreign_keys")
             && self.upstreams.iter().all(Vec::is_empty)
+    }
+
+    /// Returns whether the server can silently end an index scan after its first row (MySQL Bug #33384537).
+    pub fn truncates_scans(&self) -> bool {
+        self.truncates_scans_of_other_clients()
+            || (self.is_mysql_since([8, 0]) && !self.version_at_least([8, 0, 28]))
+    }
+
+    /// Returns whether an ordinary range scan can truncate the next query of another client.
+    pub fn truncates_scans_of_other_clients(&self) -> bool {
+        self.is_mysql_since([5, 7]) && !self.version_at_least([5, 7, 37])
     }
 
     /// Returns whether `REFERENCES` in a column definition creates a foreign key.

@@ -23,11 +23,11 @@ pub struct BinlogStatus {
 
 /// Returns the server's current binlog position and binlog filters, or `None` if binary logging is disabled.
 pub async fn read_binlog_status(conn: &mut Conn) -> Result<Option<BinlogStatus>, Failure> {
-    // MySQL 8.2 renamed the statement, and 8.4 removed the old name.
-    let renamed = conn.server_version() >= (8, 2, 0) && conn.server_version() < (10, 0, 0);
+    // MySQL 8.2 renamed the statement, and 8.4 removed the old name. A proxy may greet with another version than its
+    // server's, so the greeting only decides which name is tried first.
+    #[expect(clippy::disallowed_methods)]
+    let renamed = ((8, 2, 0)..(10, 0, 0)).contains(&conn.server_version());
     let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
-    // A proxy may report a different version than its server, so try the other statement after a syntax
-    // error.
     let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
         Err(mysql_async::Error::Server(e)) if e.code == 1064 => {
             conn.query_first(names[usize::from(renamed)]).await

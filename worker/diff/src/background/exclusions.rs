@@ -1,7 +1,7 @@
 //! Decides what the background verification leaves out: what it cannot read, and what it could harm by reading.
 use dm_proto::config::{BackgroundShare, SubtaskConfig};
 use dm_schema::{diff::Side, quote_string};
-use dm_target::{DdlTracking, MetaTable, VERIFYING_TASK_COMMENT};
+use dm_target::{MetaTable, VERIFYING_TASK_COMMENT};
 use dm_worker_core::{context::SubtaskContext, scan::CHUNK_BYTES, status::BackgroundState};
 use dm_worker_db::{
     connection::{BatchQuery, QueryTimeout},
@@ -77,10 +77,8 @@ async fn was_started_with_verification(context: &SubtaskContext) -> Result<bool,
 
 /// Returns whether the task's scans can harm other clients of the target or of a source.
 async fn may_truncate_queries(servers: &Servers) -> Result<bool, Failure> {
-    // TiDB only imitates the version of an affected server.
-    let target = (servers.context.profile.ddl != DdlTracking::Jobs).then_some(&servers.target);
-    for server in target.into_iter().chain([&servers.sources[servers.own].server]) {
-        if server.session().await?.may_truncate_other_queries() {
+    for server in [&servers.target, &servers.sources[servers.own].server] {
+        if server.identity().await?.truncates_scans_of_other_clients() {
             return Ok(true);
         }
     }
@@ -119,7 +117,7 @@ async fn is_large(diff: &DiffContext, plan: &TablePlan) -> TableResult<bool> {
 
 async fn has_truncating_shard(diff: &DiffContext, plan: &TablePlan) -> Result<bool, Failure> {
     for source in plan.sources(&Chunk::WholeTable) {
-        if diff.servers.sources[source].server.session().await?.may_truncate_other_queries() {
+        if diff.servers.sources[source].server.identity().await?.truncates_scans_of_other_clients() {
             return Ok(true);
         }
     }

@@ -5,12 +5,13 @@ use std::{
 };
 
 use dm_proto::error::{Code, shell_word};
+use dm_schema::diff::Side;
 use dm_worker_core::verification;
 use dm_worker_db::failure::Failure;
 
 use super::{
     Action, Collisions, Comparison, Difference, DifferenceKind, Findings,
-    read::read_chunk,
+    read::{find_on_sources, read_chunk},
     samples::report_difference,
     spool::SuspectSpool,
     suspects::{Buckets, Selection, SuspectRow, Suspects},
@@ -146,9 +147,9 @@ impl<'a> Inspection<'a> {
             pair.release();
         }
         let settings = &diff.servers.context.process.settings;
-        let mut spool = SuspectSpool::new(selection, &settings.data_dir, MAX_SPOOL_BYTES);
+        let new_spool = || SuspectSpool::new(selection, &settings.data_dir, MAX_SPOOL_BYTES);
         let started = Instant::now();
-        read_chunk(self.comparison, &mut sessions, self.chunk, &mut spool).await?;
+        let (mut spool, _) = read_chunk(self.comparison, &mut sessions, self.chunk, new_spool).await?;
         sessions.close().await?;
         self.read_time = started.elapsed();
         let (mut again, mut next) = (HashSet::new(), Some(0));
@@ -164,6 +165,12 @@ impl<'a> Inspection<'a> {
             if plan.comparison.is_unique() {
                 rows.retain(|_, rows| !find_differences(self.comparison, self.chunk, rows).is_empty());
             }
+            if plan.comparison.is_unique() && action != Action::None {
+                for identity in Box::pin(self.find_extra_rows_on_sources(&rows)).await? {
+                    rows.remove(&identity);
+                    again.insert(identity);
+                }
+            }
             for _ in 0..MAX_FENCE_ATTEMPTS {
                 let overtaken = Box::pin(self.decide(&mut pair, stays_held, &rows, &mut again)).await?;
                 rows.retain(|identity, _| overtaken.contains(identity));
@@ -174,6 +181,28 @@ impl<'a> Inspection<'a> {
             again.extend(rows.into_keys());
         }
         Ok((again, next))
+    }
+
+    /// Looks up the keys of the rows that only the target seemed to have, and returns the identities that a source has
+    /// after all. A repair would delete these rows, so their absence from one scan is not enough.
+    async fn find_extra_rows_on_sources(
+        &self,
+        rows: &BTreeMap<u128, Vec<SuspectRow>>,
+    ) -> TableResult<Vec<u128>> {
+        let is_extra = |rows: &[SuspectRow]| rows.iter().all(|row| row.side == Side::Target);
+        let extra = Vec::from_iter(rows.iter().filter(|(_, rows)| is_extra(rows)));
+        if extra.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let values =
+            Vec::from_iter(extra.iter().flat_map(|(_, rows)| *rows).map(|row| row.values.as_slice()));
+        let found = find_on_sources(self.comparison, self.chunk, &values).await?;
+        Ok(extra
+            .into_iter()
+            .map(|(identity, _)| *identity)
+            .filter(|identity| found.contains(identity))
+            .collect())
     }
 
     /// Reads the windows of `pair`, acts on the confirmed differences, and adds the identities that need another pair

@@ -1,5 +1,6 @@
 //! Compares one chunk: surveys it, and inspects the rows that the survey suspects.
 mod collisions;
+mod confirmed_scans;
 mod digests;
 mod inspect;
 mod method;

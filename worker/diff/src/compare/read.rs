@@ -2,21 +2,25 @@
 use std::{collections::HashSet, time::Duration};
 
 use dm_schema::diff::{RowHash, RowValues, Side};
-use dm_target::DdlTracking;
-use dm_worker_core::scan::KeyRange;
+use dm_worker_core::scan::{MAX_SCAN_ATTEMPTS, TruncationRisk};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 
-use super::{Action, Comparison};
+use super::{
+    Action, Comparison,
+    confirmed_scans::{Scan, stream_confirmed, truncated_scans_error},
+};
 use crate::{
     error::{Interruption, TableResult},
     plan::Chunk,
     servers::Sessions,
-    session::{Session, Values},
+    session::Values,
 };
 
 /// How often a long read checks whether it blocks DDL.
 const DDL_PROBE_INTERVAL: Duration = Duration::from_millis(750);
+/// With more keys in one query, the optimiser may run out of memory and scan the table.
+const MAX_LOOKUP_KEYS: usize = 200;
 
 /// Receives the rows of a chunk.
 pub trait RowSink: Send {
@@ -31,30 +35,46 @@ pub trait RowSink: Send {
     fn add(&mut self, side: Side, hash: RowHash, values: &Values);
 }
 
-/// Passes the rows of a chunk to `sink`, and returns the size of the source rows.
+/// Passes the rows of a chunk to a new sink, and returns that sink and the size of the source rows.
 pub async fn read_chunk<S: RowSink>(
     comparison: Comparison<'_>,
     sessions: &mut Sessions<'_>,
     chunk: &Chunk,
-    sink: &mut S,
-) -> TableResult<u64> {
+    new_sink: impl Fn() -> S + Send + Sync,
+) -> TableResult<(S, u64)> {
     let reader = ChunkReader { comparison, chunk, inspects: S::INSPECTS };
     let reading = async {
-        if let Chunk::Lookup { side, range, .. } = chunk {
-            return reader.read_by_lookup(sessions, *side, range.condition(), sink).await;
+        for _ in 0..MAX_SCAN_ATTEMPTS {
+            let mut sink = new_sink();
+            if let Some(bytes) = reader.read_into(sessions, &mut sink).await? {
+                return Ok((sink, bytes));
+            }
         }
-
-        let tables =
-            comparison.plan.sides(chunk).into_iter().map(|side| (side, chunk.condition(side))).collect();
-        reader
-            .read(sessions, tables, |side, hash, values| {
-                if sink.wants(hash.identity) {
-                    sink.add(side, hash, values);
-                }
-            })
-            .await
+        Err(truncated_scans_error())
     };
     unless_blocking_ddl(comparison, chunk, reading).await
+}
+
+/// Returns the identities of those `target_rows` whose key a source table has now. Unlike a scan, a lookup cannot miss a
+/// row because the server has ended a result too early.
+pub async fn find_on_sources(
+    comparison: Comparison<'_>,
+    chunk: &Chunk,
+    target_rows: &[&RowValues],
+) -> TableResult<HashSet<u128>> {
+    let Comparison { diff, plan, .. } = comparison;
+    let reader = ChunkReader { comparison, chunk, inspects: true };
+    let mut sessions = diff.servers.sessions(&plan.sources(chunk)).await?;
+
+    let mut found = HashSet::new();
+    for keys in target_rows.chunks(MAX_LOOKUP_KEYS) {
+        let lookups = reader.lookups(Side::Target, keys);
+        // A truncated result is acceptable here, because the scan before it has been confirmed.
+        let reading = reader.read(&mut sessions, lookups, |_, hash, _| _ = found.insert(hash.identity));
+        unless_blocking_ddl(comparison, chunk, reading).await?;
+    }
+    sessions.close().await?;
+    Ok(found)
 }
 
 /// Runs `reading`, and abandons it as soon as DDL waits for one of the chunk's tables. The application's queries would
@@ -93,13 +113,6 @@ pub async fn unless_blocking_ddl<T>(
     }
 }
 
-/// Returns whether the server of `session` can truncate scans. `server` is the index of a source, or `None` for the target.
-pub fn may_truncate_scans(comparison: Comparison<'_>, server: Option<usize>, session: &Session<'_>) -> bool {
-    // TiDB only imitates the version of an affected server.
-    let is_tidb = server.is_none() && comparison.diff.servers.context.profile.ddl == DdlTracking::Jobs;
-    session.may_truncate_scans() && !is_tidb
-}
-
 struct ChunkReader<'a> {
     comparison: Comparison<'a>,
     chunk: &'a Chunk,
@@ -107,6 +120,27 @@ struct ChunkReader<'a> {
 }
 
 impl ChunkReader<'_> {
+    /// Reads the chunk once. Returns the size of the source rows, or `None` if a server has truncated a result, so that
+    /// `sink` lacks rows.
+    async fn read_into(
+        &self,
+        sessions: &mut Sessions<'_>,
+        sink: &mut impl RowSink,
+    ) -> TableResult<Option<u64>> {
+        if let Chunk::Lookup { side, range, .. } = self.chunk {
+            return self.read_by_lookup(sessions, *side, range.condition(), sink).await;
+        }
+
+        let sides = self.comparison.plan.sides(self.chunk);
+        let tables = sides.into_iter().map(|side| (side, self.chunk.condition(side))).collect();
+        self.read(sessions, tables, |side, hash, values| {
+            if sink.wants(hash.identity) {
+                sink.add(side, hash, values);
+            }
+        })
+        .await
+    }
+
     /// Reads a key range on `first`, and then the rows with the same keys on the opposite side.
     async fn read_by_lookup(
         &self,
@@ -114,108 +148,135 @@ impl ChunkReader<'_> {
         first: Side,
         range: Option<String>,
         sink: &mut impl RowSink,
-    ) -> TableResult<u64> {
+    ) -> TableResult<Option<u64>> {
         let plan = self.comparison.plan;
-        let (mut keys, mut identities) = (Vec::new(), HashSet::new());
-        let bytes = self
-            .read(sessions, vec![(first, range)], |side, hash, values| {
-                if sink.wants(hash.identity) {
-                    keys.push(plan.key_of(values));
-                    identities.insert(hash.identity);
-                    sink.add(side, hash, values);
-                }
-            })
-            .await?;
+        let mut keys = Vec::new();
+        let mut identities = HashSet::new();
+        let walked = self.read(sessions, vec![(first, range)], |side, hash, values| {
+            if sink.wants(hash.identity) {
+                keys.push(plan.key_of(values));
+                identities.insert(hash.identity);
+                sink.add(side, hash, values);
+            }
+        });
+        let Some(walked_bytes) = walked.await? else { return Ok(None) };
+
+        let lookups = self.lookups(first, &Vec::from_iter(keys.iter().map(Vec::as_slice)));
+        let looked_up = self.read(sessions, lookups, |side, hash, values| {
+            // A collation can match further rows, which belong to other chunks.
+            if identities.contains(&hash.identity) && sink.wants(hash.identity) {
+                sink.add(side, hash, values);
+            }
+        });
+        Ok(looked_up.await?.map(|bytes| walked_bytes + bytes))
+    }
+
+    /// Returns the chunk's other tables, each with the condition that selects the keys of rows from `first`.
+    fn lookups(&self, first: Side, keys: &[&RowValues]) -> Vec<(Side, Option<String>)> {
+        let plan = self.comparison.plan;
         let mut lookups = Vec::new();
         for side in plan.sides(self.chunk).into_iter().filter(|side| *side != first) {
-            let may_exist = |key: &&RowValues| !matches!(side, Side::Shard(shard) if !plan.comparison.may_belong_to(shard, key));
-            let keys: Vec<&RowValues> = keys.iter().map(Vec::as_slice).filter(may_exist).collect();
+            let may_exist = |key: &&RowValues| match side {
+                Side::Shard(shard) => plan.comparison.may_belong_to(shard, key),
+                Side::Target => true,
+            };
+            let keys: Vec<&RowValues> = keys.iter().copied().filter(may_exist).collect();
             if !keys.is_empty() {
                 lookups.push((side, Some(plan.comparison.lookup_condition(first, side, &keys))));
             }
         }
-        // A collation can match further rows, which belong to other chunks.
-        let more = self
-            .read(sessions, lookups, |side, hash, values| {
-                if identities.contains(&hash.identity) && sink.wants(hash.identity) {
-                    sink.add(side, hash, values);
-                }
-            })
-            .await?;
-        Ok(bytes + more)
+        lookups
     }
 
     /// Reads the rows of `tables` that meet their conditions, from all servers concurrently. Returns the size of the
-    /// source rows.
+    /// source rows, or `None` if a server has truncated a result.
     async fn read(
         &self,
         sessions: &mut Sessions<'_>,
         tables: Vec<(Side, Option<String>)>,
         on_row: impl FnMut(Side, RowHash, &Values) + Send,
-    ) -> TableResult<u64> {
+    ) -> TableResult<Option<u64>> {
         let Comparison { diff, plan, .. } = self.comparison;
-        let (on_row, throttle, mut reading) = (&Mutex::new(on_row), &diff.servers.throttle, Vec::new());
+        let on_row = &Mutex::new(on_row);
+        let throttle = &diff.servers.throttle;
         // A chunk of any size must be throttled during the read, unless the read blocks its writers.
         let paces = !self.chunk.is_bounded() && plan.is_transactional;
+
+        let mut reading = Vec::new();
         for (server, session) in sessions.all() {
-            let may_truncate = may_truncate_scans(self.comparison, server, session);
-            let (mut sides, mut queries) = (Vec::new(), Vec::new());
+            let mut sides = Vec::new();
+            let mut scans = Vec::new();
             for (side, condition) in tables.iter().filter(|(side, _)| plan.source_of(*side) == server) {
-                match self.chunk.range_on(*side) {
-                    Some(range) if may_truncate => queries.extend(self.interval_queries(*side, range)),
-                    _ => queries.push(self.query(*side, condition)),
-                }
-                sides.resize(queries.len(), *side);
+                scans.extend(self.scans(*side, condition.as_ref()));
+                sides.resize(scans.len(), *side);
             }
             reading.push(async move {
-                let (mut scratch, mut rows) = (Vec::new(), 0);
+                let mut scratch = Vec::new();
+                let mut rows = 0;
                 let pace = (paces && server.is_some()).then_some(throttle);
                 let hash_row = |query: usize, values: &Values| {
                     rows += 1;
                     let hash = plan.comparison.hash_row(sides[query], values, diff.seed, &mut scratch);
                     on_row.lock()(sides[query], hash, values);
                 };
-                let bytes = if may_truncate {
-                    Box::pin(session.stream_confirmed(&queries, pace, hash_row)).await?
+                let bytes = if session.server.truncates_scans() {
+                    Box::pin(stream_confirmed(session, &scans, pace, hash_row)).await?
                 } else {
-                    session.stream(&queries, pace, hash_row).await?
+                    let queries = Vec::from_iter(scans.iter().map(Scan::to_sql));
+                    Some(session.stream(&queries, pace, hash_row).await?)
                 };
                 if server.is_some() && !paces {
-                    throttle.count(rows, bytes);
+                    throttle.count(rows, bytes.unwrap_or(0));
                 }
-                Ok::<_, Interruption>(server.map_or(0, |_| bytes))
+                Ok::<_, Interruption>(bytes.map(|bytes| if server.is_some() { bytes } else { 0 }))
             });
         }
         Ok(try_join_all(reading).await?.into_iter().sum())
     }
 
-    /// Returns queries for a key range, within none of which one scan can truncate another.
-    fn interval_queries(&self, side: Side, range: &KeyRange) -> Vec<String> {
-        let mut conditions = Vec::from_iter(range.intervals().into_iter().map(Some));
-        if conditions.is_empty() {
-            conditions.push(range.condition());
+    /// Returns the queries for the rows of one table that meet `condition`. On a server that truncates scans, a key range
+    /// is divided so that within a query one scan cannot truncate another.
+    fn scans(&self, side: Side, condition: Option<&String>) -> Vec<Scan> {
+        let Comparison { diff, plan, .. } = self.comparison;
+        let risk = plan.truncation_risk(&diff.servers, side);
+        if risk == TruncationRisk::None || condition.is_none() {
+            return vec![self.scan(side, condition, risk)];
         }
-        // Each partition is a scan. An ordered read of partitions does not prefetch rows, which the bug needs.
-        let order = if self.comparison.plan.may_be_partitioned(side) {
-            format!(" ORDER BY {}", range.key().column_list())
-        } else {
-            String::new()
+        let range = self.chunk.range_on(side).filter(|range| range.condition().as_ref() == condition);
+        let Some(range) = range else {
+            // Each key of a list is a scan.
+            return vec![self.scan(side, condition, TruncationRisk::AllResults)];
         };
-        conditions.iter().map(|condition| self.query(side, condition) + &order).collect()
+
+        let mut intervals = range.intervals();
+        if intervals.is_empty() {
+            intervals.extend(condition.cloned());
+        }
+        let mut scans =
+            Vec::from_iter(intervals.iter().map(|interval| self.scan(side, Some(interval), risk)));
+        if risk == TruncationRisk::AllResults {
+            // An ordered read of partitions does not prefetch rows, without which one cannot truncate the next.
+            for scan in &mut scans {
+                scan.from += &format!(" ORDER BY {}", range.key().column_list());
+            }
+        }
+        scans
     }
 
-    fn query(&self, side: Side, condition: &Option<String>) -> String {
+    fn scan(&self, side: Side, condition: Option<&String>, risk: TruncationRisk) -> Scan {
         let Comparison { plan, action, .. } = self.comparison;
-        let (columns, condition) = (plan.comparison.select_list(side), condition.as_slice());
-        if !self.inspects {
-            return plan.select(side, columns, &[condition, plan.filters.required_rows(side)].concat());
-        }
-        let for_repair = match (side, &plan.repair) {
-            (Side::Shard(shard), Some(Ok(repair))) if action != Action::None => {
-                repair.extra_select_items(shard)
+        let mut items = plan.comparison.select_list(side).to_owned();
+        let mut conditions = Vec::from_iter(condition.cloned());
+        if self.inspects {
+            if let (Side::Shard(shard), Some(Ok(repair))) = (side, &plan.repair)
+                && action != Action::None
+            {
+                items += repair.extra_select_items(shard);
             }
-            _ => "",
-        };
-        plan.select(side, &format!("{columns}{for_repair},{}", plan.filters.flags(side)), condition)
+            items += &format!(",{}", plan.filters.flags(side));
+        } else {
+            conditions.extend_from_slice(plan.filters.required_rows(side));
+        }
+        Scan { items, from: plan.table_and_conditions(side, &conditions), risk }
     }
 }

@@ -8,12 +8,12 @@ use std::time::Instant;
 use dm_binlog::Flavor;
 use dm_schema::diff::{RowHash, Side};
 use dm_target::DdlTracking;
-use dm_worker_core::scan::CHUNK_BYTES;
+use dm_worker_core::scan::{CHUNK_BYTES, TruncationRisk};
 use futures::future::try_join_all;
 
 use super::{
     Comparison,
-    read::{RowSink, may_truncate_scans, read_chunk, unless_blocking_ddl},
+    read::{RowSink, read_chunk, unless_blocking_ddl},
     suspects::Buckets,
 };
 use crate::{
@@ -121,7 +121,7 @@ pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Su
         true => Box::pin(open_quiet_pair(comparison, &mut sessions)).await?,
     };
     let started = Instant::now();
-    let needs_rows = unsettled.is_some() || may_truncate_checksum(comparison, chunk, &mut sessions);
+    let needs_rows = unsettled.is_some() || may_truncate_checksum(comparison, chunk);
     let checksums =
         checksum_queries(comparison, chunk).filter(|_| !needs_rows && diff.method.use_checksums());
     let mut equal = None;
@@ -141,16 +141,15 @@ pub async fn survey(comparison: Comparison<'_>, chunk: &Chunk) -> TableResult<Su
     Ok(counts.into_survey(comparison, suspects, by_checksum))
 }
 
-/// Returns whether a checksum of the chunk would have several scans, on a server where one can truncate the next.
-fn may_truncate_checksum(comparison: Comparison<'_>, chunk: &Chunk, sessions: &mut Sessions<'_>) -> bool {
-    let plan = comparison.plan;
-    let Some((_, range)) = chunk.range().filter(|(_, range)| range.condition().is_some()) else {
-        return false;
-    };
-    let has_several_scans = !range.intervals().is_empty()
-        || plan.sides(chunk).into_iter().any(|side| plan.may_be_partitioned(side));
-    has_several_scans
-        && sessions.all().into_iter().any(|(server, session)| may_truncate_scans(comparison, server, session))
+/// Returns whether a checksum of the chunk would have several scans, on a server that can truncate one of them.
+fn may_truncate_checksum(comparison: Comparison<'_>, chunk: &Chunk) -> bool {
+    let Comparison { diff, plan, .. } = comparison;
+    let has_several_intervals = chunk.range().is_some_and(|(_, range)| !range.intervals().is_empty());
+    plan.sides(chunk).into_iter().any(|side| match plan.truncation_risk(&diff.servers, side) {
+        TruncationRisk::None => false,
+        TruncationRisk::ShortResults => has_several_intervals,
+        TruncationRisk::AllResults => true,
+    })
 }
 
 /// Opens a pair of snapshots, and returns its windows unless they leave the table unchanged.
@@ -179,10 +178,12 @@ async fn compare_hashes(
     chunk: &Chunk,
     unsettled: Option<&Unsettled>,
 ) -> TableResult<(RowCounts, Option<Buckets>)> {
-    let (plan, suspects) = (comparison.plan, Buckets::for_chunk(chunk));
-    let mut sink =
-        HashSums { plan, sums: vec![0; suspects.0.len()], suspects, counts: RowCounts::new(plan), unsettled };
-    let bytes = read_chunk(comparison, sessions, chunk, &mut sink).await?;
+    let plan = comparison.plan;
+    let new_sink = || {
+        let suspects = Buckets::for_chunk(chunk);
+        HashSums { plan, sums: vec![0; suspects.0.len()], suspects, counts: RowCounts::new(plan), unsettled }
+    };
+    let (sink, bytes) = read_chunk(comparison, sessions, chunk, new_sink).await?;
     let HashSums { sums, mut suspects, counts, .. } = sink;
     if let Some(row_bytes) = bytes.checked_div(counts.on_sources()) {
         plan.set_row_bytes(row_bytes);
@@ -247,6 +248,9 @@ async fn compare_checksums(
     for (side, rows) in try_join_all(running).await?.into_iter().flatten() {
         let number = |column: usize| rows.first()?.get_opt::<String, _>(column)?.ok()?.parse::<u128>().ok();
         let (Some(count), Some(sum)) = (number(0), number(1)) else { return Ok(None) };
+        if plan.truncation_risk(&diff.servers, side).affects(count as u64) {
+            return Ok(None);
+        }
         counts.add(side, count as u64);
         balance = [balance[0].wrapping_add(signed(side, count)), balance[1].wrapping_add(signed(side, sum))];
     }
@@ -278,7 +282,18 @@ pub async fn survey_small_tables(diff: &DiffContext, plans: &[&TablePlan]) -> Ta
         hash_small_tables(diff, &servers.target, Side::Target, &small),
     )?;
     for (index, (source, target)) in indexes.into_iter().zip(on_source.into_iter().zip(on_target)) {
-        equal[index] = (source == target && source.0 < SMALL_TABLE_ROWS).then_some(source.0);
+        let (rows, _) = source;
+        let plan = plans[index];
+        let may_be_truncated = |side| {
+            // A truncated scan still returns its first row, unless a filter rejects that row.
+            let is_certainly_empty = rows == 0 && plan.filters.required_rows(side).is_empty();
+            !is_certainly_empty && plan.truncation_risk(servers, side).affects(rows)
+        };
+        let is_complete =
+            rows < SMALL_TABLE_ROWS && ![Side::Shard(0), Side::Target].into_iter().any(may_be_truncated);
+        if is_complete && source == target {
+            equal[index] = Some(rows);
+        }
     }
     Ok(equal)
 }

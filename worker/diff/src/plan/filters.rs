@@ -78,7 +78,7 @@ impl RowFilters {
     ) -> Result<(), Failure> {
         for (shard, conditions) in group.shards.iter().zip(&mut self.load_conditions) {
             let server = &servers.sources[shard.source].server;
-            if !conditions.is_empty() && server.session().await?.may_truncate_scans() {
+            if !conditions.is_empty() && server.identity().await?.truncates_scans() {
                 *conditions = vec![hide_from_optimiser(&conditions.join(" AND "))];
             }
         }

@@ -15,6 +15,7 @@ use dm_schema::{
     diff::{DefinitionReport, RowRepair, ShardDefinition, Side, TableComparison},
     is_transactional,
 };
+use dm_worker_core::scan::TruncationRisk;
 
 use self::filters::RowFilters;
 pub use self::{definitions::Definitions, listing::TableGroup, walks::Chunk};
@@ -139,8 +140,13 @@ impl TablePlan {
 
     /// Builds the query for `items` of the rows on one side that meet all `conditions`.
     pub fn select(&self, side: Side, items: &str, conditions: &[String]) -> String {
+        format!("SELECT {items} FROM {}", self.table_and_conditions(side, conditions))
+    }
+
+    /// Returns what follows `FROM` in [`Self::select`].
+    pub fn table_and_conditions(&self, side: Side, conditions: &[String]) -> String {
         let keyword = if conditions.is_empty() { "" } else { " WHERE " };
-        format!("SELECT {items} FROM {}{keyword}{}", self.table(side), conditions.join(" AND "))
+        format!("{}{keyword}{}", self.table(side), conditions.join(" AND "))
     }
 
     fn printed_definition(&self, side: Side) -> Option<&str> {
@@ -150,9 +156,12 @@ impl TablePlan {
         }
     }
 
-    /// Returns whether one side's table is partitioned, or has a comment that looks like it.
-    pub fn may_be_partitioned(&self, side: Side) -> bool {
-        self.printed_definition(side).is_some_and(|create| create.contains("PARTITION BY"))
+    /// Returns which results of one side's table its server may have truncated.
+    pub fn truncation_risk(&self, servers: &Servers, side: Side) -> TruncationRisk {
+        if !servers.server(self.source_of(side)).truncates_scans() {
+            return TruncationRisk::None;
+        }
+        TruncationRisk::of_definition(self.printed_definition(side).unwrap_or_default())
     }
 
     /// Returns a hash of everything on which a stored cursor and the results before it depend. Other DDL need not

@@ -1,12 +1,10 @@
 //! Holds the rows of a non-transactional table that were read before their chunk is copied.
-use dm_worker_core::scan::{RowQuery, RowReader};
+use dm_worker_core::scan::{RowQuery, RowReader, row_bytes};
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Row};
 
 /// The maximum size of the rows that are buffered for a non-transactional table. A chunk is usually smaller.
 pub const MAX_BUFFERED_BYTES: usize = 32 << 20;
-/// The memory that a value needs in addition to its bytes.
-const VALUE_OVERHEAD_BYTES: usize = 32;
 
 /// The first rows of a chunk of a non-transactional table, as one statement has read them.
 pub struct BufferedRows {
@@ -33,13 +31,4 @@ impl BufferedRows {
         buffered.is_complete &= (buffered.rows.len() as u64) < limit;
         Ok(buffered)
     }
-}
-
-/// Estimates the memory that a row occupies.
-pub(super) fn row_bytes(row: &Row) -> usize {
-    let bytes = |i| match row.as_ref(i) {
-        Some(mysql_async::Value::Bytes(bytes)) => bytes.len(),
-        _ => 0,
-    };
-    (0..row.len()).map(|i| bytes(i) + VALUE_OVERHEAD_BYTES).sum()
 }

@@ -2,14 +2,14 @@
 use std::sync::Arc;
 
 use dm_binlog::Flavor;
-use dm_worker_core::scan::{RowReader, text_values};
+use dm_worker_core::scan::{RowReader, row_bytes, text_values};
 use dm_worker_db::failure::Failure;
 use mysql_async::{Conn, Row};
 use tokio::sync::mpsc::Sender;
 
 use super::{
     batches::{BatchBuilder, ChunkBatch},
-    buffered_rows::{MAX_BUFFERED_BYTES, row_bytes},
+    buffered_rows::MAX_BUFFERED_BYTES,
     row_format::RowFormat,
 };
 use crate::{

@@ -5,7 +5,7 @@ use dm_schema::{LoadWriter, quote_identifier};
 use dm_worker_core::{
     context::SubtaskContext,
     rules::Rules,
-    scan::{KeyBound, RowQuery, SplitKey, text_values},
+    scan::{KeyBound, RowQuery, SplitKey, TruncationRisk},
     tables::check_replicable,
     target_server::TargetCatalog,
 };
@@ -26,6 +26,7 @@ pub struct RowFormat {
     pub extra_key_columns: Vec<String>,
     /// The positions of the key's columns in a selected row.
     key_positions: Vec<usize>,
+    truncation_risk: TruncationRisk,
 }
 
 impl RowFormat {
@@ -79,6 +80,11 @@ impl RowFormat {
             conditions: rules.load_conditions(table.model())?,
             extra_key_columns,
             key_positions,
+            truncation_risk: TruncationRisk::of_table(
+                &context.identity,
+                table.model(),
+                &table.definition.create,
+            ),
         })
     }
 
@@ -94,6 +100,8 @@ impl RowFormat {
             intervals: &[],
             filters: &self.conditions,
             key: table.key.as_ref(),
+            key_positions: &self.key_positions,
+            truncation_risk: self.truncation_risk,
             limit: None,
             timeout_code: Code::LoadFailed,
         }
@@ -102,10 +110,6 @@ impl RowFormat {
     /// Returns the key of a selected row, or `None` if the table is not read in key order.
     pub fn key_of(&self, table: &LoadTable, row: &Row) -> Result<Option<KeyBound>, Failure> {
         let Some(key) = table.order() else { return Ok(None) };
-        let values = text_values(row, &table.source)?;
-        let values: Vec<&[u8]> = self.key_positions.iter().filter_map(|position| values[*position]).collect();
-        key.bound(&values)
-            .map(Some)
-            .ok_or_else(|| Failure::internal(format!("a row of {} has an incomplete key", table.source)))
+        key.bound_of_row(row, &self.key_positions, &table.source).map(Some)
     }
 }

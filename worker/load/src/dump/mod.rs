@@ -125,7 +125,7 @@ async fn write_dump(
             output.write_definition(&source.schema, Some(&source.table), &definition.create).await?;
             progress.start_table(index);
             let pace = Pace { progress, index, throttle, overdraft: &overdraft };
-            TableFileWriter::new(context, &output, source, &definition.model, rules.where_condition())?
+            TableFileWriter::new(context, &output, source, definition, rules.where_condition())?
                 .write(conn, flavor, pace)
                 .await?;
             progress.mark_fully_read(index);

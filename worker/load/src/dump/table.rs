@@ -3,10 +3,10 @@ use std::sync::atomic::AtomicU64;
 
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{LoadWriter, TableModel, TableName};
+use dm_schema::{LoadWriter, TableName};
 use dm_worker_core::{
     context::SubtaskContext,
-    scan::{Progress, RowQuery, RowReader, Throttle, text_values},
+    scan::{Progress, RowQuery, RowReader, TableDefinition, Throttle, TruncationRisk, text_values},
 };
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use mysql_async::Conn;
@@ -32,6 +32,7 @@ pub struct TableFileWriter<'a> {
     writer: LoadWriter,
     /// The SQL condition that selects the rows to dump.
     condition: Option<String>,
+    truncation_risk: TruncationRisk,
     /// The size at which a new file is started.
     max_file_bytes: u64,
     /// The size at which a new statement is started.
@@ -50,9 +51,10 @@ impl<'a> TableFileWriter<'a> {
         context: &SubtaskContext,
         output: &'a DumpWriter,
         source: &'a TableName,
-        model: &TableModel,
+        definition: &TableDefinition,
         condition: Option<String>,
     ) -> Result<Self, Failure> {
+        let model = &definition.model;
         // Omit the database name, so that the file can be loaded into any database.
         let mut target = model.clone();
         target.name = TableName::new("", &source.table);
@@ -63,6 +65,7 @@ impl<'a> TableFileWriter<'a> {
             source,
             writer,
             condition,
+            truncation_risk: TruncationRisk::of_table(&context.identity, model, &definition.create),
             max_file_bytes: settings.file_bytes,
             max_statement_bytes: usize::try_from(settings.statement_size_bytes).unwrap_or(usize::MAX),
             file: None,
@@ -85,6 +88,8 @@ impl<'a> TableFileWriter<'a> {
             intervals: &[],
             filters: condition.as_slice(),
             key: None,
+            key_positions: &[],
+            truncation_risk: self.truncation_risk,
             limit: None,
             timeout_code: Code::DumpFailed,
         };

@@ -30,7 +30,9 @@ pub(super) struct KeyList {
     /// The quoted columns, separated by commas.
     names: Vec<u8>,
     hash: Option<RowHash>,
-    is_primary: bool,
+    /// Whether an UPDATE may read a range of the key. Only on the primary key does it not wait for the other rows that
+    /// it reads, which another lane may lock.
+    pub may_scan: bool,
 }
 
 impl KeyList {
@@ -43,7 +45,7 @@ impl KeyList {
         let mut names = Vec::new();
         push_list(&mut names, b",", positions, |out, &i| out.extend_from_slice(&plans[i].quoted));
         let hash = if is_integer { None } else { Some(RowHash::new(plans, positions)?) };
-        Some(Self { positions: positions.to_vec(), names, hash, is_primary })
+        Some(Self { positions: positions.to_vec(), names, hash, may_scan: is_primary })
     }
 
     /// Returns the quoted column if the key is a single integer.
@@ -104,8 +106,7 @@ impl KeyList {
         literals: impl Fn(&T) -> &'l [u8],
     ) {
         let (first, last) = sorted.bounds();
-        // Only an UPDATE on the primary key does not wait for the other rows that it reads, which another lane may lock.
-        let may_scan = self.is_primary && is_update;
+        let may_scan = self.may_scan && is_update;
         if self.hash.is_some() {
             push_all(out, &[b"(", &self.names, b") IN (("]);
             // The server sorts the keys twice, which is faster if they are almost in order.

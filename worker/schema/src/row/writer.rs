@@ -171,6 +171,13 @@ impl RowWriter {
         !self.auto_datetimes.is_empty()
     }
 
+    /// Makes statements look up each key, for a target that can end the scan of a key range after its first row.
+    pub fn avoid_key_ranges(&mut self) {
+        if let Some(key_list) = &mut self.key_list {
+            key_list.may_scan = false;
+        }
+    }
+
     /// Makes target-only DATETIME columns get the current time in `zone`, which the target must know.
     pub fn set_time_zone(&mut self, zone: &str) {
         self.auto_datetimes.set_zone(zone);
