@@ -24,6 +24,9 @@ const RESTARTS: [(&str, &str); 2] = [
         ", then run `dmctl migrate` again",
     ),
 ];
+/// The first words of the sentences that offer an alternative which only a task file allows.
+const ALTERNATIVES: [&str; 2] =
+    ["A repair is cheaper than that reload", "If the same server has only started"];
 /// These commands fail while no migration is running, on which monitoring relies.
 const OBSERVERS: [&str; 3] = ["`dmctl query-status`", "`dmctl doctor`", "`dmctl list-member`"];
 
@@ -42,6 +45,9 @@ impl Wording {
         let mut text = text.to_owned();
         if self == Self::TaskFile {
             return text;
+        }
+        for first_words in ALTERNATIVES {
+            remove_sentence(&mut text, first_words);
         }
         for (key, flag) in FLAGS {
             if key.starts_with('`') {
@@ -63,6 +69,13 @@ impl Wording {
             }
         }
         text
+    }
+}
+
+fn remove_sentence(text: &mut String, first_words: &str) {
+    if let Some((before, sentence)) = text.split_once(first_words) {
+        let after = sentence.split_once(". ").map_or("", |(_, after)| after);
+        *text = format!("{before}{after}").trim_end().to_owned();
     }
 }
 
@@ -89,6 +102,13 @@ mod tests {
         let expected = "Exclude `shop`.`objects` with --exclude, or change --objects. Use another run of `dmctl migrate`.";
         assert_eq!(Wording::FlagsWithoutCluster.apply(text), expected);
         assert_eq!(Wording::TaskFile.apply(text), text);
+    }
+
+    #[test]
+    fn an_alternative_that_needs_a_task_file_is_omitted() {
+        let alternative = "A repair is cheaper than that reload: run `dmctl start-task a.yaml`.";
+        assert_eq!(Wording::Flags.apply(&format!("Reload. {alternative}")), "Reload.");
+        assert_eq!(Wording::Flags.apply(&format!("Reload. {alternative} Or wait.")), "Reload. Or wait.");
     }
 
     #[test]

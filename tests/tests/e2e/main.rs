@@ -26,6 +26,7 @@ mod join_token;
 mod large_databases;
 mod library;
 mod load_statements;
+mod maintenance;
 mod master_latency;
 mod migrate;
 mod monitoring;

@@ -7,12 +7,12 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_target::{AppliedState, ExecutedSet};
-use dm_worker_core::checkpoint::read_applied_state;
+use dm_worker_core::checkpoint::{read_applied_state, read_source_fingerprint};
 use dm_worker_db::{
     failure::{Failure, from_mysql},
     problem::Problem,
     server::ServerInfo,
-    source::SourceGtids,
+    source::{SourceFingerprint, SourceGtids},
 };
 use mysql_async::Conn;
 
@@ -32,6 +32,16 @@ pub async fn check_source_history(
         !applied.source_identity.is_empty() && applied.source_identity != source.unique_id()
     };
     let Some(applied) = applied.filter(is_other) else { return Ok(Problem::passed(ITEM, "")) };
+    let stored = read_source_fingerprint(target, subtask).await;
+    let stored =
+        stored.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint"))?;
+    if let Some(fingerprint) = SourceFingerprint::parse(&stored)?
+        && fingerprint.is_in_binlog(config, source).await?
+    {
+        // The server has only started with a new identity.
+        return Ok(Problem::passed(ITEM, ""));
+    }
+
     let gtids = SourceGtids::read(config, source).await?;
     let Some(reason) = find_obstacle(&applied, source, &gtids) else { return Ok(Problem::passed(ITEM, "")) };
     let message = format!(

@@ -29,7 +29,7 @@ impl BinlogHold {
     pub async fn open(context: &SubtaskContext, since: &ServerLocation) -> Self {
         let mut hold = Self::default();
         // A position of another server cannot be held, and a task without replication needs no binlog.
-        if since.server != context.identity.unique_id() || !context.subtask.task_mode.syncs() {
+        if !context.identity.has_binlog_of(&since.server) || !context.subtask.task_mode.syncs() {
             return hold;
         }
         if let Err(failure) = hold.connect(context, since).await {

@@ -24,7 +24,7 @@ pub fn report_start_location(context: &SubtaskContext, manifest: &LoadManifest) 
     let is_upper_bound = later
         .first()
         .is_some_and(|next| next.point.at.position == start.position && next.point != first.point);
-    if is_upper_bound || first.point.server != context.identity.unique_id() {
+    if is_upper_bound || !context.identity.has_binlog_of(&first.point.server) {
         start.position = BinlogPosition::default();
     }
     let is_newer = |table: &&ManifestTable| {

@@ -16,6 +16,7 @@ mod file_reader;
 mod log;
 mod meta;
 mod name;
+mod previous_servers;
 mod purge;
 mod reader;
 mod tail;

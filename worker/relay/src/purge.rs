@@ -13,7 +13,7 @@ use tracing::info;
 use crate::{
     directory::LogFile,
     error::RelayError,
-    log::{RelayLog, run_blocking},
+    log::{RelayHead, RelayLog, run_blocking},
 };
 
 /// The disk space that the relay log leaves free. On a small disk, the reserve is 1/16 of the capacity.
@@ -109,6 +109,7 @@ impl RelayLog {
             first_needed = first_needed.min(file.map_or(0, |file| file_number(&file)));
         }
         let subdirs = self.dir.list_subdirs()?;
+        let first_previous = self.first_needed_previous_file(&head, &subdirs, needed)?;
         let limit = match policy {
             PurgePolicy::Before { subdir, file } => Some(self.locate_file(&subdirs, subdir, file)?),
             _ => None,
@@ -125,7 +126,9 @@ impl RelayLog {
                     PurgePolicy::OlderThan(age) => is_older_than(&file, now, *age),
                     PurgePolicy::KeepFree(bytes) => self.disk_space()?.available < *bytes,
                 };
-                if !selected || (is_current && number >= first_needed) {
+                let is_needed = (is_current && number >= first_needed)
+                    || first_previous.is_some_and(|first| (index, number) >= first);
+                if !selected || is_needed {
                     remove_subdir = false;
                     break;
                 }
@@ -141,6 +144,27 @@ impl RelayLog {
             self.dir.remove_subdir(subdir)?;
         }
         Ok(purged)
+    }
+
+    /// Returns the index in `subdirs` and the sequence number of the oldest file of a previous server that a stream needs,
+    /// because the current subdirectory begins after its start.
+    fn first_needed_previous_file(
+        &self,
+        head: &RelayHead,
+        subdirs: &[String],
+        needed: &[StartAt],
+    ) -> Result<Option<(usize, u64)>, RelayError> {
+        let mut files = Vec::new();
+        for at in needed {
+            if let StartAt::Gtid(set) = at
+                && self.start_file_for_gtids(head, set)?.is_none()
+                && let Some(start) = self.find_previous_start(&head.server, set)?
+            {
+                let index = subdirs.iter().position(|subdir| *subdir == start.head.subdir);
+                files.extend(index.map(|index| (index, file_number(&start.file))));
+            }
+        }
+        Ok(files.into_iter().min())
     }
 
     /// Returns the index in `subdirs` of the newest subdirectory that contains `file`, and the file's

@@ -139,6 +139,16 @@ impl RelayReader {
         Ok(reader)
     }
 
+    /// Opens a reader at `at` in a subdirectory that ends at `head`, and is no longer written.
+    pub(crate) fn open_finished(
+        log: Arc<RelayLog>,
+        head: RelayHead,
+        at: &BinlogPosition,
+    ) -> Result<Self, RelayError> {
+        let (_, fixed_head) = watch::channel(head.clone());
+        Ok(Self { head: fixed_head, ..Self::open(log, head, at)? })
+    }
+
     /// Opens a reader at `at` without the artificial events that start a new stream.
     fn open_without_preamble(
         log: Arc<RelayLog>,

@@ -82,10 +82,14 @@ impl RelayWriter {
         let last = log.dir.list_subdirs()?.pop();
         let dir = |name: &String| log.dir.path().join(name);
         let meta = last.as_ref().map(|name| RelayMeta::read(&dir(name))).transpose()?.flatten();
-        let meta = meta.filter(|meta| meta.server == server);
-        // Another server's files get a subdirectory of their own.
-        let last = if meta.is_some() { last } else { None };
+        let is_same_server = meta.as_ref().is_some_and(|meta| meta.server == server);
+        // MariaDB keeps the name of its subdirectory if only its port or its network card changes. It continues the files
+        // if it repeats their last event. Any other server's files get a subdirectory of their own.
+        let has_same_name = last.as_deref().and_then(name::parse).is_some_and(|(base, _)| base == uuid);
+        let last = if is_same_server || (meta.is_some() && has_same_name) { last } else { None };
         let found = last.as_ref().map(|name| recover_tail(&dir(name), flavor)).transpose()?.flatten();
+        // The files of two servers can begin alike.
+        let found = found.filter(|(tail, _)| is_same_server || tail.start > FIRST_EVENT_POS);
         let (tail, gtids) =
             found.map_or((None, GtidTracker::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
         Ok(Self {
@@ -379,7 +383,9 @@ impl RelayWriter {
     /// # Errors
     /// Fails on an I/O error.
     pub fn write_meta(&mut self) -> Result<(), RelayError> {
-        let Some(tail) = self.tail.as_ref().filter(|_| !self.subdir.is_empty()) else { return Ok(()) };
+        let Some(tail) = self.tail.as_ref().filter(|_| !self.subdir.is_empty() && self.verified) else {
+            return Ok(());
+        };
         self.meta_written = Instant::now();
         let meta = RelayMeta {
             binlog_name: tail.file.clone(),

@@ -26,17 +26,15 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the worker searches for abandoned relay logs.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Returns the positions in `log` from which the source's subtasks would resume. Fails if a subtask's
+/// Returns the positions from which the source's subtasks would resume. Fails if a subtask's
 /// position is not known yet.
-fn needed_positions(process: &Process, source_id: &str, log: &RelayLog) -> Result<Vec<StartAt>, Failure> {
-    let server = log.head().server;
+fn needed_positions(process: &Process, source_id: &str) -> Result<Vec<StartAt>, Failure> {
     let mut positions = Vec::new();
     for subtask in process.statuses.subtasks(source_id) {
         match subtask.needed_binlog() {
-            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => positions.push(at),
-            NeededBinlog::From { server: needed_server, at } if needed_server == server => positions.push(at),
-            // A subtask with another server's position cannot resume from this log.
-            NeededBinlog::From { .. } | NeededBinlog::Nothing => {}
+            // A position of another identity counts too, because the same server may have restarted with a new one.
+            NeededBinlog::From { at, .. } => positions.push(at),
+            NeededBinlog::Nothing => {}
             NeededBinlog::Unknown => {
                 let message = format!(
                     "cannot purge the relay log of source {source_id}: the position that task {} needs is \
@@ -59,7 +57,7 @@ pub async fn purge_on_request(process: &Process, order: &PurgeRelayOrder) -> Res
             format!("cannot purge the relay log of source {source}: this worker has not written one"),
         )
     })?;
-    let needed = needed_positions(process, source, &log)?;
+    let needed = needed_positions(process, source)?;
     let purge = PurgePolicy::Before { subdir: order.folder.clone(), file: order.file.clone() };
     log.purge(purge, needed).await.map_err(|error| match error {
         RelayError::FileNotFound(_) => Failure::new(Code::RelayAbsent, error.to_string())
@@ -142,8 +140,7 @@ async fn purge(
     let full = free < relay.purge_remain_bytes;
     let old = relay.purge_expires.filter(|_| expiry_due).map(PurgePolicy::OlderThan);
     for rule in [full.then_some(PurgePolicy::KeepFree(relay.purge_remain_bytes)), old].into_iter().flatten() {
-        let purged =
-            log.purge(rule, needed_positions(process, source_id, log)?).await.map_err(purge_failed)?;
+        let purged = log.purge(rule, needed_positions(process, source_id)?).await.map_err(purge_failed)?;
         if purged.files > 0 {
             info!(files = purged.files, bytes = purged.bytes, "purged relay log files");
         }

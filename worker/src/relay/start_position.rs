@@ -41,8 +41,12 @@ pub async fn choose_start_position(
                 files.push(at.file)
             }
             // GTIDs are valid on every server.
-            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => {
-                files.extend(find_start_file(source, identity, at).await)
+            NeededBinlog::From { server: needed_server, at: at @ StartAt::Gtid(_) } => {
+                match find_start_file(source, identity, at).await {
+                    // The task will first read the previous server's relay log, and then needs what follows it here.
+                    None if needed_server != server => files.extend(oldest_file(source).await?),
+                    found => files.extend(found),
+                }
             }
             _ => {}
         }
@@ -52,8 +56,7 @@ pub async fn choose_start_position(
     // Without a usable configured start, the log begins with the newest file.
     let gtids = effective_start(&configured, source, identity).ok().and_then(|start| start.gtid);
     if gtids.as_deref() == Some("") && files.is_empty() {
-        let oldest = SourceCatalog::new(Arc::clone(source)).list_binlog_files().await?.into_iter().next();
-        files.extend(oldest.map(|(file, _)| file));
+        files.extend(oldest_file(source).await?);
     } else if let Some(gtids) = gtids.filter(|_| files.is_empty()) {
         let set = GtidSet::parse(identity.flavor, &gtids).map_err(|e| {
             let message =
@@ -76,6 +79,11 @@ pub async fn choose_start_position(
         }
     }
     Ok(StartAt::beginning_of_file(&definitions.binlog_end().await?.position.file))
+}
+
+async fn oldest_file(source: &Arc<SourceConfig>) -> Result<Option<String>, Failure> {
+    let files = SourceCatalog::new(Arc::clone(source)).list_binlog_files().await?;
+    Ok(files.into_iter().next().map(|(file, _)| file))
 }
 
 /// Returns the binlog that each subtask needs, after waiting briefly for subtasks that are starting.

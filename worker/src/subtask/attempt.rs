@@ -11,7 +11,7 @@ use dm_proto::{
 };
 use dm_target::{Attachment, Profile, ResumeState, TargetAddress, TargetError, probe};
 use dm_worker_core::{
-    checkpoint::{reload_advice::append_tables_to_reload, rule_history::BaseStream},
+    checkpoint::{reload_advice::complete_reload_advice, rule_history::BaseStream},
     context::{ApplyGate, Process, RetryHints, SubtaskContext, target_address},
     desired::DesiredSubtask,
     guards::roles::ensure_target_not_demoted,
@@ -358,7 +358,8 @@ impl Attempt {
         match end {
             Err(failure) => {
                 let failure = advice::with_table_statement(failure, context).await;
-                Err(append_tables_to_reload(failure, context).await)
+                let is_loaded = self.loaded.borrow().is_some();
+                Err(complete_reload_advice(failure, context, is_loaded).await)
             }
             end => end,
         }

@@ -9,6 +9,7 @@
 //! | [`DdlExecutor`] | DDL statements |
 //! | `OperatorExecutor` | transactions for which a binlog operator is set |
 mod dispatch;
+mod excluded_xa;
 mod heartbeats;
 mod key_look_ahead;
 mod load_stream;
@@ -41,8 +42,11 @@ use dm_worker_core::{
         spool_space::SpoolSpace,
     },
 };
-use dm_worker_db::failure::{Failure, RetryPolicy};
-use tracing::warn;
+use dm_worker_db::{
+    failure::{Failure, RetryPolicy},
+    source::SourceGtids,
+};
+use tracing::{info, warn};
 
 use self::{mariadb_gtids::PositionSwitch, source_restarts::SourceRuns};
 use super::{
@@ -105,6 +109,10 @@ pub struct Pipeline<'a> {
     file_start: BinlogPosition,
     /// Whether the load has needed the source for the keys of the last transaction.
     should_look_ahead: bool,
+    /// Set for the relay log of a previous source server, to the transactions that the current server has.
+    surviving_gtids: Option<SourceGtids>,
+    /// Whether such a relay log has no further transaction to apply.
+    has_finished_previous_server: bool,
 }
 
 impl<'a> Pipeline<'a> {
@@ -162,6 +170,8 @@ impl<'a> Pipeline<'a> {
             source_runs,
             file_start: BinlogPosition::default(),
             should_look_ahead: false,
+            surviving_gtids: start.surviving_gtids,
+            has_finished_previous_server: false,
         })
     }
 
@@ -193,6 +203,11 @@ impl<'a> Pipeline<'a> {
             },
             failed => failed,
         };
+        if result.is_ok() && self.surviving_gtids.is_some() {
+            // The end of the log is no reason to abort a running DDL statement.
+            let ended = self.context.drain.run_until_cancelled(self.state.wait_for_concurrent_ddl()).await;
+            result = ended.unwrap_or(Ok(()));
+        }
         if result.is_ok() && self.state.catalog().merges_shards {
             // Other shards are blocked until a running DDL statement has released its turn.
             let ended =
@@ -291,6 +306,10 @@ impl<'a> Pipeline<'a> {
             };
             let event = match event {
                 Ok(event) => event,
+                Err(end) if self.surviving_gtids.is_some() => {
+                    info!(%end, "reached the end of the previous source server's relay log");
+                    return self.state.flush().await;
+                }
                 Err(failure) => {
                     self.reconnect_during_ddl(reader, failure).await?;
                     continue;
@@ -356,6 +375,8 @@ impl<'a> Pipeline<'a> {
             self.reads_own_file =
                 header.server_id == self.context.identity.server_id || !self.context.status.sync.is_relayed();
             Box::pin(self.check_for_source_restart(&header, format)).await?;
+            self.checkpoint.echoes.lock().record_rotation();
+            Box::pin(self.release_excluded_xa()).await?;
             Box::pin(self.check_for_renamed_binlog()).await?;
         }
         if matches!(event, Event::Stop) {
@@ -399,6 +420,13 @@ impl<'a> Pipeline<'a> {
     /// Applies a completely read transaction, and offers it to the checkpoint. `end` is the offset and the hash
     /// of its last event.
     async fn handle_transaction(&mut self, transaction: Transaction, end: (u64, u64)) -> Result<(), Failure> {
+        if let (Some(surviving), Some(gtid)) = (&self.surviving_gtids, &transaction.gtid)
+            && !surviving.contains(gtid)
+        {
+            info!(%gtid, "the current source server lacks the next transaction of the previous server's relay log");
+            self.has_finished_previous_server = true;
+            return Ok(());
+        }
         if let Some(load) = self.rows.load {
             if self.rows.deferred.is_full() || load.blocks(&transaction, self.state.tables_mut()).await? {
                 self.blocked = Some(Box::new((transaction, end)));
@@ -426,6 +454,7 @@ impl<'a> Pipeline<'a> {
             .candidate_for(&transaction, &txn, end, &mut self.assembler, source)
             .await?;
         let is_executed = self.executed_at_start.contains(&txn);
+        self.checkpoint.echoes.lock().record_transaction(&txn, &transaction);
         self.skipped += u64::from(is_executed);
         self.apply_transaction(txn, transaction, is_executed).await?;
         self.context.status.sync.end_transaction();

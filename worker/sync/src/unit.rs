@@ -36,11 +36,15 @@ use super::{
     failed_transaction::describe_failed_transaction,
     pipeline::Pipeline,
     rows::batcher::base_row_limit,
-    start::{StreamStart, resume::prepare_stream_start},
+    start::{
+        StreamStart,
+        previous_server::{PreviousServer, PreviousStream},
+        resume::prepare_stream_start,
+    },
     stop_point::with_stop_point,
     target::{SyncTarget, with_detail},
 };
-use crate::validate::{SyncOrigin, ValidationTask};
+use crate::validate::{SyncOrigin, ValidationTask, queue_validation_start};
 
 /// How long to wait for the attachment to close after an error. The next takeover does not need a clean
 /// close.
@@ -58,6 +62,8 @@ struct PipelineSlot<'a> {
     pipeline: Option<Box<Pipeline<'a>>>,
     failure: Option<Failure>,
     load: Option<&'a dyn OnlineLoad>,
+    /// The events to read in place of the source's.
+    previous_server: Option<PreviousStream>,
 }
 
 #[tonic::async_trait]
@@ -72,7 +78,18 @@ impl Unit for SyncUnit {
         attachment: Attachment,
         resume: ResumeState,
     ) -> Result<UnitEnd, Failure> {
-        run_stream(context, &attachment, &resume, None).await
+        let opening = Box::pin(PreviousServer::open(context, &resume));
+        // A unit that is stopped meanwhile ends at the start of its stream.
+        let previous = context.drain.run_until_cancelled(opening).await.transpose()?.flatten();
+        let Some(PreviousServer { context, stream, missing_binlog }) = previous else {
+            return run_stream(context, &attachment, &resume, None).await;
+        };
+
+        match run_pipeline(&context, &attachment, &resume, None, Some(stream)).await? {
+            UnitEnd::Finished if attachment.executed() == resume.executed => Err(missing_binlog),
+            UnitEnd::Finished => Ok(UnitEnd::Restart),
+            end => Ok(end),
+        }
     }
 }
 
@@ -83,17 +100,28 @@ pub fn run_stream<'a>(
     resume: &'a ResumeState,
     load: Option<&'a dyn OnlineLoad>,
 ) -> BoxFuture<'a, Result<UnitEnd, Failure>> {
+    run_pipeline(context, attachment, resume, load, None)
+}
+
+fn run_pipeline<'a>(
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
+    resume: &'a ResumeState,
+    load: Option<&'a dyn OnlineLoad>,
+    previous_server: Option<PreviousStream>,
+) -> BoxFuture<'a, Result<UnitEnd, Failure>> {
     Box::pin(async move {
         context.status.sync.restart(context.identity.unique_id());
         let metrics = context.process.metrics.sync.for_subtask(&context.task, &context.source_id);
         let target = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
-        let checkpoint = CheckpointWriter::new(SyncTarget::new(attachment, context));
+        let checkpoint = CheckpointWriter::new(SyncTarget::new(attachment, context), &context.identity);
         let counted = AtomicU64::new(0);
         let recent = RecentTransactions::default();
-        let mut slot = PipelineSlot { load, ..PipelineSlot::default() };
-        // The validator would report the rows that are not copied yet.
+        // The validator would report the rows that are not copied yet, and cannot read a previous server's binlog.
+        let validates = load.is_none() && previous_server.is_none();
         let validation =
-            load.is_none().then(|| ValidationTask::start(context, Arc::clone(&checkpoint.validation)));
+            validates.then(|| ValidationTask::start(context, Arc::clone(&checkpoint.validation)));
+        let mut slot = PipelineSlot { load, previous_server, ..PipelineSlot::default() };
         let report = || report_progress(context, attachment, &checkpoint, &metrics, &counted);
         let report_on_request = async {
             loop {
@@ -291,11 +319,18 @@ async fn replicate<'a>(
     recent: &'a RecentTransactions,
     slot: &mut PipelineSlot<'a>,
 ) -> Result<(), Failure> {
+    let previous_server = slot.previous_server.take();
     let beginning = async {
         let mut start = prepare_stream_start(context, attachment, resume).await?;
         let server = context.identity.unique_id();
         context.status.set_needed_binlog(NeededBinlog::From { server, at: start.at.clone() });
-        let reader = open_binlog(context, &mut start).await?;
+        let reader = match previous_server {
+            Some(PreviousStream { feed, surviving }) => {
+                start.surviving_gtids = Some(surviving);
+                BinlogReader::start(feed)
+            }
+            None => open_binlog(context, &mut start).await?,
+        };
         Ok::<_, Failure>((start, reader))
     };
     let (mut start, mut reader) = tokio::select! {
@@ -305,9 +340,15 @@ async fn replicate<'a>(
     checkpoint.initialise(std::mem::take(&mut start.persisted)).await;
     checkpoint.positions.set_start(start.position.clone().unwrap_or_default());
     checkpoint.fingerprint.initialise(
-        start.fingerprint.clone().filter(|fingerprint| fingerprint.server == context.identity.unique_id()),
+        start.fingerprint.clone().filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server)),
     );
-    checkpoint.validation.set_origin(validation_origin(&start));
+    checkpoint.fingerprint.follow_identity(&context.identity.unique_id());
+    let origin = validation_origin(&start);
+    if slot.load.is_some() && Box::pin(queue_validation_start(context, &checkpoint.validation, &origin)).await
+    {
+        checkpoint.write().await?;
+    }
+    checkpoint.validation.set_origin(origin);
     if slot.load.is_some() {
         // DM would take its checkpoint as proof of a finished load.
     } else if start.dm_table {

@@ -15,19 +15,15 @@ const ROWS: usize = 2003;
 const ROUND_TRIP: Duration = Duration::from_millis(60);
 /// A scan is truncated about half of the time, so each kind of table exists several times.
 const COPIES: usize = 3;
-/// The name of each kind of table, and its definition after the columns `id` and `v`.
-const KINDS: [(&str, &str); 4] = [
-    ("keyed", "PRIMARY KEY (id))"),
-    ("keyless", "KEY (id))"),
-    (
-        "partitioned",
-        "PRIMARY KEY (id)) PARTITION BY RANGE (id) (PARTITION a VALUES LESS THAN (1000), PARTITION b VALUES LESS THAN MAXVALUE)",
-    ),
-    (
-        "partitioned_keyless",
-        "KEY (id)) PARTITION BY RANGE (id) (PARTITION a VALUES LESS THAN (1000), PARTITION b VALUES LESS THAN MAXVALUE)",
-    ),
+/// The name of each kind of table, its columns, and the column by which it is partitioned. The task can express no range of
+/// a DOUBLE key, so it reads such a table like one without a key.
+const KINDS: [(&str, &str, Option<&str>); 4] = [
+    ("keyed", "id INT PRIMARY KEY, v INT", None),
+    ("unsplit", "id DOUBLE PRIMARY KEY, v INT", None),
+    ("partitioned", "id INT PRIMARY KEY, v INT", Some("id")),
+    ("partitioned_unsplit", "id DOUBLE, v INT, PRIMARY KEY (id, v)", Some("v")),
 ];
+const PARTITIONS: &str = "(PARTITION a VALUES LESS THAN (1000), PARTITION b VALUES LESS THAN MAXVALUE)";
 
 /// A client of the application, which polls the last rows of each table in turn.
 struct Poller {
@@ -60,7 +56,7 @@ impl Application {
         let mut transaction = server.conn().await?;
         transaction.query_drop("USE shop; BEGIN").await?;
         for table in tables {
-            transaction.query_drop(fill(table, 3000, "5000 + n, 0")).await?;
+            transaction.query_drop(fill(table, 900, "5000 + n, 5000")).await?;
         }
 
         let mut pollers = Vec::new();
@@ -92,17 +88,15 @@ fn sharing_handles(pair: Pair) -> FixtureOptions {
     options
 }
 
-async fn create_tables(m: &Migration, kinds: &[(&str, &str)]) -> Result<Vec<String>> {
+async fn create_tables(m: &Migration, kinds: &[(&str, &str, Option<&str>)]) -> Result<Vec<String>> {
     let mut tables = Vec::new();
-    for (kind, definition) in kinds {
+    for (kind, columns, partitioned_by) in kinds {
+        let partitions = partitioned_by.map(|column| format!("PARTITION BY RANGE ({column}) {PARTITIONS}"));
+        let definition = format!("({columns}) {}", partitions.unwrap_or_default());
         for copy in 0..COPIES {
             let table = format!("{kind}_{copy}");
             let rows = fill(&table, ROWS as u64, "n, n");
-            execute(
-                &m.source,
-                &format!("CREATE TABLE {table} (id INT NOT NULL, v INT, {definition}; {rows}"),
-            )
-            .await?;
+            execute(&m.source, &format!("CREATE TABLE {table} {definition}; {rows}")).await?;
             tables.push(table);
         }
     }

@@ -5,6 +5,7 @@ mod applied_state;
 pub mod compression;
 pub mod dm_checkpoint;
 mod earlier_gtids;
+mod former_identities;
 mod galera;
 pub mod lookalikes;
 pub mod reload_advice;
@@ -18,8 +19,9 @@ pub mod switch_start;
 pub mod unapplied_ddl;
 pub mod verify_source;
 
-pub use applied_state::read_applied_state;
+pub use applied_state::{read_applied_state, read_source_fingerprint};
 pub use dm_checkpoint::DmTables;
+pub use former_identities::find_former_ids;
 pub use source_continuity::check_source_continuity;
 pub use start::build_start_point;
 pub use stored::StoredTables;

@@ -16,6 +16,14 @@ const MAX_LISTED_TABLES: usize = 20;
 /// Limits how long the failure is delayed, because the source itself may be what has failed.
 const LIST_TABLES_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The failures after which the target is intact, but the task cannot read the changes since its checkpoint.
+const LOST_BINLOG_CODES: [Code; 4] =
+    [Code::SourceLacksTransactions, Code::SourceIdentityChanged, Code::BinlogCorrupt, Code::EventUnsupported];
+/// `dmctl migrate` recognises this sentence by its first words, and omits it.
+const REPAIR_INSTEAD_OF_RELOAD: &str = "A repair is cheaper than that reload, unless table definitions have changed since \
+    the checkpoint: run `dmctl stop-task`, set `task-mode: incremental` in the task file, run \
+    `dmctl start-task --remove-meta --start-time=TIME` with the current time, then run `dmctl diff --repair`.";
+
 /// Returns the instructions for reloading a task's tables.
 pub fn reload_instructions() -> &'static str {
     Code::LoadNotRestartable.entry().workaround
@@ -26,9 +34,9 @@ pub(crate) fn diverged_source_instructions() -> &'static str {
     Code::SourceLacksTransactions.entry().workaround
 }
 
-/// Appends the names of the task's target tables to a workaround that advises a reload. Returns the failure
-/// unchanged if it has no such advice, or if the tables cannot be listed.
-pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext) -> Failure {
+/// Completes a workaround that advises a reload: offers a repair where that can replace it, and names the task's target
+/// tables if they can be listed. `is_loaded` is whether the subtask has finished its load.
+pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, is_loaded: bool) -> Failure {
     if !failure.advises_reload {
         return failure;
     }
@@ -37,6 +45,15 @@ pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext)
         return failure.workaround("The application is not affected, but the target no longer follows it. Do not empty any table. If the source \
              has failed over, make its address lead to the previous server and run `resume-task`. Otherwise finish the cutover.");
     }
+
+    let lacks_binlog = LOST_BINLOG_CODES.iter().any(|code| failure.error.is(*code));
+    let failure =
+        if lacks_binlog && is_loaded && context.subtask.task_mode.syncs() && copies_rows_unchanged(context) {
+            failure.edit_workaround(|advice| format!("{advice} {REPAIR_INSTEAD_OF_RELOAD}"))
+        } else {
+            failure
+        };
+
     let names = match tokio::time::timeout(LIST_TABLES_TIMEOUT, list_target_tables(context)).await {
         Ok(Ok(names)) if !names.is_empty() => names,
         Ok(Ok(_)) => return failure,
@@ -60,9 +77,13 @@ pub async fn append_tables_to_reload(failure: Failure, context: &SubtaskContext)
 
 /// Returns whether a new load would copy every row again. Otherwise the user has to decide which rows to delete.
 fn reload_restores_all_rows(context: &SubtaskContext) -> bool {
+    matches!(context.subtask.task_mode, TaskMode::All | TaskMode::Full) && copies_rows_unchanged(context)
+}
+
+/// Returns whether each target table should have exactly the rows of one source table.
+fn copies_rows_unchanged(context: &SubtaskContext) -> bool {
     let subtask = &context.subtask;
-    matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
-        && context.other_subtasks.is_empty()
+    context.other_subtasks.is_empty()
         && subtask.routes.is_empty()
         && subtask.filters.is_empty()
         && subtask.expressions.is_empty()

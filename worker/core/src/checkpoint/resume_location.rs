@@ -34,7 +34,7 @@ impl ResumeLocation {
         if crate::test_switches::ignores_source_reset() {
             return Ok(None);
         }
-        let own = fingerprint.filter(|fingerprint| fingerprint.server == context.identity.unique_id());
+        let own = fingerprint.filter(|fingerprint| context.identity.has_binlog_of(&fingerprint.server));
         let Some(own) = own else { return Ok(None) };
         let stored = match &own.resume_at {
             Some(stored) => Some(stored.clone()),

@@ -1,9 +1,9 @@
 //! Checks that the executed set is still valid for the server at the source's address.
-use dm_binlog::{Flavor, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
 use dm_proto::error::Code;
-use dm_target::{CheckpointRow, ExecutedSet};
+use dm_target::{CheckpointRow, ExecutedSet, ResumePoint};
 use dm_worker_db::{
-    failure::Failure,
+    failure::{Failure, RetryPolicy},
     source::{SourceFingerprint, SourceGtids},
 };
 use tracing::warn;
@@ -25,18 +25,17 @@ pub async fn check_source_continuity(
     executed: &ExecutedSet,
 ) -> Result<Option<SourceGtids>, Failure> {
     check_replication_mode(context, executed)?;
+    let is_same_server = context.identity.has_binlog_of(&checkpoint.source_identity);
     if !matches!(executed, ExecutedSet::Position(_)) {
-        if checkpoint.source_identity != context.identity.unique_id()
-            && !context.identity.has_portable_gtids()
-        {
+        if !is_same_server && !context.identity.has_portable_gtids() {
             let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
             Box::pin(check_same_numbering(context, &checkpoint.source_identity, fingerprint, executed))
                 .await?;
         }
         return check_has_applied_gtids(context, checkpoint, executed).await.map(Some);
     }
-    let (previous, current) = (&checkpoint.source_identity, context.identity.unique_id());
-    if *previous == current {
+    let current = context.identity.unique_id();
+    if is_same_server {
         // A task that has started by position is still in its first generation.
         let has_switched =
             context.identity.flavor == Flavor::MariaDb && context.gtid_mode() && checkpoint.generation > 1;
@@ -48,13 +47,52 @@ pub async fn check_source_continuity(
         context.status.set_findings(CHECK, finding.as_slice());
         return Ok(None);
     }
-    Err(Failure::new(
+    Err(other_server_error(context, checkpoint, executed)?)
+}
+
+/// Returns the failure of a task that replicates by position, and whose source cannot prove that it has the same binlog.
+fn other_server_error(
+    context: &SubtaskContext,
+    checkpoint: &CheckpointRow,
+    executed: &ExecutedSet,
+) -> Result<Failure, Failure> {
+    let failure = Failure::new(
         Code::SourceIdentityChanged,
         format!(
-            "the task replicates by binlog position from server {previous}, but the source's address \
-             leads to server {current}, whose binlog has different positions"
+            "the task replicates by binlog position from server {}, but the source's address leads to server {}, \
+             whose binlog does not have the last event that the task has applied",
+            checkpoint.source_identity,
+            context.identity.unique_id()
         ),
-    ))
+    );
+
+    // An idle source may have logged no event since the load, or have purged its last one.
+    let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
+    let was_idle = fingerprint.is_none_or(|stored| stored.applied.is_none() || stored.reached.is_some());
+    let ResumePoint::Position(Some(BinlogPosition { file, pos })) = executed.resume_point() else {
+        return Ok(failure);
+    };
+    if !was_idle {
+        return Ok(failure);
+    }
+    Ok(failure.edit_workaround(|reload| {
+        format!(
+            "If the same server has only started with a new identity on its own binlog files, run `dmctl stop-task`, set \
+             `task-mode: incremental` and `meta: {{binlog-name: {file}, binlog-pos: {pos}}}` in the task file, then run \
+             `dmctl start-task --remove-meta`. {reload}"
+        )
+    }))
+}
+
+/// Makes a failure about missing transactions wait for them. The address of a source can move to a replica before that
+/// replica has applied all that it has received.
+pub fn wait_for_late_replica(failure: Failure) -> Failure {
+    failure.retry_policy(RetryPolicy::Unreachable).edit_workaround(|otherwise| {
+        format!(
+            "If this server is a replica that is still catching up, no action is needed: the task continues once the \
+             server has these transactions. If they are lost: {otherwise}"
+        )
+    })
 }
 
 /// Returns the source's GTIDs. Fails if a replicated transaction is missing: the source is then another
@@ -82,7 +120,11 @@ async fn check_has_applied_gtids(
     {
         return Ok(source);
     }
-    Err(missing_gtids_error(context, &source, &missing, fingerprint.as_ref()))
+
+    let failure = missing_gtids_error(context, &source, &missing, fingerprint.as_ref());
+    let has_failed_over = !context.identity.has_binlog_of(&checkpoint.source_identity)
+        || context.identity.reads_previous_server();
+    Err(if has_failed_over { wait_for_late_replica(failure) } else { failure })
 }
 
 /// Returns the `missing` GTIDs if there are any, and the task can continue without them.

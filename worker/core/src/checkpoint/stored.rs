@@ -1,5 +1,9 @@
 //! The format in which the checkpoint stores table definitions.
-use std::{collections::BTreeMap, fmt::Display, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+    sync::Arc,
+};
 
 use dm_binlog::{BinlogPosition, Gtid, GtidSet};
 use dm_proto::error::Code;
@@ -7,7 +11,7 @@ use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, DdlStatement},
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::ServerInfo};
 use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{compression::decompress_if_needed, lookalikes::OnlineRecord};
@@ -224,7 +228,13 @@ pub struct StoredTables {
     /// Default character sets of the source's databases.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub charsets: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub excluded_xa: ExcludedXa,
 }
+
+/// The prepared XA transactions that are in the executed set because they change no migrated table. Each XID has the
+/// databases and names of the tables that its transaction does change. Release 0.4.0 drops them.
+pub type ExcludedXa = BTreeMap<String, BTreeSet<(String, String)>>;
 
 impl StoredTables {
     /// Parses the stored definitions, which may be compressed. Empty input yields no tables.
@@ -304,8 +314,8 @@ impl StoredTable {
 
     /// Compares `known_server` with the current `server`. A stream that has switched to positions has passed the
     /// locations of previous servers, and could not compare them with its own.
-    pub fn set_current_server(&mut self, server: &str, by_position: bool) {
-        self.is_from_current_server = self.known_server == server;
+    pub fn set_current_server(&mut self, server: &ServerInfo, by_position: bool) {
+        self.is_from_current_server = server.has_binlog_of(&self.known_server);
         if by_position && !self.is_from_current_server {
             self.known_gtids.clear();
             self.known_file.clear();

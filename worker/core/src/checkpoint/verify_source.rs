@@ -19,7 +19,7 @@ use dm_worker_db::{
 };
 use tracing::{info, warn};
 
-use super::galera::other_node_failure;
+use super::{galera::other_node_failure, source_continuity::wait_for_late_replica};
 use crate::{checkpoint::reload_advice::diverged_source_instructions, context::SubtaskContext};
 
 /// The server may have to skip a whole file until it finds a transaction.
@@ -52,7 +52,7 @@ pub async fn verify_source_fingerprint(
         return Ok(SourceVerification::PositionUnconfirmed);
     };
     let now = context.identity.unique_id();
-    if expected.server.is_empty() || expected.server == now {
+    if expected.server.is_empty() || context.identity.has_binlog_of(&expected.server) {
         return verify_on_same_server(context, expected, by_position).await;
     }
     // In position mode, a change of server has already been rejected.
@@ -75,15 +75,16 @@ pub async fn check_binlog_retained(
         // The task has no sync stage, and its account may not be allowed to read the binlog.
         return Ok(());
     }
-    let server = context.identity.unique_id();
-    if let Some(expected) = SourceFingerprint::parse(expected)?.filter(|p| p.server == server) {
+    let is_current = |server: &str| context.identity.has_binlog_of(server);
+    if let Some(expected) = SourceFingerprint::parse(expected)?.filter(|stored| is_current(&stored.server)) {
         return verify_on_same_server(context, &expected, true).await.map(drop);
     }
     if since.at.gtids.is_empty() {
         // Positions of another server are meaningless here. The load detects that case itself.
         return Ok(());
     }
-    if !since.server.is_empty() && since.server != server && !context.identity.has_portable_gtids() {
+    let has_failed_over = !since.server.is_empty() && !is_current(&since.server);
+    if has_failed_over && !context.identity.has_portable_gtids() {
         return Err(other_node_failure(context, &since.server));
     }
     let gtids = GtidSet::parse(context.identity.flavor, &since.at.gtids).map_err(|e| {
@@ -96,7 +97,13 @@ pub async fn check_binlog_retained(
     let response = read_stream_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
     let message = "cannot read the source's binlog from the start of the load";
     response.map(drop).map_err(|error| {
-        binlog_failure(&error).context(message).reload_workaround(diverged_source_instructions())
+        let failure =
+            binlog_failure(&error).context(message).reload_workaround(diverged_source_instructions());
+        if has_failed_over && error.kind == ReplicationErrorKind::Diverged {
+            wait_for_late_replica(failure)
+        } else {
+            failure
+        }
     })
 }
 

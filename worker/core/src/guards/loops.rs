@@ -5,7 +5,7 @@
 //! that reads a marker stops before it writes those rows to one of the listed tables.
 use std::collections::BTreeSet;
 
-use dm_binlog::{RowsEvent, Value};
+use dm_binlog::{RowsEvent, TableMap, Value};
 use dm_dial::ServerIdentity;
 use dm_proto::error::{Code, shell_word};
 use dm_schema::TableName;
@@ -58,10 +58,15 @@ impl OriginMarker {
         [HEADER.to_vec(), serde_json::to_vec(self).unwrap_or_default()].concat()
     }
 
+    /// Returns whether a table has the name of a checkpoint table, which holds the markers.
+    pub fn may_be_in(table: &TableMap) -> bool {
+        table.table.ends_with(TABLE_SUFFIX)
+    }
+
     /// Merges into `self` the origin markers that `event` writes to a raft-dm checkpoint table. Ignores all
     /// other rows.
     pub fn add_from_event(&mut self, event: &RowsEvent<'_>) {
-        if !event.table.table.ends_with(TABLE_SUFFIX) {
+        if !Self::may_be_in(&event.table) {
             return;
         }
         let mut rows = event.cursor(&[]);

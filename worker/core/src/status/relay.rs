@@ -42,6 +42,17 @@ impl RelayStatus {
         self.lock().log.clone()
     }
 
+    /// Waits until the relay log's directory is open. The caller must apply a timeout.
+    pub async fn wait_for_log(&self) -> Arc<RelayLog> {
+        const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(50);
+        loop {
+            if let Some(log) = self.log() {
+                return log;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     pub fn set_log(&self, log: Option<Arc<RelayLog>>) {
         self.lock().log = log;
     }

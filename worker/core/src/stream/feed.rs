@@ -72,6 +72,12 @@ impl BinlogFeed {
         Self { input: FeedInput::Source(client), relay_switch: None, origin: None, continuity: None }
     }
 
+    /// Creates a feed that fails at the end of a relay log subdirectory, which `reader` reads from the beginning of a file.
+    pub fn from_finished_relay_log(context: &SubtaskContext, reader: dm_relay::RelayReader) -> Self {
+        let continuity = Self::continuity_check(context, &StartAt::beginning_of_file(""));
+        Self { input: FeedInput::Relay(Box::new(reader)), relay_switch: None, origin: None, continuity }
+    }
+
     /// Returns the check for a stream that starts `at`, unless the task ignores it.
     fn continuity_check(context: &SubtaskContext, at: &StartAt) -> Option<StreamContinuity> {
         if is_ignored(&context.subtask, CONTINUITY_ITEM) {
@@ -182,7 +188,9 @@ impl BinlogFeed {
                         }
                     }
                     match event {
-                        Err(RelayError::FileDamaged(file)) => Box::pin(self.return_to_source(&file)).await?,
+                        Err(RelayError::FileDamaged(file)) if self.origin.is_some() => {
+                            Box::pin(self.return_to_source(&file)).await?
+                        }
                         event => return event.map_err(relay_failure),
                     }
                 }

@@ -16,7 +16,8 @@ pub struct LiveCatalogs {
     pub others: OtherSources,
     /// The source account can only read the binlog, so the task relies on the target's definitions.
     pub lacks_select: bool,
-    /// The identity of a MariaDB source. It is empty for MySQL, whose GTIDs are always comparable.
+    /// The identity of a MariaDB source. It is empty for MySQL, whose GTIDs are always comparable, and while the stream
+    /// has the positions of a previous server.
     server: String,
 }
 
@@ -28,8 +29,8 @@ impl LiveCatalogs {
             others: OtherSources::new(context),
             lacks_select: context.identity.grants.lacks_select(),
             server: match context.identity.flavor {
-                Flavor::MariaDb => context.identity.unique_id(),
-                Flavor::MySql => String::new(),
+                Flavor::MariaDb if !context.identity.reads_previous_server() => context.identity.unique_id(),
+                Flavor::MariaDb | Flavor::MySql => String::new(),
             },
         }
     }

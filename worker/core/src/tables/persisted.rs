@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::checkpoint::{
     compression::compress_if_large,
-    stored::{PendingDdl, StoredOnlineDdl, StoredTable, StoredTables},
+    stored::{ExcludedXa, PendingDdl, StoredOnlineDdl, StoredTable, StoredTables},
 };
 
 /// The size of a definition row in addition to its names and its text.
@@ -39,6 +39,8 @@ struct GlobalState {
     cluster: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     charsets: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    excluded_xa: ExcludedXa,
     /// The number of tables that have their own row, so that a lost row is detected.
     rows: usize,
 }
@@ -99,6 +101,7 @@ impl PersistedDefinitions {
             pending: text.pending,
             cluster: text.cluster,
             charsets: text.charsets,
+            excluded_xa: text.excluded_xa,
             rows: 0,
         };
         let mut rows = 0;
@@ -133,6 +136,7 @@ impl PersistedDefinitions {
             pending: self.global.pending.clone(),
             cluster: self.global.cluster.clone(),
             charsets: self.global.charsets.clone(),
+            excluded_xa: self.global.excluded_xa.clone(),
         }
     }
 
@@ -183,6 +187,7 @@ impl PersistedDefinitions {
             pending: next.pending.clone(),
             cluster: next.cluster.clone(),
             charsets: next.charsets.clone(),
+            excluded_xa: next.excluded_xa.clone(),
             rows,
         };
         if global != self.global {
@@ -205,6 +210,7 @@ impl PersistedDefinitions {
             pending: next.pending,
             cluster: next.cluster,
             charsets: next.charsets,
+            excluded_xa: next.excluded_xa,
             rows: 0,
         };
         let tables = next.tables.into_iter().map(|table| (table.name(), Some(table))).collect();

@@ -11,7 +11,7 @@ use super::listed::ListedTables;
 use crate::{
     checkpoint::{
         lookalikes::lookalike_names,
-        stored::{PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables},
+        stored::{ExcludedXa, PendingDdl, StoredMerge, StoredOnlineDdl, StoredTable, StoredTables},
     },
     rules::Rules,
 };
@@ -33,6 +33,7 @@ pub struct SchemaTracker {
     pub listed: ListedTables,
     /// Default character sets of the source's databases.
     charsets: BTreeMap<String, String>,
+    excluded_xa: ExcludedXa,
     /// Whether the next checkpoint has to store the definitions.
     changed: bool,
 }
@@ -46,6 +47,7 @@ impl SchemaTracker {
             cluster: stored.cluster.clone(),
             online: stored.online.clone(),
             charsets: stored.charsets.clone(),
+            excluded_xa: stored.excluded_xa.clone(),
             tables: stored.by_name(),
             existing: BTreeSet::new(),
             listed: ListedTables::default(),
@@ -82,6 +84,20 @@ impl SchemaTracker {
                 self.changed = true;
             }
         }
+    }
+
+    /// Returns the tables of a prepared XA transaction that changes no migrated table.
+    pub fn excluded_xa(&self, xid: &str) -> Option<&BTreeSet<(String, String)>> {
+        self.excluded_xa.get(xid)
+    }
+
+    pub fn add_excluded_xa(&mut self, xid: String, tables: BTreeSet<(String, String)>) {
+        self.excluded_xa.insert(xid, tables);
+        self.changed = true;
+    }
+
+    pub fn remove_excluded_xa(&mut self, xid: &str) {
+        self.changed |= self.excluded_xa.remove(xid).is_some();
     }
 
     /// Stores a definition that matches the row events, keeping the table's shard state.
@@ -137,6 +153,7 @@ impl SchemaTracker {
             pending,
             cluster: self.cluster.clone(),
             charsets: self.charsets.clone(),
+            excluded_xa: self.excluded_xa.clone(),
         }
     }
 

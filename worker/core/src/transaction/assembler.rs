@@ -25,6 +25,7 @@ use super::{
     spool::{ExcludedRows, SpooledEvent, SpooledRows},
     spool_space::SpoolSpace,
 };
+use crate::guards::loops::OriginMarker;
 use crate::transaction::operators::find_operator;
 
 /// The workaround for an event that arrives without the start of its transaction.
@@ -363,10 +364,13 @@ impl Assembler {
     fn handle_rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
         let ends_statement = rows.ends_statement();
         let resets_omitted = self.annotation.resets_omitted(rows);
+        let is_excluded = self.is_excluded(&rows.table);
         if let Some(open) = &mut self.open {
             open.marker.add_from_event(rows);
+            open.writes_checkpoint |= OriginMarker::may_be_in(&rows.table);
+            open.has_migrated_rows |= !is_excluded;
         }
-        let held = if self.is_excluded(&rows.table) {
+        let held = if is_excluded {
             let (kind, table) = (rows.kind, Arc::clone(&rows.table));
             SpooledEvent::Excluded(ExcludedRows {
                 kind,

@@ -44,6 +44,10 @@ pub struct Transaction {
     pub events: Spool,
     /// The origin of the changes, if a raft-dm task wrote them.
     pub marker: OriginMarker,
+    /// Whether the transaction writes to the checkpoint table of a task.
+    pub writes_checkpoint: bool,
+    /// Whether any of `events` may belong to a migrated table.
+    pub has_migrated_rows: bool,
     /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`.
     pub ddl: Option<Statement>,
     /// The step of an XA transaction that this event group performs.

@@ -93,24 +93,24 @@ impl PreparedXa {
     /// Removes the prepared transaction that `xa` commits or rolls back, and returns its id, which joins the
     /// executed set together with `transaction`. A commit moves the prepared rows into `transaction`.
     ///
-    /// For an unknown XID, a rollback returns `None`. A commit fails, unless a binlog operator has `replaced`
-    /// it.
+    /// For an unknown XID, a rollback returns `None`. A commit fails, unless it `needs_no_rows`.
     pub fn resolve(
         &mut self,
         xa: &XaStep,
         transaction: &mut Transaction,
-        replaced: bool,
+        needs_no_rows: bool,
     ) -> Result<Option<TxnId>, Failure> {
-        let (XaStep::Prepare(xid) | XaStep::Commit(xid) | XaStep::Rollback(xid)) = xa;
+        let xid = xa.xid();
         match (self.take(xid), xa) {
             (Some(prepared), XaStep::Commit(_)) => {
                 transaction.events = prepared.transaction.events;
+                transaction.has_migrated_rows = prepared.transaction.has_migrated_rows;
                 Ok(Some(prepared.txn))
             }
             (Some(prepared), _) => Ok(Some(prepared.txn)),
             // The transaction was prepared before the stream started, so there is nothing to discard.
             (None, XaStep::Rollback(_)) => Ok(None),
-            (None, _) if replaced => Ok(None),
+            (None, _) if needs_no_rows => Ok(None),
             (None, _) => Err(Failure::new(
                 Code::XaUndecided,
                 format!(
@@ -127,6 +127,19 @@ impl PreparedXa {
     fn take(&mut self, xid: &Xid) -> Option<PreparedTransaction> {
         let at = self.waiting.iter().position(|p| p.xid == *xid)?;
         Some(self.waiting.remove(at))
+    }
+
+    /// Stops buffering a transaction, and returns its id.
+    pub fn remove(&mut self, xid: &Xid) -> Option<TxnId> {
+        self.take(xid).map(|prepared| prepared.txn)
+    }
+
+    /// Returns the buffered transactions that change no migrated table.
+    pub fn without_migrated_rows(&self) -> impl Iterator<Item = (&Xid, &Transaction)> {
+        let excluded = self.waiting.iter().filter(|prepared| {
+            !prepared.transaction.has_migrated_rows && prepared.transaction.statement_changes.is_empty()
+        });
+        excluded.map(|prepared| (&prepared.xid, &prepared.transaction))
     }
 
     /// Returns the buffered transactions.

@@ -22,6 +22,13 @@ pub enum XaStep {
     Rollback(Xid),
 }
 
+impl XaStep {
+    pub fn xid(&self) -> &Xid {
+        let (Self::Prepare(xid) | Self::Commit(xid) | Self::Rollback(xid)) = self;
+        xid
+    }
+}
+
 impl From<&XaPrepare<'_>> for Xid {
     fn from(event: &XaPrepare<'_>) -> Self {
         Self { format_id: event.format_id, gtrid: event.gtrid.to_vec(), bqual: event.bqual.to_vec() }

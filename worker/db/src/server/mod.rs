@@ -1,6 +1,7 @@
 //! The one description of a server, on which all checks are based.
 
 mod address;
+mod binlog_identity;
 mod capabilities;
 mod provider;
 mod replication;
@@ -55,6 +56,7 @@ pub struct ServerInfo {
     /// The servers from which this server replicates, or `None` if the account may not list them.
     pub upstreams: Option<Vec<Upstream>>,
     provider_of_accounts: Option<Provider>,
+    binlog_identity: binlog_identity::BinlogIdentity,
     /// Global variables and status variables, by their names in lower case.
     variables: BTreeMap<String, String>,
 }
@@ -121,6 +123,7 @@ impl ServerInfo {
             grants: Grants::default(),
             upstreams: None,
             provider_of_accounts: None,
+            binlog_identity: Default::default(),
             variables,
         }
     }
@@ -207,17 +210,6 @@ impl ServerInfo {
     /// Returns whether a variable exists and is not switched off.
     pub fn is_on(&self, name: &str) -> bool {
         !matches!(self.variable(name), "" | "OFF" | "0" | "DISABLED" | "OFF_PERMISSIVE")
-    }
-
-    /// Returns the string by which a task detects that the source's address leads to another server:
-    /// `server_uuid` on MySQL. On MariaDB it contains `server_id` and `server_uid`, so it changes if
-    /// `server_id` is changed, and two servers without `server_uid` can share it.
-    pub fn unique_id(&self) -> String {
-        match self.flavor {
-            Flavor::MySql => format!("mysql:{}", self.variable("server_uuid")),
-            // Older releases have no `server_uid`, which leaves only `server_id`.
-            Flavor::MariaDb => format!("mariadb:{}:{}", self.server_id, self.variable("server_uid")),
-        }
     }
 
     /// Returns the identity that the replication loop checks compare with the identities of targets.

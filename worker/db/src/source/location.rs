@@ -18,7 +18,7 @@ impl ServerLocation {
     /// Returns whether GTIDs, rather than positions, show which transactions of `source` precede this location.
     /// MariaDB's GTIDs may be out of order, so they decide only where positions cannot be compared.
     pub fn is_compared_by_gtid(&self, source: &ServerInfo) -> bool {
-        let has_position = self.server == source.unique_id() && !self.at.position.file.is_empty();
+        let has_position = source.has_binlog_of(&self.server) && !self.at.position.file.is_empty();
         !self.at.gtids.is_empty() && (source.flavor == Flavor::MySql || !has_position)
     }
 }

@@ -1,9 +1,9 @@
 //! The source fingerprint, which detects that a source no longer has the binlog that the task has read.
 use std::time::Duration;
 
-use dm_binlog::{BinlogLocation, Decoder, Event, EventHasher, EventHeader, type_code};
+use dm_binlog::{BinlogLocation, BinlogPosition, Decoder, Event, EventHasher, EventHeader, type_code};
 use dm_proto::{config::SourceConfig, error::Code};
-use dm_replication::{ReplicationError, StartAt};
+use dm_replication::{RecoveryAction, ReplicationError, StartAt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -37,6 +37,9 @@ pub struct SourceFingerprint {
     /// On MariaDB, a file position up to which everything is applied, with its GTID position.
     #[serde(default)]
     pub resume_at: Option<BinlogLocation>,
+    /// The identities that `server` has had with the same binlog files. Release 0.4.0 drops them.
+    #[serde(default)]
+    pub former_servers: Vec<String>,
 }
 
 /// A binlog file that the stream has reached.
@@ -105,7 +108,35 @@ impl SourceFingerprint {
         if let Some(resume_at) = &self.resume_at {
             text["resume_at"] = json!(resume_at);
         }
+        if !self.former_servers.is_empty() {
+            text["former_servers"] = json!(self.former_servers);
+        }
         text.to_string()
+    }
+
+    /// Returns whether the source has the applied event at its position, byte for byte, whatever its identity.
+    pub async fn is_in_binlog(&self, source: &SourceConfig, identity: &ServerInfo) -> Result<bool, Failure> {
+        let Some(applied) = &self.applied else { return Ok(false) };
+        let read = async |start, hashes_event| match read_stream_start(source, identity, start, hashes_event)
+            .await?
+        {
+            Err(error) if error.recovery_action() == RecoveryAction::Retry => Err(binlog_failure(&error)),
+            response => Ok(response.ok()),
+        };
+
+        // In another file the position may be inside an event, about which the server would log an error.
+        let file = read(StartAt::beginning_of_file(&self.file), false).await?;
+        if file.is_none_or(|file| file.created != self.created) {
+            return Ok(false);
+        }
+        let event = read(StartAt::at_or_before(BinlogPosition::new(&self.file, applied.begin)), true).await?;
+        Ok(event.is_some_and(|found| self.matches(&found)))
+    }
+
+    /// Returns whether a stream that was opened at the applied event has begun with that event.
+    pub fn matches(&self, found: &BinlogStart) -> bool {
+        let event = self.applied.as_ref().map(|applied| (applied.end, applied.hash));
+        found.created == self.created && event.is_some() && found.event == event
     }
 
     /// Parses a stored fingerprint, either JSON or the first format, `FILE CREATED`. Returns `None` for an

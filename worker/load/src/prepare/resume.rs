@@ -6,6 +6,7 @@ use dm_table_state::{
     action::{Empty, Replace},
 };
 use dm_target::ResumeState;
+use dm_worker_core::checkpoint::source_continuity::wait_for_late_replica;
 use dm_worker_core::{
     checkpoint::{reload_advice::reload_instructions, verify_source::check_binlog_retained},
     context::SubtaskContext,
@@ -125,10 +126,11 @@ fn check_snapshot_order(
     if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
         return Err(server_changed());
     }
+    let is_same_server = context.identity.has_binlog_of(&old.server);
     // Without `gtid_strict_mode`, a later snapshot of MariaDB can have lower GTIDs.
-    if new.at.gtids.is_empty() || (new.server == old.server && !context.identity.enforces_gtids()) {
+    if new.at.gtids.is_empty() || (is_same_server && !context.identity.enforces_gtids()) {
         let later = new.at.position >= old.at.position;
-        return if new.server == old.server && later { Ok(()) } else { Err(server_changed()) };
+        return if is_same_server && later { Ok(()) } else { Err(server_changed()) };
     }
     let parse = |text: &str| {
         dm_binlog::GtidSet::parse(context.identity.flavor, text).map_err(|e| {
@@ -140,13 +142,17 @@ fn check_snapshot_order(
     if parse(&old.at.gtids)?.is_subset_of(&parse(&new.at.gtids)?) {
         return Ok(());
     }
-    Err(Failure::new(
+    let failure = Failure::new(
         Code::SourceLacksTransactions,
         format!(
             "cannot resume the load: the source (GTID set {}) lacks transactions of the previous \
                  snapshot (GTID set {})",
             new.at.gtids, old.at.gtids
         ),
-    )
-    .retry_policy(RetryPolicy::Retry))
+    );
+    Err(if is_same_server {
+        failure.retry_policy(RetryPolicy::Retry)
+    } else {
+        wait_for_late_replica(failure)
+    })
 }

@@ -36,7 +36,8 @@ pub async fn first_checkpoint(
     // The source's binlog may have been reset since.
     check_binlog_retained(context, &first.point, &manifest.source_fingerprint).await?;
     // With GTIDs, the first position may belong to another server.
-    let with_file = if first.point.server == context.identity.unique_id() { first } else { last };
+    let is_on_current_server = context.identity.has_binlog_of(&first.point.server);
+    let with_file = if is_on_current_server { first } else { last };
     let begin =
         BinlogLocation { position: with_file.point.at.position.clone(), gtids: first.point.at.gtids.clone() };
     let models = manifest.tables.iter().map(|t| (t.source(), t.create.clone()));
@@ -45,7 +46,7 @@ pub async fn first_checkpoint(
     if !overlap.is_empty() {
         start.windows = overlap;
     }
-    if first.point.server == start.source_identity {
+    if is_on_current_server {
         set_first_resume_location(context, &mut start, &first.point.at)?;
     }
     Ok(start)

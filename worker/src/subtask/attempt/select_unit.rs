@@ -7,7 +7,7 @@ use dm_target::{
 };
 use dm_worker_core::{
     added::check_added_tables,
-    checkpoint::DmTables,
+    checkpoint::{DmTables, find_former_ids},
     context::{SubtaskContext, target_spec},
     guards::switched_tables::keep_removed_seal,
     unit::Unit,
@@ -117,7 +117,6 @@ impl Attempt {
         let (profile, first_load) =
             tokio::join!(Box::pin(self.complete_profile(context)), Box::pin(first_load));
         context.profile = profile?;
-        let context = &*context;
         if let Some((attachment, resume)) = first_load? {
             if resume.checkpoint.is_some() {
                 return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").retry_policy(RetryPolicy::Retry));
@@ -129,6 +128,11 @@ impl Attempt {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return Err(sealed_failure(&context.subtask));
         }
+        if let Some(checkpoint) = resume.checkpoint.as_ref().filter(|_| context.subtask.task_mode.syncs()) {
+            let former_ids = Box::pin(find_former_ids(context, checkpoint)).await?;
+            context.identity.set_former_ids(former_ids);
+        }
+        let context = &*context;
         if let Some(load) = &resume.load {
             Box::pin(compact_finished_load(context, &attachment, load)).await?;
         }

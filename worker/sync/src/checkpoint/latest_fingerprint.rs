@@ -37,8 +37,7 @@ impl FingerprintCandidate {
                 committed: self.committed,
                 settled: false,
             }),
-            reached: None,
-            resume_at: None,
+            ..SourceFingerprint::default()
         }
     }
 }
@@ -81,6 +80,15 @@ impl LatestFingerprint {
     /// Sets the stored fingerprint, which must be of the same server.
     pub fn initialise(&self, fingerprint: Option<SourceFingerprint>) {
         self.lock().last = fingerprint;
+    }
+
+    /// Moves the stored fingerprint to the identity that its server has now.
+    pub fn follow_identity(&self, server: &str) {
+        let mut slots = self.lock();
+        if let Some(last) = slots.last.as_mut().filter(|last| last.server != server) {
+            server.clone_into(&mut last.server);
+            slots.changed = true;
+        }
     }
 
     /// Adds to the fingerprint that an idle source has rotated to `file`, which has the creation time

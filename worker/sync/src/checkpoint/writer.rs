@@ -7,14 +7,16 @@ use dm_worker_core::{
     checkpoint::stored::StoredTables,
     tables::{other_sources::encode_listed_tables, persisted::PersistedDefinitions},
 };
-use dm_worker_db::failure::Failure;
+use dm_worker_db::{failure::Failure, server::ServerInfo, source::SourceFingerprint};
 use prometheus::Histogram;
 use tokio::{
     sync::Mutex,
     time::{Instant, MissedTickBehavior},
 };
 
-use super::{applied_positions::AppliedPositions, latest_fingerprint::LatestFingerprint};
+use super::{
+    applied_positions::AppliedPositions, echoes::EchoTracker, latest_fingerprint::LatestFingerprint,
+};
 use crate::{target::SyncTarget, validate::SyncLink};
 
 /// How often the executed set is merged into the checkpoint row.
@@ -40,16 +42,21 @@ pub struct CheckpointWriter<'a> {
     pub positions: AppliedPositions,
     /// The validator's statements, which are committed with the checkpoint.
     pub validation: Arc<SyncLink>,
+    pub echoes: parking_lot::Mutex<EchoTracker>,
+    /// The source's earlier identities, which each fingerprint passes on.
+    former_servers: Vec<String>,
 }
 
 impl<'a> CheckpointWriter<'a> {
-    pub fn new(target: SyncTarget<'a>) -> Self {
+    pub fn new(target: SyncTarget<'a>, source: &ServerInfo) -> Self {
         Self {
             target,
             state: Mutex::default(),
             fingerprint: LatestFingerprint::default(),
             positions: AppliedPositions::default(),
             validation: Arc::default(),
+            echoes: parking_lot::Mutex::default(),
+            former_servers: source.former_ids().to_vec(),
         }
     }
 
@@ -83,6 +90,7 @@ impl<'a> CheckpointWriter<'a> {
             .fingerprint
             .take_update(&low)
             .map(|fingerprint| self.positions.mark_if_contiguous(fingerprint, &low));
+        let executed = self.target.executed();
         let (validated, count) = self.validation.take_batch();
         let mut extra_statements =
             self.positions.dm_row_statements(&self.target.low_watermark(), &self.target.executed());
@@ -90,7 +98,7 @@ impl<'a> CheckpointWriter<'a> {
         let changes = state.persisted.changes_to(state.definitions.as_ref(), self.target.max_packet());
         let mut update = CheckpointUpdate {
             source_identity: state.identity.clone(),
-            source_fingerprint: fingerprint.map(|p| p.to_text()),
+            source_fingerprint: fingerprint.map(|fingerprint| self.fingerprint_text(fingerprint)),
             tables: state.tables.clone(),
             // DM's row cannot be ahead either, because the sets only grow.
             extra_statements,
@@ -101,7 +109,20 @@ impl<'a> CheckpointWriter<'a> {
         self.validation.mark_committed(count);
         state.persisted.mark_written(changes);
         (state.definitions, state.identity, state.tables) = (None, None, None);
+        self.echoes.lock().record_checkpoint(&executed);
         Ok(())
+    }
+
+    /// Serialises a fingerprint of the current source server.
+    pub fn fingerprint_text(&self, fingerprint: SourceFingerprint) -> String {
+        SourceFingerprint { former_servers: self.former_servers.clone(), ..fingerprint }.to_text()
+    }
+
+    /// Returns whether a checkpoint would only record the earlier checkpoints that the binlog has returned.
+    async fn has_only_echoes(&self) -> bool {
+        let state = self.state.lock().await;
+        let has_queued = state.definitions.is_some() || state.identity.is_some() || state.tables.is_some();
+        !has_queued && !self.validation.has_statements() && self.echoes.lock().has_only_echoes()
     }
 
     /// Waits for a running write, and blocks further writes. Drop [`Self::run`] only while holding the
@@ -122,7 +143,7 @@ impl<'a> CheckpointWriter<'a> {
             tokio::select! {
                 _ = progress_ticks.tick() => observe(),
                 _ = ticks.tick() => {
-                    if let Err(error) = self.write().await {
+                    if !self.has_only_echoes().await && let Err(error) = self.write().await {
                         return error;
                     }
                     if let Some(before) = written.replace(Instant::now()) {

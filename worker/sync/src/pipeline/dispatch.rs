@@ -59,6 +59,7 @@ impl Pipeline<'_> {
         if let Some(load) = self.rows.load {
             load.begin_transaction(&transaction);
         }
+        let mut resolved_excluded_xa = None;
         let prepare_txn = match transaction.xa.take() {
             // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
             Some(XaStep::Prepare(xid)) if !replaced => {
@@ -73,7 +74,11 @@ impl Pipeline<'_> {
                     matches!(&xa, XaStep::Commit(xid) if self.prepared_xa.start_of(xid).is_none());
                 let is_absorbed =
                     is_unknown && self.rows.load.is_some_and(|load| load.absorbs_unknown_commit());
-                let decided = self.prepared_xa.resolve(&xa, &mut transaction, replaced || is_absorbed);
+                let needs_no_rows = replaced || is_absorbed || self.is_excluded_xa(xa.xid());
+                let decided = self.prepared_xa.resolve(&xa, &mut transaction, needs_no_rows);
+                if self.state.catalog().excluded_xa(&xa.xid().to_string()).is_some() {
+                    resolved_excluded_xa = Some(xa.xid().clone());
+                }
                 self.context.status.sync.set_prepared_xa(self.prepared_xa.status_text());
                 decided.map_err(stop)?
             }
@@ -123,6 +128,9 @@ impl Pipeline<'_> {
             self.operators.consume_passed(&transaction.end, operator.as_ref(), open);
         }
         result.map_err(stop)?;
+        if let Some(xid) = resolved_excluded_xa {
+            Box::pin(self.forget_excluded_xa(&xid)).await?;
+        }
         if affects_load {
             Box::pin(self.after_load_ddl(&transaction)).await?;
         }

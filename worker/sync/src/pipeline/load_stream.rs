@@ -71,7 +71,9 @@ impl Pipeline<'_> {
     }
 
     pub(super) fn must_stop(&self) -> bool {
-        self.position_switch.is_some() || self.context.drain.is_cancelled()
+        self.position_switch.is_some()
+            || self.has_finished_previous_server
+            || self.context.drain.is_cancelled()
     }
 
     pub(super) fn has_reached(&self, until: Until<'_>) -> bool {

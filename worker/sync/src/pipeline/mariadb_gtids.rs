@@ -91,7 +91,8 @@ impl Pipeline<'_> {
             executed.mark_hole(&txn, &prepared.start).map_err(|e| Failure::internal(e.to_string()))?;
         }
         warn!("{message}; continuing by binlog position");
-        let fingerprint = self.fingerprint_candidates.file_fingerprint(&start.file).to_text();
+        let fingerprint =
+            self.checkpoint.fingerprint_text(self.fingerprint_candidates.file_fingerprint(&start.file));
         self.position_switch = Some(PositionSwitch { executed, fingerprint });
         Ok(())
     }

@@ -57,7 +57,8 @@ impl Pipeline<'_> {
         // The target assigns the real generation.
         let executed =
             if by_position { ExecutedSet::up_to_position(0, start) } else { self.target.executed() };
-        self.position_switch = Some(PositionSwitch { executed, fingerprint: fingerprint.to_text() });
+        self.position_switch =
+            Some(PositionSwitch { executed, fingerprint: self.checkpoint.fingerprint_text(fingerprint) });
         Ok(())
     }
 }

@@ -49,7 +49,11 @@ pub struct LoadSnapshots {
 impl LoadSnapshots {
     pub fn new(context: &SubtaskContext, loaded: LoadOverlap) -> Result<Self, Failure> {
         let mut points = Vec::new();
-        for point in loaded.points {
+        let server = context.identity.unique_id();
+        for mut point in loaded.points {
+            if context.identity.has_binlog_of(&point.server) {
+                point.server.clone_from(&server);
+            }
             let gtids = match point.at.gtids.as_str() {
                 _ if !point.is_compared_by_gtid(&context.identity) => None,
                 text => Some(GtidSet::parse(context.identity.flavor, text).map_err(|e| {
@@ -65,7 +69,7 @@ impl LoadSnapshots {
         let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
         let added = loaded.added.map(|rules| RuleChange::parse(&rules.former, &rules.newer)).transpose()?;
         let added = added.map(|change| change.with_lookalikes(&context.status.lookalikes));
-        Ok(Self { points, tables, added, server: context.identity.unique_id() })
+        Ok(Self { points, tables, added, server })
     }
 
     /// Returns the index of the first snapshot that contains a transaction.

@@ -34,7 +34,8 @@ pub struct SafeMode {
     is_explicit: bool,
     /// The target tables with rows of other tasks or of absent sources. They are read only for a window.
     other_origins: OtherOrigins,
-    server: String,
+    /// Whether the position of the window's end is valid in the current server's binlog.
+    has_window_position: bool,
     /// Whether safe mode was enabled for the previous transaction. Only changes are logged.
     was_enabled: Option<bool>,
 }
@@ -70,6 +71,8 @@ impl SafeMode {
             Some(_) => (context.read_other_origins)(context, None).await?,
             None => OtherOrigins::new(),
         };
+        let has_window_position =
+            window.as_ref().is_some_and(|(window, _)| context.identity.has_binlog_of(&window.end.server));
         Ok(Self {
             is_explicit: false,
             other_origins,
@@ -78,7 +81,7 @@ impl SafeMode {
             window,
             loads,
             current_mode: ReplayMode::Off,
-            server: context.identity.unique_id(),
+            has_window_position,
             was_enabled: None,
         })
     }
@@ -162,6 +165,6 @@ impl SafeMode {
         }
         // Positions of different servers are not comparable, so any transaction of another server may have
         // been applied.
-        window.end.server != self.server || window.end.at.position.is_after(&transaction.start)
+        !self.has_window_position || window.end.at.position.is_after(&transaction.start)
     }
 }

@@ -144,6 +144,7 @@ async fn start_at_position(
     Ok(StreamStart {
         at,
         gtids_at_start: None,
+        surviving_gtids: None,
         executed,
         done_ddl: Vec::new(),
         tables,

@@ -1,6 +1,7 @@
 //! Determines where the sync unit starts or resumes the binlog stream.
 pub(super) mod begin;
 mod local_writes;
+pub(super) mod previous_server;
 pub(super) mod resume;
 pub(super) mod unfinished_ddl;
 
@@ -8,7 +9,7 @@ use dm_binlog::{BinlogPosition, MariaDbGtidPos};
 use dm_replication::StartAt;
 use dm_target::{DdlRecord, ExecutedSet};
 use dm_worker_core::tables::{persisted::PersistedDefinitions, registry::TableRegistry};
-use dm_worker_db::source::SourceFingerprint;
+use dm_worker_db::source::{SourceFingerprint, SourceGtids};
 
 use super::rows::safe_mode::SafeMode;
 
@@ -35,6 +36,8 @@ pub struct StreamStart {
     pub position: Option<BinlogPosition>,
     /// Whether no transaction after the start can already be applied.
     pub fresh: bool,
+    /// Set if the stream reads a previous server's relay log, to the transactions that the current server has.
+    pub surviving_gtids: Option<SourceGtids>,
     /// Whether DM's checkpoint table exists, and so has to be kept up to date.
     pub dm_table: bool,
 }

@@ -73,9 +73,9 @@ pub async fn prepare_stream_start(
     }
     let was_pending = stored.pending.is_some();
     let (mut stored, _) = resolve_pending_definitions(stored, &executed);
-    let (server, by_position) = (context.identity.unique_id(), matches!(executed, ExecutedSet::Position(_)));
+    let by_position = matches!(executed, ExecutedSet::Position(_));
     for table in stored.tables.iter_mut().filter(|table| !table.known_server.is_empty()) {
-        Arc::make_mut(table).set_current_server(&server, by_position);
+        Arc::make_mut(table).set_current_server(&context.identity, by_position);
     }
     let mut tables = TableRegistry::new(context, stored)?;
     tables.tracker.publish_lookalikes();
@@ -87,7 +87,7 @@ pub async fn prepare_stream_start(
     let fingerprint = SourceFingerprint::parse(&checkpoint.source_fingerprint)?;
     let gtids = check_source_continuity(context, checkpoint, &executed).await?;
     if let Some(source) = &gtids
-        && checkpoint.source_identity != server
+        && !context.identity.has_binlog_of(&checkpoint.source_identity)
     {
         Box::pin(check_local_writes(context, source, &executed, fingerprint.as_ref())).await?;
     }
@@ -111,6 +111,7 @@ pub async fn prepare_stream_start(
     Ok(StreamStart {
         at,
         gtids_at_start: None,
+        surviving_gtids: None,
         executed,
         done_ddl,
         tables,
@@ -131,6 +132,8 @@ fn contiguous_applied_position(
     fingerprint: &SourceFingerprint,
 ) -> Option<BinlogPosition> {
     let applied = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)?;
-    (fingerprint.server == context.identity.unique_id())
+    context
+        .identity
+        .has_binlog_of(&fingerprint.server)
         .then(|| BinlogPosition { file: fingerprint.file.clone(), pos: applied.end })
 }

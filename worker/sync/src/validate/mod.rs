@@ -25,4 +25,4 @@ mod watermark;
 pub use connections::{ConnectionPool, Server};
 pub use duplicate_key::explain_duplicate_key;
 pub use sync_link::{SyncLink, SyncOrigin};
-pub use task::ValidationTask;
+pub use task::{ValidationTask, queue_validation_start};

@@ -129,13 +129,14 @@ impl<'a> ValidationStream<'a> {
             }
         }
         match transaction.xa.take() {
+            // The validator's position must not wait for a transaction that has nothing to validate.
+            Some(XaStep::Prepare(_)) if changes.is_empty() => {}
             Some(XaStep::Prepare(xid)) => {
                 let mark = self.validator.pending().pin_watermark();
                 self.prepared.insert(xid, PreparedChanges { changes, mark });
             }
             Some(xa @ (XaStep::Commit(_) | XaStep::Rollback(_))) => {
-                let (XaStep::Commit(xid) | XaStep::Rollback(xid) | XaStep::Prepare(xid)) = &xa;
-                let prepared = self.prepared.remove(xid);
+                let prepared = self.prepared.remove(xa.xid());
                 if matches!(xa, XaStep::Commit(_)) {
                     // The commit may include rows that were prepared before this stream started.
                     self.validator.pending().touch_tables(None);

@@ -5,6 +5,8 @@ use dm_replication::StartAt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::watermark::Watermark;
+
 const MAX_BYTES_PER_CHECKPOINT: usize = 256 << 10;
 
 /// Where the sync unit started to read. This attempt has applied nothing before it.
@@ -13,6 +15,16 @@ pub struct SyncOrigin {
     pub at: StartAt,
     /// The GTIDs before the start, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
+}
+
+impl SyncOrigin {
+    pub(super) fn watermark(&self) -> Watermark {
+        let position = match &self.at {
+            StartAt::Position(position) => position.clone(),
+            StartAt::Gtid(_) => Default::default(),
+        };
+        Watermark { position, gtids: self.gtids.clone() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +85,11 @@ impl SyncLink {
             outbox.last_progress.clone_from(&statement);
             outbox.progress = Some(statement);
         }
+    }
+
+    /// Returns whether anything but a progress update waits for a checkpoint.
+    pub fn has_statements(&self) -> bool {
+        !self.lock().statements.is_empty()
     }
 
     /// Waits until the first `number` statements are committed on the target.

@@ -9,6 +9,7 @@ use dm_proto::{
 use dm_replication::StartAt;
 use dm_worker_core::{context::SubtaskContext, target_server};
 use dm_worker_db::{
+    connection::QueryTimeout,
     failure::Failure,
     source::{gtids_at, oldest_position, position_at_start_time},
 };
@@ -38,6 +39,7 @@ const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(120);
 /// A run that lasts this long clears the previous run's error from the report.
 const CLEAR_ERROR_AFTER: Duration = Duration::from_secs(5);
 const MAX_RESOLVE_RESULTS: usize = 16;
+const STORE_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(60));
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Owns the validator's async task, whose failures never affect the sync unit.
@@ -77,6 +79,42 @@ impl Drop for ValidationTask {
         self.stop.cancel();
         if let Some(task) = &self.task {
             task.abort();
+        }
+    }
+}
+
+/// Queues `origin` as the validator's progress, if a validation is requested and has none. Returns whether it has.
+///
+/// The validator starts after the load, and would otherwise skip the changes that the stream has applied until then.
+pub async fn queue_validation_start(
+    context: &SubtaskContext,
+    sync_link: &SyncLink,
+    origin: &SyncOrigin,
+) -> bool {
+    let wanted = DesiredValidation::resolve(context.desired.borrow().as_ref(), &context.subtask);
+    let Some(wanted) = wanted.filter(|wanted| wanted.mode.is_some() && wanted.start_time.is_empty()) else {
+        return false;
+    };
+
+    let mut store = ValidationStore::new(context);
+    let reading = async {
+        let mut conn = target_server::connect(&context.subtask).await?;
+        store.create_tables(&mut conn).await?;
+        store.read_progress(&mut conn).await
+    };
+    match STORE_TIMEOUT.run("cannot read the progress of the validation", reading).await {
+        Ok(Some(_)) => false,
+        Ok(None) => {
+            sync_link.enqueue_progress(store.progress_sql(
+                wanted.revision,
+                &origin.watermark(),
+                Default::default(),
+            ));
+            true
+        }
+        Err(failure) => {
+            warn!(%failure, "the validation will not cover the changes that are applied during the load");
+            false
         }
     }
 }
@@ -218,7 +256,9 @@ async fn choose_start(
     }
     let now = context.identity.unique_id();
     match stored {
-        Some(stored) if stored.server == now && !stored.mark.position.file.is_empty() => {
+        Some(stored)
+            if context.identity.has_binlog_of(&stored.server) && !stored.mark.position.file.is_empty() =>
+        {
             let position = &stored.mark.position;
             Ok((StartAt::at_or_before(position.clone()), stored.mark.clone()))
         }
@@ -239,11 +279,7 @@ async fn choose_start(
                 warn!(former = %stored.server, %now, place = %stored.mark.position.text(), "the source's address leads to a different server: changes since the stored position are \
                  not validated");
             }
-            let position = match &origin.at {
-                StartAt::Position(position) => position.clone(),
-                StartAt::Gtid(_) => Default::default(),
-            };
-            Ok((origin.at.clone(), Watermark { position, gtids: origin.gtids.clone() }))
+            Ok((origin.at.clone(), origin.watermark()))
         }
     }
 }
