@@ -94,6 +94,28 @@ async fn diff_with_invisible_rows(partitions: &str) -> Result<()> {
     .await
 }
 
+/// A row that appears without a binlog event, after the source's snapshot, stands for one that any fault hides from a scan.
+#[tokio::test]
+async fn a_repair_does_not_delete_a_row_that_a_lookup_finds_on_the_source() -> Result<()> {
+    let mut options = between(pairs::MYSQL_80_TO_84);
+    options.cluster.holds = true;
+    with_migration(options, async |m| {
+        execute(&m.source, &keyed("t", 20)).await?;
+        m.start_task().await?;
+        execute(&m.target, "INSERT INTO t VALUES (21, 21)").await?;
+        let hold = m.hold_at("diff_between_snapshots").await?;
+        m.detach(&["--repair", "--yes"]).await?;
+        hold.wait().await?;
+
+        execute(&m.source, "SET sql_log_bin = 0; INSERT INTO t VALUES (21, 21)").await?;
+        hold.release()?;
+
+        m.wait_result().await?.assert_field("t", "repaired", 0)?;
+        m.assert_same_data().await
+    })
+    .await
+}
+
 #[tokio::test]
 async fn the_pre_check_names_the_large_tables_of_an_affected_source() -> Result<()> {
     for (pair, is_affected) in [(pairs::MYSQL_57_TO_80, true), (pairs::MYSQL_80_TO_84, false)] {

@@ -21,6 +21,10 @@ async fn rows_that_were_changed_during_the_load_are_compared() -> Result<()> {
             m.source.run(&["UPDATE shop.large SET v = 1 WHERE id <= 20"]).await?;
             m.target.wait_for_row("SELECT 1 FROM shop.large HAVING SUM(v) = 20").await?;
             m.target.run(&["UPDATE shop.large SET v = 2 WHERE id <= 20"]).await?;
+            // The checkpoint must have passed the changes, or a restarted stream would read them again.
+            let position = m.source.value::<String>("SELECT @@gtid_binlog_pos").await?;
+            let has_passed = format!("SELECT 1 FROM dm_meta.shop_checkpoint WHERE position_proof LIKE '%{position}%'");
+            m.target.wait_for_row(&has_passed).await?;
             // The start must survive the attempt that has recorded it.
             m.cluster.kill9("w1")?;
             m.cluster.restart("w1")?;
