@@ -106,6 +106,8 @@ mod smoke {
                 { "source": { "source_name": "s", "schema": "shop", "table": "*" }, "target": { "schema": "copy" } },
             ],
             "source_config": { "source_conf": [{ "source_name": "s" }] },
+            // DM ignores an empty name.
+            "ignore_checking_items": ["", "version"],
         } });
         call_api_ok(&cluster, "POST", "/tasks", task.clone()).await?;
         let targets = call_api_ok(&cluster, "GET", "/tasks/t/sources/s/migrate_targets", Value::Null).await?;

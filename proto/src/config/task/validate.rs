@@ -59,7 +59,9 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
         task.is_sharding,
         task.strict_optimistic_shard_mode,
     )?;
-    let items = task.ignore_checking_items.take().unwrap_or_default();
+    let mut items = task.ignore_checking_items.take().unwrap_or_default();
+    // DM accepts an empty name, which a client sends after splitting an empty list.
+    items.retain(|item| !item.is_empty());
     checks::validate_ignored_checks(&items)?;
     let timezone = checks::validate_timezone(task.timezone.take())?;
     match task.collation_compatible.as_deref().unwrap_or("loose") {
