@@ -10,11 +10,7 @@ use dm_schema::{
     has_unchecked_generated_columns, incompatible_columns, narrower_columns,
 };
 use dm_target::Profile;
-use dm_worker_core::{
-    guards::format_name_list,
-    rules::Rules,
-    translation::{missing_extract_table_error, unsupported_table_reason},
-};
+use dm_worker_core::{guards::format_name_list, rules::Rules, translation::missing_extract_table_error};
 use dm_worker_db::{
     catalog::{self, definition_from_result, show_create_table_sql},
     failure::{Failure, from_mysql, server_role},
@@ -23,9 +19,9 @@ use dm_worker_db::{
 };
 use mysql_async::Conn;
 
-use super::{CatalogCache, CheckItems, Servers};
+use super::{CatalogCache, CheckItems, Servers, unsupported_tables::UnsupportedTables};
 
-const ITEM: &str = "target_columns";
+pub(super) const ITEM: &str = "target_columns";
 /// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
 const MAX_COMPARED_TABLES: usize = 1000;
 
@@ -73,6 +69,7 @@ async fn compare_tables(
     let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
         (Vec::new(), Vec::new(), Vec::new());
     let mut full_text = Vec::new();
+    let mut unsupported = UnsupportedTables::default();
     let (names, targets): (Vec<_>, Vec<_>) =
         pairs.iter().take(MAX_COMPARED_TABLES).map(|(name, to)| (name, to)).unzip();
     let compared = names.len();
@@ -88,10 +85,7 @@ async fn compare_tables(
         let Some(create) = create else { continue };
         let model = parse_definition(&create, name, Scope::Upstream)?;
         cache.insert_definition(name, &create);
-        if let Some(reason) = unsupported_table_reason(&model) {
-            let rejected =
-                if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
-            rejected.push(format!("table {name} cannot be replicated: {reason}"));
+        if unsupported.add_if_unsupported(name, &model) {
             continue;
         }
         if model.identity_key().is_none() {
@@ -144,6 +138,17 @@ async fn compare_tables(
                 warnings.extend(ignored);
                 warnings.extend(invisible_column_warnings(servers.target, &model));
             }
+        }
+    }
+    let unsupported = unsupported.into_problem();
+    let supports_all = unsupported.is_none();
+    if let Some(mut problem) = unsupported {
+        // Without a load, the task stops only if such a table is written.
+        if resumes || subtask.task_mode == TaskMode::Incremental {
+            problem.tolerate();
+            items.add(problem);
+        } else {
+            items.add(problem.with_code(Code::CheckFailed));
         }
     }
     if compared < pairs.len() {
@@ -235,6 +240,9 @@ async fn compare_tables(
         );
         return Ok(());
     }
+    if errors.is_empty() && !supports_all {
+        return Ok(());
+    }
     items.require(ITEM, errors.is_empty(), || {
         Failure::new(Code::CheckFailed, format_entries(&errors)).scope(Scope::Downstream).workaround(
             "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
@@ -251,7 +259,7 @@ fn has_text_foreign_key(model: &TableModel) -> bool {
 }
 
 /// Joins entries with semicolons for a message, and replaces the entries beyond the limit with their count.
-fn format_entries(all: &[String]) -> String {
+pub(super) fn format_entries(all: &[String]) -> String {
     let mut text = all.iter().take(MAX_MESSAGE_ENTRIES).cloned().collect::<Vec<_>>().join("; ");
     if all.len() > MAX_MESSAGE_ENTRIES {
         text.push_str(&format!("; and {} more", all.len() - MAX_MESSAGE_ENTRIES));

@@ -35,6 +35,7 @@ mod tables;
 mod target;
 mod target_rows;
 mod truncated_scans;
+mod unsupported_tables;
 
 pub use columns::describe_full_text_change;
 pub use definitions::trial::print_on_target;
