@@ -193,6 +193,16 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         items.append(session_items);
         items.append(profile_items);
     }
+    let has_run = match &mut target {
+        Some((conn, _, has_checkpoint, _)) => {
+            *has_checkpoint == Ok(true) || checkpoint::load_has_started(&subtask, conn).await == Ok(true)
+        }
+        None => false,
+    };
+    let is_new = request.begins_anew || !has_run;
+    if is_new && let Some((_, target, ..)) = &target {
+        target::reject_unwritable_target(target, items);
+    }
     if let (Some((target, ..)), TaskMode::Load) = (&mut target, subtask.task_mode) {
         hazards::check_load_from_files(&subtask, target, items).await;
     }
@@ -200,8 +210,6 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
     if let (Some((mut conn, source_info)), Some((mut target, target_info, has_checkpoint, readable)), false) =
         (source_conn.zip(identity), target, subtask.task_mode == TaskMode::Load)
     {
-        let has_run = has_checkpoint == Ok(true)
-            || checkpoint::load_has_started(&subtask, &mut target).await == Ok(true);
         if has_run {
             // The web page offers to start over only if this item is present.
             items.pass("checkpoint");
@@ -295,7 +303,7 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
                 items,
             )
             .await;
-        } else if request.begins_anew || !has_run {
+        } else if is_new {
             let servers = (&mut conn, &mut target);
             Box::pin(target_rows::check_target_rows(&subtask, request.begins_anew, servers, &cache, items))
                 .await;

@@ -13,6 +13,8 @@ use mysql_async::Conn;
 
 use super::{CheckItems, base_privileges::check_target_privileges, items::TARGET_CONNECTION};
 
+const READ_ONLY_ITEM: &str = "target_read_only";
+
 /// Checks the settings and the privileges on the target. Returns the connection and the target's description, or
 /// `None` if the target is unreachable.
 pub async fn check_target(subtask: &SubtaskConfig, items: &mut CheckItems) -> Option<(Conn, ServerInfo)> {
@@ -69,9 +71,27 @@ pub fn check_target_settings(target: &ServerInfo, items: &mut CheckItems) {
     }
     if target.is_read_only() && !target.has_read_only_storage() {
         items.warn(
-            "target_read_only",
+            READ_ONLY_ITEM,
             "the target has read_only enabled, so only a privileged account can write to it",
             "Check that this is the right server.",
         );
     }
+}
+
+/// Blocks a new task if no account can write to the target. A task that has run waits for such a target instead,
+/// because a failover may be in progress.
+pub fn reject_unwritable_target(target: &ServerInfo, items: &mut CheckItems) {
+    let remedy = if target.has_read_only_storage() {
+        "If the target is a reader instance, use its cluster's writer. Otherwise restart the target without \
+         innodb_read_only."
+    } else if target.is_on("super_read_only") && !target.is_tidb() {
+        "If the target is a replica or a cluster's secondary, use its primary. Otherwise disable super_read_only there."
+    } else {
+        return;
+    };
+
+    // The blocker replaces the milder warnings about the same state.
+    items.list_mut().retain(|item| ![roles::TARGET_ITEM, READ_ONLY_ITEM].contains(&item.name.as_str()));
+    let message = format!("the target is {}, and rejects every write", target.describe_role());
+    items.fail(roles::TARGET_ITEM, &target_check_failure(message, remedy));
 }

@@ -11,6 +11,7 @@ mod first_run;
 mod healing;
 mod lifecycle;
 mod managed_services;
+mod refusals;
 mod rehearsal;
 mod selection;
 mod switch;
