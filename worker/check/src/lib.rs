@@ -25,6 +25,7 @@ mod other_objects;
 mod profile;
 mod sequences;
 mod server_settings;
+mod server_uuid;
 mod session;
 mod source;
 mod source_history;
@@ -233,6 +234,13 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         };
         let connecting = definitions::connect_for_trial(&subtask, &profile, resumes);
         let ((), trial_conn) = tokio::join!(Box::pin(checking), Box::pin(connecting));
+        items.list_mut().extend(server_uuid::check_server_uuid(
+            &source,
+            &subtask,
+            &source_info,
+            &target_info,
+            is_new,
+        ));
         let obstacles = Box::pin(dm_worker_objects::preview_accounts(&source, &mut conn, &subtask)).await;
         for obstacle in
             obstacles.unwrap_or_else(|failure| vec![Problem::from_failure(dm_worker_objects::ITEM, &failure)])

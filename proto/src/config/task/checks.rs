@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 42] = [
+pub(super) const CHECK_ITEMS: [&str; 45] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -52,6 +52,9 @@ pub(super) const CHECK_ITEMS: [&str; 42] = [
     "target_engine",
     "target_binlog_format",
     "target_session",
+    "deep_cascades",
+    "json_types",
+    "server_uuid",
 ];
 
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.
