@@ -9,6 +9,7 @@ mod clusters;
 mod collations;
 mod columns;
 mod connections;
+pub mod deep_cascades;
 mod definitions;
 pub mod doctor;
 mod dump_lock;
@@ -234,6 +235,8 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         };
         let connecting = definitions::connect_for_trial(&subtask, &profile, resumes);
         let ((), trial_conn) = tokio::join!(Box::pin(checking), Box::pin(connecting));
+        let both = (&source_info, &target_info);
+        Box::pin(deep_cascades::check_deep_cascades(&subtask, &mut conn, both, is_new, items)).await;
         items.list_mut().extend(server_uuid::check_server_uuid(
             &source,
             &subtask,

@@ -7,7 +7,7 @@ use dm_worker_core::target_server;
 use dm_worker_db::{failure::Failure, server::ServerInfo, source};
 
 use super::findings::{Findings, finding_kind};
-use crate::{CatalogCache, CheckItems, hazards, other_objects};
+use crate::{CatalogCache, CheckItems, deep_cascades, hazards, other_objects};
 
 /// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
 /// objects.
@@ -33,6 +33,8 @@ pub async fn diagnose_hazards(
         &mut items,
     )
     .await;
+    deep_cascades::check_deep_cascades(subtask, &mut source, (&source_info, &target_info), false, &mut items)
+        .await;
     findings.add_items(items, Some(subtask));
     for finding in &mut findings.list {
         let Finding { task, source, kind, .. } = finding;

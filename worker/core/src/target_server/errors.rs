@@ -22,6 +22,8 @@ const TABLE_FULL: u16 = 1114;
 const PACKET_TOO_LARGE: u16 = 1153;
 /// MySQL's error for a row that violates a CHECK constraint.
 const CHECK_VIOLATED: u16 = 3819;
+/// MySQL's error for a cascade outside InnoDB that has opened too many tables.
+const CASCADE_TABLE_LIMIT: u16 = 6575;
 /// TiDB's error for a row that exceeds its size limit.
 const ROW_TOO_LARGE: u16 = 8025;
 
@@ -178,6 +180,9 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         TargetError::Sql { code: READ_ONLY, .. } => {
             "If the target is a replica or a cluster's secondary, set `target-database` to its primary. Only if it is \
              the primary, run \"SET GLOBAL read_only = OFF;\" on the target, or clear that parameter of a managed service."
+        }
+        TargetError::Sql { code: CASCADE_TABLE_LIMIT, .. } => {
+            "Restart the target with innodb_native_foreign_keys = ON, then run `resume-task`."
         }
         TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
         TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,

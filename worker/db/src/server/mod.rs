@@ -236,10 +236,12 @@ impl ServerInfo {
     /// CASCADE. On MariaDB and before MySQL 9.6, the storage engine performs them without logging, and so does a
     /// replica of such a server. Only a row event's own flag is certain.
     pub fn logs_cascades(&self) -> bool {
-        self.flavor == Flavor::MySql
-            && self.version_at_least([9, 6])
-            && !self.is_on("innodb_native_foreign_keys")
-            && self.upstreams.iter().all(Vec::is_empty)
+        self.cascades_outside_innodb() && self.upstreams.iter().all(Vec::is_empty)
+    }
+
+    /// Returns whether the server's SQL layer performs referential actions, as it does by default since MySQL 9.6.
+    pub fn cascades_outside_innodb(&self) -> bool {
+        self.is_mysql_since([9, 6]) && !self.is_on("innodb_native_foreign_keys")
     }
 
     /// Returns whether the server can silently end an index scan after its first row (MySQL Bug #33384537).
