@@ -18,6 +18,7 @@ mod expressions;
 mod hazards;
 mod ignored;
 mod items;
+pub mod json_types;
 pub mod listing;
 mod load_privileges;
 mod long_snapshots;
@@ -69,6 +70,13 @@ struct Servers<'a> {
     profile: &'a Profile,
 }
 
+/// Whether a pre-check also samples the source's rows, which takes time and can cause only warnings.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    CatalogOnly,
+    SampleRows,
+}
+
 /// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
 /// Stores the target's profile in `checked_target`.
 pub fn run_pre_check<'a>(
@@ -78,7 +86,7 @@ pub fn run_pre_check<'a>(
     Box::pin(async move {
         let mut items = CheckItems::default();
         let checking = async {
-            run_all_checks(request, checked_target, &mut items).await;
+            run_all_checks(request, checked_target, Depth::SampleRows, &mut items).await;
             Ok(())
         };
         let message = format!("the pre-check timed out for source {}", request.source_id);
@@ -92,17 +100,22 @@ pub fn run_pre_check<'a>(
     })
 }
 
-/// Returns what the pre-check of a task finds. The caller must apply a timeout.
+/// Returns what the pre-check of a task finds without sampling rows. The caller must apply a timeout.
 pub fn find_problems(request: &CheckRequest) -> BoxFuture<'_, Vec<Problem>> {
     Box::pin(async move {
         let mut items = CheckItems::default();
-        run_all_checks(request, &ProfileCache::default(), &mut items).await;
+        run_all_checks(request, &ProfileCache::default(), Depth::CatalogOnly, &mut items).await;
         items.into_list()
     })
 }
 
 /// Runs every check that applies to the request, and adds the results to `items`.
-async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, items: &mut CheckItems) {
+async fn run_all_checks(
+    request: &CheckRequest,
+    checked_target: &ProfileCache,
+    depth: Depth,
+    items: &mut CheckItems,
+) {
     let source = match SourceConfig::parse(&request.source_config) {
         Ok(source) => source,
         Err(error) => return items.fail("source_config", &error.into()),
@@ -237,6 +250,9 @@ async fn run_all_checks(request: &CheckRequest, checked_target: &ProfileCache, i
         let ((), trial_conn) = tokio::join!(Box::pin(checking), Box::pin(connecting));
         let both = (&source_info, &target_info);
         Box::pin(deep_cascades::check_deep_cascades(&subtask, &mut conn, both, is_new, items)).await;
+        if depth == Depth::SampleRows {
+            Box::pin(json_types::check_json_types(&subtask, (&mut conn, &cache), both, items)).await;
+        }
         items.list_mut().extend(server_uuid::check_server_uuid(
             &source,
             &subtask,
