@@ -63,6 +63,11 @@ async fn restore_backup(user: &mut User) -> Result<Vec<String>> {
     Ok(info.context("the backup has no position")?.split_whitespace().map(str::to_owned).collect())
 }
 
+async fn binlog_position(user: &User) -> Result<String> {
+    let row: Row = user.source.value("SHOW MASTER STATUS").await?;
+    Ok([0, 1].map(|column| row.get::<String, _>(column).unwrap()).join(":"))
+}
+
 async fn drop_other_accounts(user: &User) -> Result<()> {
     for server in [&user.source, &user.target] {
         server.run(&["DROP USER dm_source, dm_target"]).await?;
@@ -102,19 +107,78 @@ async fn a_snapshot_of_mysql_is_adopted_by_its_gtids() -> Result<()> {
     user.assert_equal(&["shop"]).await
 }
 
+/// Follows the guide on a target that has the source's UUID.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_disk_snapshot_needs_its_own_uuid_for_a_start_by_gtid() -> Result<()> {
+    const SAME_UUID: &str = "has the source's server_uuid";
+    let mut user = user_with_tables(Server::MySql80).await?;
+    user.source.run(&["CREATE TRIGGER shop.mark BEFORE INSERT ON shop.old FOR EACH ROW DO 1"]).await?;
+    let position = binlog_position(&user).await?;
+    let snapshot = user.source.copy_datadir()?;
+    user.target = user.source.start_copy(snapshot).await?;
+    let uuid_file = user.target.dir().join("data/auto.cnf");
+    std::fs::copy(user.source.dir().join("data/auto.cnf"), &uuid_file)?;
+    user.target.restart().await?;
+
+    let saved: String = user.target.value("SELECT @@gtid_executed").await?;
+    user.target.run(&["DROP TRIGGER shop.mark"]).await?;
+    let too_late: String = user.target.value("SELECT @@gtid_executed").await?;
+    user.source.run(&["INSERT INTO shop.old VALUES (1)", "INSERT INTO shop.old VALUES (2)"]).await?;
+    let migrate = |user: &User, flags: &[&str]| user.migrate(&[&["--objects", "all"], flags].concat());
+    migrate(&user, &["--once", "--from-gtid", &too_late])?
+        .expect(2, &["Blocker", SAME_UUID, "auto.cnf"])
+        .await?;
+    migrate(&user, &["--dry-run", "--from-position", &position])?.expect(0, &["Warning", SAME_UUID]).await?;
+
+    std::fs::remove_file(&uuid_file)?;
+    user.target.restart().await?;
+    let output =
+        migrate(&user, &["--once", "--from-gtid", &saved])?.expect(0, &["Adopted", "all equal"]).await?;
+    ensure!(!output.contains(SAME_UUID), "{output}");
+    user.assert_equal(&["shop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_position_after_ddl_that_loosens_a_table_is_caught_before_a_switch() -> Result<()> {
+    let mut user = user_with_tables(Server::MySql80).await?;
+    user.source
+        .run(&[
+            "USE shop",
+            "ALTER TABLE big ADD UNIQUE once (k), ADD CONSTRAINT positive CHECK (k > 0)",
+            "CREATE TABLE days (day INT PRIMARY KEY) PARTITION BY RANGE (day) (PARTITION a VALUES LESS THAN (10))",
+        ])
+        .await?;
+    let snapshot = user.source.copy_datadir()?;
+    user.target = user.source.start_copy(snapshot).await?;
+    drop_other_accounts(&user).await?;
+    let skipped = [
+        "USE shop",
+        "DROP INDEX once ON big",
+        "ALTER TABLE big DROP CHECK positive, ADD CONSTRAINT not_negative CHECK (k >= 0)",
+        "ALTER TABLE days ADD PARTITION (PARTITION b VALUES LESS THAN (20))",
+    ];
+    user.source.run(&skipped).await?;
+
+    let flags = ["--from-position", &binlog_position(&user).await?, "--cutover", "--yes", "--admin", "root"];
+    let differences = ["`once`", "instead of", "Fix the listed table definitions"];
+    let output = user.migrate(&flags)?.expect(1, &differences).await?;
+    ensure!(output.contains("has no partition for"), "{output}");
+    user.target.run(&skipped).await?;
+    user.migrate(&flags)?.expect(0, &["all equal", "has switched"]).await?;
+    user.target
+        .run(&["INSERT INTO shop.big VALUES (8, 10), (9, 0)", "INSERT INTO shop.days VALUES (15)"])
+        .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_position_is_caught_before_a_switch_and_rebuilds_nothing() -> Result<()> {
     let mut user = user_with_tables(Server::MariaDb).await?;
-    let position = async |user: &User| {
-        let row: Row = user.source.value("SHOW MASTER STATUS").await?;
-        anyhow::Ok([0, 1].map(|column| row.get::<String, _>(column).unwrap()).join(":"))
-    };
-    let early = position(&user).await?;
+    let early = binlog_position(&user).await?;
     user.source.run(&["INSERT INTO shop.old VALUES (1)"]).await?;
     restore_backup(&mut user).await?;
     drop_other_accounts(&user).await?;
     user.source.run(&["INSERT INTO shop.old VALUES (2)"]).await?;
-    let late = position(&user).await?;
+    let late = binlog_position(&user).await?;
     user.source.run(&["UPDATE shop.old SET id = 3 WHERE id = 2"]).await?;
     for (name, position, code, text) in [
         ("unknown", "binlog.000099:4", 2, "Check the backup's position"),

@@ -9,7 +9,7 @@ const SWITCH: [&str; 6] = ["--objects", "all", "--cutover", "--yes", "--admin", 
 const EVENT_STATUS: &str = "SELECT STATUS FROM information_schema.EVENTS WHERE EVENT_NAME = 'sweep'";
 
 /// Fails unless the last block before the timeline has each of `parts`, and the output has it nowhere else.
-fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
+pub fn assert_above_prompt(output: &str, parts: &[&str]) -> Result<()> {
     let plan = output.split_once("The switch was requested").context("no switch")?.0;
     let block = plan.rsplit("\n\n").nth(1).unwrap_or_default();
     for part in parts {
@@ -98,4 +98,64 @@ async fn searches_settings_accounts_and_the_barrier_are_named() -> Result<()> {
             "from the switch on",
         ],
     )
+}
+
+/// Checks that the dry run and the prompt name only the JSON columns with values of SQL types.
+async fn assert_json_types_are_named(servers: [Server; 2]) -> Result<()> {
+    const LOSS: &str = "lose their SQL types";
+    let user = User::privileged(servers, DatabaseOptions::default()).await?;
+    let as_text = r#"'{"x": 12.50, "at": "2020-01-01 10:00:00.000000", "n": [25.529404008730594, "base64:type15:AA=="]}'"#;
+    user.source
+        .run(&[
+            "USE shop",
+            "CREATE TABLE audit (id SERIAL PRIMARY KEY, parsed JSON, `new row` JSON, at JSON, \
+             computed JSON AS (JSON_ARRAY(1.50)))",
+            &format!("INSERT INTO audit (parsed) VALUES {}", vec![format!("({as_text})"); 1200].join(", ")),
+            "CREATE TABLE keyless (doc JSON)",
+        ])
+        .await?;
+    let output = user.migrate(&["--dry-run"])?.expect(0, &["Checked"]).await?;
+    ensure!(!output.contains(LOSS), "{output}");
+
+    user.source
+        .run(&[
+            "USE shop",
+            r#"INSERT INTO audit (`new row`, at) VALUES (JSON_OBJECT('it''s "é".', 12.50), JSON_ARRAY(1, NOW()))"#,
+            "INSERT INTO keyless VALUES (CAST(UNHEX('ff') AS JSON))",
+        ])
+        .await?;
+    let columns = ": `shop`.`audit`.`at` (DATETIME), `shop`.`audit`.`new row` (DECIMAL), `shop`.`keyless`.`doc` (BLOB).";
+    user.migrate(&["--dry-run"])?.expect(0, &["Warning", LOSS, columns]).await?;
+    let output = user.migrate(&SWITCH)?.expect(0, &["all equal"]).await?;
+    assert_above_prompt(&output, &[LOSS, "`shop`.`audit`.`new row`"])
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sql_types_in_json_are_named_from_mysql_80_to_84() -> Result<()> {
+    assert_json_types_are_named([Server::MySql80, Server::MySql84]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn constraints_that_only_the_target_has_are_named() -> Result<()> {
+    let user = User::new().await?;
+    user.target
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, note VARCHAR(200), UNIQUE once (note), \
+             UNIQUE implied (id, note), KEY plain (note), CHECK (note <> ''))",
+        ])
+        .await?;
+    let output = user.migrate(&SWITCH)?.expect(0, &["all equal"]).await?;
+    assert_above_prompt(&output, &["can reject rows", "`once`", "CHECK"])?;
+    ensure!(output.matches("Only the target").count() == 2, "{output}");
+    Ok(())
+}
+
+mod extended {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn sql_types_in_json_are_named_from_mysql_57_to_80() -> Result<()> {
+        assert_json_types_are_named([Server::MySql57, Server::MySql80]).await
+    }
 }

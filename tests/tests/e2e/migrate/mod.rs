@@ -3,8 +3,9 @@
 mod access;
 mod after_exit;
 mod application;
+mod cascades;
 mod connections;
-mod consequences;
+pub mod consequences;
 mod copy;
 mod distance;
 mod first_run;

@@ -11,6 +11,7 @@ mod roles;
 mod servers;
 mod settings;
 mod survey;
+mod table_behaviour;
 mod usability;
 mod way_back;
 
@@ -191,6 +192,10 @@ impl Checklist {
         servers::compare_servers(topology, self);
         closing::describe_closing(topology, self);
         consequences::describe_consequences(topology, self);
+        // Before the copy, the pre-check reports these lines. The switch itself needs only blockers.
+        if self.occasion == Occasion::DryRun {
+            table_behaviour::describe_table_behaviour(topology, self).await;
+        }
         for channel in topology.channels() {
             let reviewed = review_objects(&channel.source, &channel.subtask, topology.tolerance()).await;
             for line in reviewed.unwrap_or_else(|failure| vec![Problem::from_failure("objects", &failure)]) {

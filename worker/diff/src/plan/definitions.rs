@@ -3,7 +3,7 @@ use std::collections::HashMap;
 
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
-    diff::{DefinitionPair, DefinitionReport, ShardDefinition, compare_definitions},
+    diff::{DefinitionPair, DefinitionReport, ShardDefinition, compare_definitions, find_restrictions},
 };
 use dm_target::strip_auto_increment;
 use dm_worker_core::{
@@ -119,17 +119,25 @@ pub fn compare_with_target(
         let expected_sql =
             preview_target_definition(create, (&shard.name, &group.target), rules, &dialect, |_| {})
                 .map_err(|failure| Interruption::Incomparable(failure.message_with_cause()))?;
-        let found = compare_definitions(&DefinitionPair {
+        let pair = DefinitionPair {
             expected: &parse_on_target(servers, &expected_sql, &group.target)?,
             expected_sql: &expected_sql,
             actual,
             actual_sql,
             extracted: &definition.extracted,
             merged: group.shards.len() > 1 || group.unreadable_source.is_some(),
-        });
+        };
+        let found = compare_definitions(&pair);
         report.differences.extend(found.differences);
         report.notes.extend(found.notes);
+
+        // A backup has the source's definitions. A stricter one shows that the start position has skipped DDL.
+        if context.subtask.is_restored {
+            let same_product = context.identity.is_mariadb() == context.profile.mariadb && !actual.utf8_only;
+            report.differences.extend(find_restrictions(&pair, same_product));
+        }
     }
+    report.notes.retain(|note| !report.differences.contains(note));
     for list in [&mut report.differences, &mut report.notes] {
         list.sort();
         list.dedup();

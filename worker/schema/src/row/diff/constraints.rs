@@ -80,7 +80,7 @@ fn can_replace(index: &Key, wanted: &Key) -> bool {
 }
 
 /// Returns the foreign keys of `table` that `other` does not have under any name.
-fn unmatched_foreign_keys<'a>(
+pub(super) fn unmatched_foreign_keys<'a>(
     table: &'a TableModel,
     other: &TableModel,
 ) -> impl Iterator<Item = &'a ForeignKey> {
@@ -116,7 +116,10 @@ fn cascading_actions(key: &ForeignKey) -> Vec<String> {
 }
 
 /// Returns a cursor after each occurrence of a sequence of keywords.
-fn occurrences<'t, 'a>(tokens: &'t [Token<'a>], words: &[&str]) -> impl Iterator<Item = Cursor<'t, 'a>> {
+pub(super) fn occurrences<'t, 'a>(
+    tokens: &'t [Token<'a>],
+    words: &[&str],
+) -> impl Iterator<Item = Cursor<'t, 'a>> {
     (0..tokens.len()).filter_map(move |at| {
         let mut cursor = Cursor::new(tokens);
         cursor.seek(at);
@@ -125,12 +128,12 @@ fn occurrences<'t, 'a>(tokens: &'t [Token<'a>], words: &[&str]) -> impl Iterator
 }
 
 /// An enforced CHECK constraint. Servers rewrite its name and its expression, so its columns identify it.
-struct Check {
-    expression: String,
+pub(super) struct Check {
+    pub expression: String,
     columns: BTreeSet<String>,
 }
 
-fn find_checks(tokens: &[Token<'_>]) -> Vec<Check> {
+pub(super) fn find_checks(tokens: &[Token<'_>]) -> Vec<Check> {
     let parse = |mut cursor: Cursor<'_, '_>| {
         let start = cursor.index();
         cursor.skip_parens();
@@ -146,21 +149,37 @@ fn find_checks(tokens: &[Token<'_>]) -> Vec<Check> {
     occurrences(tokens, &["CHECK"]).filter_map(parse).collect()
 }
 
+/// The CHECK constraints of two tables.
+pub(super) struct CheckPairing {
+    /// Each constraint of the source that the target has too, with the target's version.
+    pub paired: Vec<(Check, Check)>,
+    pub missing: Vec<Check>,
+    pub extra: Vec<Check>,
+}
+
+pub(super) fn pair_checks(expected: Vec<Check>, actual: Vec<Check>) -> CheckPairing {
+    let mut checks = CheckPairing { paired: Vec::new(), missing: expected, extra: actual };
+    // Equal texts are paired first, so that the report names the right one of two constraints on a column.
+    let criteria: [fn(&Check, &Check) -> bool; 2] =
+        [|a, b| a.expression == b.expression, |a, b| a.columns == b.columns];
+    for is_same in criteria {
+        for check in std::mem::take(&mut checks.missing) {
+            match checks.extra.iter().position(|other| is_same(&check, other)) {
+                Some(at) => checks.paired.push((check, checks.extra.remove(at))),
+                None => checks.missing.push(check),
+            }
+        }
+    }
+    checks
+}
+
 fn compare_checks(
     expected: &[Token<'_>],
     actual: &[Token<'_>],
     is_required: bool,
     report: &mut DefinitionReport,
 ) {
-    let (mut missing, mut extra) = (find_checks(expected), find_checks(actual));
-    // Equal texts are paired first, so that the report names the right one of two constraints on a column.
-    let criteria: [fn(&Check, &Check) -> bool; 2] =
-        [|a, b| a.expression == b.expression, |a, b| a.columns == b.columns];
-    for is_same in criteria {
-        missing.retain(|check| {
-            extra.iter().position(|other| is_same(check, other)).map(|at| extra.remove(at)).is_none()
-        });
-    }
+    let CheckPairing { missing, extra, .. } = pair_checks(find_checks(expected), find_checks(actual));
     for check in missing {
         report.add(is_required, format!("The target lacks CHECK {}.", check.expression));
     }

@@ -86,6 +86,7 @@ pub fn compare_definitions(pair: &DefinitionPair<'_>) -> DefinitionReport {
         let Some(position) = pair.actual.column_index(&expected.name) else { continue };
         let columns = [expected, &pair.actual.columns[position]];
         compare_types(columns, &mut report);
+        compare_nullability(pair, columns, &mut report);
         compare_attributes(pair, columns, &mut report);
         compare_defaults(pair, columns, &mut report);
         positions.push(position);
@@ -97,7 +98,7 @@ pub fn compare_definitions(pair: &DefinitionPair<'_>) -> DefinitionReport {
     report
 }
 
-fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport) {
+pub(super) fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport) {
     let [expected, actual] =
         columns.map(|column| Column { nullable: true, generated: Generated::No, ..column.clone() });
     let types = columns.map(|column| match &column.charset {
@@ -123,15 +124,20 @@ fn compare_types(columns: [&Column; 2], report: &mut DefinitionReport) {
     }
 }
 
+pub(super) fn compare_nullability(
+    pair: &DefinitionPair<'_>,
+    columns: [&Column; 2],
+    report: &mut DefinitionReport,
+) {
+    let [expected, actual] = columns;
+    let is_difference = expected.nullable && !actual.is_generated() && !is_shared_key(pair, actual);
+    let words = columns.map(|column| if column.nullable { "nullable" } else { "NOT NULL" });
+    report.add_change(is_difference, expected, "is", words);
+}
+
 fn compare_attributes(pair: &DefinitionPair<'_>, columns: [&Column; 2], report: &mut DefinitionReport) {
     let [expected, actual] = columns;
     let words = |has: fn(&Column) -> bool, yes, no| columns.map(|column| if has(column) { yes } else { no });
-    report.add_change(
-        expected.nullable && !actual.is_generated() && !is_shared_key(pair, actual),
-        expected,
-        "is",
-        words(|c| c.nullable, "nullable", "NOT NULL"),
-    );
     report.add_change(
         actual.is_generated(),
         expected,

@@ -14,6 +14,7 @@ mod constraints;
 mod definitions;
 mod printable;
 mod repair;
+mod restrictions;
 pub(super) mod row_comparer;
 mod row_text;
 
@@ -22,6 +23,7 @@ pub use comparison::{RowHash, ShardDefinition, Side, TableComparison};
 pub use definitions::{DefinitionPair, DefinitionReport, compare_definitions};
 pub(super) use printable::hex_literal;
 pub use repair::{RepairStatement, RowRepair};
+pub use restrictions::find_restrictions;
 
 /// A row that was read with [`TableComparison::select_list`]. Further items may follow the compared columns.
 pub type RowValues = [Option<Vec<u8>>];

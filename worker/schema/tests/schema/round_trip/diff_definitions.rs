@@ -7,7 +7,7 @@ use dm_schema::{
     DefaultCollations, Dialect, ServerVersion, SqlMode, TableDefaults, TableModel,
     collation::KnownCollations,
     convert_to_innodb, ddl,
-    diff::{DefinitionPair, DefinitionReport, compare_definitions},
+    diff::{DefinitionPair, DefinitionReport, compare_definitions, find_restrictions},
     repair_show_create,
 };
 use dm_tests::{Database, DatabaseOptions, Pair, pairs};
@@ -47,6 +47,14 @@ fn compare(expected_sql: &str, actual_sql: &str, merged: bool) -> Result<Definit
         extracted: &[],
         merged,
     }))
+}
+
+fn restrictions(expected_sql: &str, actual_sql: &str, same_product: bool) -> Result<Vec<String>> {
+    let parse = |sql| TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default());
+    let expected = &parse(expected_sql)?;
+    let actual = &parse(actual_sql)?;
+    let pair = DefinitionPair { expected, expected_sql, actual, actual_sql, extracted: &[], merged: false };
+    Ok(find_restrictions(&pair, same_product))
 }
 
 /// Creates the table `t` and returns its printed definition, or `None` if the server rejects the statement.
@@ -104,6 +112,11 @@ async fn translated_tables_do_not_differ((from, to): Pair) -> Result<()> {
             compared += 1;
             let report = compare(&expected, &actual, false)?;
             failures.extend(report.differences.iter().map(|difference| format!("{difference} {create:?}")));
+            // Without the source's defaults, the original statement can get another collation.
+            if *create == expected {
+                let found = restrictions(&expected, &actual, flavor(&from) == flavor(&to))?;
+                failures.extend(found.iter().map(|restriction| format!("{restriction} {create:?}")));
+            }
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -156,6 +169,49 @@ fn a_loss_is_a_difference_and_a_compatible_change_is_a_note() -> Result<()> {
     }
     let report = compare(TABLE, &TABLE.replace("(9)", "(8)"), false)?;
     assert_eq!(report.differences, ["Column `a` is VARCHAR(9) on the source, but VARCHAR(8) on the target."]);
+    Ok(())
+}
+
+#[test]
+fn only_what_can_reject_a_row_is_a_restriction() -> Result<()> {
+    const TABLE: &str = "CREATE TABLE t (id INT NOT NULL, a VARCHAR(9) COLLATE utf8mb3_general_ci, b INT NULL, \
+        c CHAR(3) COLLATE utf8mb4_bin, PRIMARY KEY (id), UNIQUE u (a), UNIQUE v (c), KEY k (b), CHECK (`b` > 0)) \
+        PARTITION BY RANGE (id) (PARTITION p VALUES LESS THAN (5), PARTITION q VALUES LESS THAN (9))";
+    let cases = [
+        ("KEY k (b)", "UNIQUE k (b)", true),
+        ("KEY k (b)", "UNIQUE k (b, id), KEY l (a, b)", false),
+        ("u (a)", "u (a(5))", true),
+        ("u (a)", "u (b, a)", false),
+        ("utf8mb4_bin", "utf8mb4_general_ci", true),
+        ("utf8mb3_general_ci", "utf8mb3_bin", false),
+        ("utf8mb3_general_ci", "utf8mb4_general_ci", false),
+        ("KEY k (b)", "FOREIGN KEY (b) REFERENCES p (id)", true),
+        ("KEY k (b)", "CHECK (`id` > 0)", true),
+        ("> 0)", "> 1)", true),
+        ("> 0)", "> (0))", false),
+        ("b INT NULL", "b INT NOT NULL", true),
+        ("b INT NULL", "b SMALLINT", true),
+        ("b INT NULL", "b BIGINT, z INT UNIQUE, y INT NOT NULL DEFAULT 0", false),
+        ("b INT NULL", "b INT, z INT NOT NULL", true),
+        ("b INT NULL", "b INT, z INT NOT NULL AUTO_INCREMENT UNIQUE", false),
+        ("THAN (9)", "THAN (8)", true),
+        ("THAN (9)", "THAN MAXVALUE", false),
+        ("THAN (9)", "THAN (9), PARTITION r VALUES LESS THAN (20)", false),
+    ];
+    for (old, new, rejects) in cases {
+        let found = restrictions(TABLE, &TABLE.replace(old, new), true)?;
+        assert_eq!(found.len(), usize::from(rejects), "{new}: {found:?}");
+    }
+
+    let listed = |partitions: &str| format!("CREATE TABLE t (id INT) PARTITION BY LIST (id) ({partitions})");
+    for (partitions, rejects) in [
+        ("PARTITION p VALUES IN (1, 2)", true),
+        ("PARTITION p VALUES IN (-2), PARTITION q VALUES IN (1, 3)", false),
+        ("PARTITION p VALUES IN (1), PARTITION q DEFAULT", false),
+    ] {
+        let found = restrictions(&listed("PARTITION p VALUES IN (1, -2)"), &listed(partitions), true)?;
+        assert_eq!(found.len(), usize::from(rejects), "{partitions}: {found:?}");
+    }
     Ok(())
 }
 

@@ -1,0 +1,143 @@
+//! Names the tables that behave differently on the new side, although their rows are equal.
+use dm_proto::error::Scope;
+use dm_schema::{
+    TableName,
+    diff::{DefinitionPair, find_restrictions},
+};
+use dm_target::strip_auto_increment;
+use dm_worker_check::{deep_cascades, json_types};
+use dm_worker_core::{
+    guards::is_ignored, scan::parse_definition, target_server, translation::rename_definition,
+};
+use dm_worker_db::{
+    catalog::{definition_from_result, show_create_table_sql},
+    connection::BatchQuery as _,
+    failure::{Failure, from_mysql},
+    problem::Problem,
+    source,
+};
+use mysql_async::Conn;
+
+use super::{Checklist, Survey, closing::list};
+use crate::topology::{Channel, Topology};
+
+const NAME: &str = "application";
+/// The number of tables whose definitions are in memory at a time.
+const TABLES_PER_BATCH: usize = 200;
+
+/// Adds the lines of all subtasks. They are only warnings, and so is a failure to read their facts.
+pub async fn describe_table_behaviour(
+    topology: &Topology,
+    Checklist { checks, surveys, .. }: &mut Checklist,
+) {
+    for channel in topology.channels() {
+        let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
+        let mut lines = Vec::new();
+        if let Err(failure) = Box::pin(check_tables(channel, old, new, &mut lines)).await {
+            lines.push(Problem::from_failure(NAME, &failure));
+        }
+        for mut line in lines {
+            line.tolerate();
+            NAME.clone_into(&mut line.name);
+            checks.push(channel.adapt_line(line).into_consequence());
+        }
+    }
+}
+
+async fn check_tables(
+    channel: &Channel,
+    old: &Survey,
+    new: &Survey,
+    lines: &mut Vec<Problem>,
+) -> Result<(), Failure> {
+    let (mut source, mut target) =
+        tokio::try_join!(source::connect(&channel.source), target_server::connect(&channel.subtask))?;
+    let mut tables = Vec::new();
+    let mut routes = Vec::new();
+    for table in &old.tables {
+        if let Some(routed) = channel.rules.target_of(table)? {
+            tables.push(table.clone());
+            routes.push(routed);
+        }
+    }
+
+    let same_product = old.info.product == new.info.product;
+    let mut restrictions = Vec::new();
+    for (tables, routes) in tables.chunks(TABLES_PER_BATCH).zip(routes.chunks(TABLES_PER_BATCH)) {
+        let (on_source, on_target) = tokio::try_join!(
+            read_definitions(&mut source, tables, Scope::Upstream),
+            read_definitions(&mut target, routes, Scope::Downstream)
+        )?;
+        for (names, definitions) in tables.iter().zip(routes).zip(on_source.iter().zip(&on_target)) {
+            // The diff reports a table that one side lacks.
+            if let (Some(on_source), Some(on_target)) = definitions {
+                restrictions.extend(restrictions_of(channel, names, (on_source, on_target), same_product)?);
+            }
+        }
+    }
+    lines.extend(describe_restrictions(restrictions));
+
+    if !is_ignored(&channel.subtask, deep_cascades::ITEM) {
+        lines.extend(
+            deep_cascades::find_deep_cascades(&mut source, &old.info, &new.info, &channel.rules).await?,
+        );
+    }
+    if !is_ignored(&channel.subtask, json_types::ITEM) {
+        lines.extend(json_types::find_typed_json(&mut source, &old.info, &new.info, &tables).await?);
+    }
+    // Both connections were only read from, so a failure to close them changes nothing.
+    drop(tokio::join!(source.disconnect(), target.disconnect()));
+    Ok(())
+}
+
+/// Returns the definition of each table that exists, without its AUTO_INCREMENT counter.
+async fn read_definitions(
+    conn: &mut Conn,
+    tables: &[TableName],
+    scope: Scope,
+) -> Result<Vec<Option<String>>, Failure> {
+    let queries = Vec::from_iter(tables.iter().map(show_create_table_sql));
+    let results = conn.query_batch(&queries).await;
+    let results =
+        results.map_err(|e| from_mysql(&e, scope, "cannot compare the definitions of the tables"))?;
+    Ok(results
+        .into_iter()
+        .map(|result| Some(strip_auto_increment(&definition_from_result(result)?)))
+        .collect())
+}
+
+/// Describes what can reject a row in the target's table, and names that table in each description.
+fn restrictions_of(
+    channel: &Channel,
+    (table, routed): (&TableName, &TableName),
+    (on_source, on_target): (&str, &str),
+    same_product: bool,
+) -> Result<Vec<String>, Failure> {
+    if on_source == on_target {
+        return Ok(Vec::new());
+    }
+    // The definition is not translated, because a substitute for a collation can reject rows too.
+    let expected_sql = rename_definition(on_source, table, routed, &channel.rules)?;
+    let pair = DefinitionPair {
+        expected: &parse_definition(&expected_sql, routed)?.renamed(routed.clone()),
+        expected_sql: &expected_sql,
+        actual: &parse_definition(on_target, routed)?.renamed(routed.clone()),
+        actual_sql: on_target,
+        extracted: &channel.rules.extracted_columns(table)?,
+        merged: false,
+    };
+    let sentences = find_restrictions(&pair, same_product);
+    Ok(sentences.iter().map(|sentence| format!("{routed} ({})", sentence.trim_end_matches('.'))).collect())
+}
+
+fn describe_restrictions(mut restrictions: Vec<String>) -> Option<Problem> {
+    if restrictions.is_empty() {
+        return None;
+    }
+    // Merged shards share their target table.
+    restrictions.sort();
+    restrictions.dedup();
+    let message = format!("the target can reject rows that the source accepts: {}", list(restrictions));
+    let advice = "Unless that is intended, alter these tables on the target before the switch.";
+    Some(Problem::warning(NAME, message, advice))
+}
