@@ -1,5 +1,6 @@
 //! Runs the DDL of many objects in few round trips.
 
+use dm_dial::{ServerErrorClass, classify_server_error};
 use dm_schema::quote_identifier;
 use mysql_async::{Conn, Error, Result, ServerError, prelude::Queryable};
 
@@ -41,11 +42,13 @@ pub async fn run_scripts(
     let reset = [LEAVE_DATABASE_SQL.as_bytes(), restore.as_bytes()];
     let mut outcomes: Vec<Option<ServerError>> = Vec::new();
     let mut is_reset = true;
+    let mut scripts_per_request = MAX_REQUEST_SCRIPTS;
     while outcomes.len() < scripts.len() && !outcomes.last().and_then(Option::as_ref).is_some_and(&stops) {
+        let was_reset = is_reset;
         let mut request = if is_reset { vec![save.as_bytes()] } else { reset.to_vec() };
         let mut ranges = Vec::new();
         let mut bytes = 0;
-        for script in scripts[outcomes.len()..].iter().take(MAX_REQUEST_SCRIPTS) {
+        for script in scripts[outcomes.len()..].iter().take(scripts_per_request) {
             bytes += script.statements.iter().map(Vec::len).sum::<usize>();
             if bytes > MAX_REQUEST_BYTES && !ranges.is_empty() {
                 break;
@@ -66,6 +69,16 @@ pub async fn run_scripts(
                 outcomes.push(Some(error));
                 is_reset = false;
             }
+            // TiDB parses a whole request before it runs any of it. The first statement is our own, and is valid.
+            Err(Error::Server(error)) if succeeded == 0 && is_permanent(&error) => {
+                is_reset = was_reset;
+                if ranges.len() == 1 {
+                    outcomes.push(Some(error));
+                    scripts_per_request = MAX_REQUEST_SCRIPTS;
+                } else {
+                    scripts_per_request = ranges.len() / 2;
+                }
+            }
             outcome => outcome?,
         }
     }
@@ -73,6 +86,10 @@ pub async fn run_scripts(
         send_request(conn, &reset, &mut 0).await?;
     }
     Ok(outcomes)
+}
+
+fn is_permanent(error: &ServerError) -> bool {
+    classify_server_error(error.code, &error.message) == ServerErrorClass::Permanent
 }
 
 async fn send_request(conn: &mut Conn, request: &[&[u8]], succeeded: &mut usize) -> Result<()> {

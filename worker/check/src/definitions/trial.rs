@@ -27,6 +27,7 @@ const MAX_BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
 const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 const GUARD_FAILED: u16 = 1242;
+const SYNTAX_ERROR: u16 = 1064;
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
 const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
 
@@ -100,6 +101,8 @@ pub fn print_on_target<'a>(
             conn.disconnect().await?;
             match replies.pop() {
                 Some(Err(error)) if replies.len() == setup && is_rejection(&error) => Ok(Err(error)),
+                // TiDB parses the whole request first, so the error takes the place of the first result.
+                Some(Err(error)) if error.code == SYNTAX_ERROR => Ok(Err(error)),
                 Some(Err(error)) => Err(Error::Server(error)),
                 _ => catalog::definition_from_result(replies.pop().and_then(Result::ok))
                     .map(Ok)

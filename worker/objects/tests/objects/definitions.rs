@@ -215,6 +215,33 @@ async fn views_are_checked_and_reach_the_tidb_stand_in() -> Result<()> {
     .await
 }
 
+/// TiDB parses a whole request before it runs any of it.
+#[tokio::test]
+async fn a_syntax_error_on_tidb_names_its_view_and_spares_the_others() -> Result<()> {
+    with_migration(pairs::MARIADB_TO_80, 1, async |m| {
+        let tidb = StandIn::start(m.target.port(), &Switch::tidb_8()).await?;
+        m.task.target_port = tidb.port();
+        m.grant_everything().await?;
+        m.source.run(&["CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+        let rejected = "(SELECT id FROM shop.t ORDER BY id FETCH FIRST 1 ROWS WITH TIES)";
+        for (name, value) in
+            [("a", "1"), ("b", "2"), ("c_bad", rejected), ("d", "3"), ("e_bad", rejected), ("f", "4")]
+        {
+            m.source.run(&[&format!("CREATE VIEW shop.{name} AS SELECT {value} AS n")]).await?;
+        }
+        let errors = ["c_bad", "e_bad"].map(|name| format!("rejects view `shop`.`{name}`: Error 1064"));
+
+        let file = m.cluster.write("checked.yaml", &m.task.yaml())?;
+        let check = m.cluster.dmctl(&["check-task", &file.display().to_string()]).await?.stdout;
+        ensure!(errors.iter().all(|error| check.contains(error)), "{check}");
+
+        m.start_task().await?;
+        m.wait_findings(&[&errors[0], &errors[1]]).await?;
+        m.assert_target("SELECT * FROM shop.a, shop.b, shop.d, shop.f", "1 2 3 4").await
+    })
+    .await
+}
+
 /// MySQL 8.0 omits the session's default database from the names in a view.
 #[tokio::test]
 async fn views_on_system_databases_are_equal() -> Result<()> {
