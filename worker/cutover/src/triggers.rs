@@ -10,7 +10,7 @@ use dm_worker_db::{
     connection::{BatchQuery, is_missing_object_code},
     failure::Failure,
 };
-use dm_worker_objects::{DdlScript, Trigger, read_triggers};
+use dm_worker_objects::{DdlScript, Trigger, read_triggers, verify_triggers};
 use mysql_async::Error;
 
 use super::{
@@ -23,17 +23,29 @@ use crate::parallel_ddl::{run_in_order, run_in_parallel};
 const UNKNOWN_COLUMN: u16 = 1054;
 const SAVED_PER_REQUEST: usize = 16;
 
-/// Creates triggers concurrently. Those with the same table and action fire in the order of their creation.
+/// Creates and verifies triggers, those of different tables concurrently. A table's triggers fire in the order of their creation.
 pub async fn create_triggers(gate: &Gate, triggers: &[Trigger]) -> Result<(), Failure> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for trigger in triggers {
         let action = format!("create trigger {}", qualified_name(trigger));
         let script =
             trigger.definition.script(&gate.info).map_err(|error| gate.main.failure(&action, error))?;
-        let firing = trigger.definition.firing.as_ref().map(|firing| &firing.action);
-        groups.entry((&trigger.table, firing)).or_default().push((action, script));
+        groups.entry(&trigger.table).or_default().push((action, script));
     }
-    run_in_parallel(gate, groups.into_values().collect(), &[]).await
+    run_in_parallel(gate, groups.into_values().collect(), &[]).await?;
+
+    match find_changed_triggers(&gate.pool[0], triggers.to_vec()).await?.pop() {
+        Some((name, difference)) => Err(gate.main.failure(&format!("create trigger {name}"), difference)),
+        None => Ok(()),
+    }
+}
+
+async fn find_changed_triggers(
+    link: &Link,
+    created: Vec<Trigger>,
+) -> Result<Vec<(TableName, String)>, Failure> {
+    link.call("verify the triggers", |conn| Box::pin(async move { verify_triggers(conn, &created).await }))
+        .await
 }
 
 /// Drops those of the named triggers that exist.
@@ -149,9 +161,9 @@ impl<'a> SavedTriggers<'a> {
     }
 
     /// Creates the saved triggers again. Returns their number, and the names of those that replicated DDL has left
-    /// without their table or column.
+    /// without their table or column, or that the server has stored with other clauses.
     pub async fn restore(&self) -> Result<(usize, Vec<String>), Failure> {
-        let mut triggers = self.read().await?;
+        let triggers = self.read().await?;
         let mut obsolete = Vec::new();
         let count = triggers.len();
         // A repeated attempt may find the application running, so no trigger may be missing even for a moment.
@@ -159,8 +171,8 @@ impl<'a> SavedTriggers<'a> {
             read_triggers_of(self.link, triggers.iter().map(|trigger| trigger.table.clone()).collect())
                 .await?;
         let existing = BTreeSet::from_iter(existing.iter().map(qualified_name));
-        triggers.retain(|trigger| !existing.contains(&qualified_name(trigger)));
-        for trigger in triggers {
+        let missing = triggers.iter().filter(|trigger| !existing.contains(&qualified_name(trigger)));
+        for trigger in Vec::from_iter(missing.cloned()) {
             let (name, action) =
                 (qualified_name(&trigger), format!("restore trigger {}", qualified_name(&trigger)));
             let created = self.link.call(&action, |conn| {
@@ -178,6 +190,9 @@ impl<'a> SavedTriggers<'a> {
             if !created.await? {
                 obsolete.push(name.to_string());
             }
+        }
+        for (name, difference) in find_changed_triggers(self.link, triggers).await? {
+            obsolete.push(format!("{name} ({difference})"));
         }
         Ok((count - obsolete.len(), obsolete))
     }

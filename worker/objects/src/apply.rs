@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     compare::{Comparison, Need, PendingWrite, SourceObjects, TARGET_ERROR},
     definition::{ObjectKey, ObjectKind},
+    lost_clauses::compare_headers,
     pipeline::{LEAVE_DATABASE_SQL, run_scripts},
     privileges::unreadable,
     problem::{OBJECTS, Rejection, from_failure, untranslatable},
@@ -163,13 +164,23 @@ impl<'a> ObjectWriter<'a> {
                     Need::Write(Box::new(PendingWrite { record, ..write.clone() })),
                 );
             } else {
-                written.insert(record.key.clone(), record);
+                written.insert(record.key.clone(), PendingWrite { record, ..write.clone() });
             }
         }
         // Later comparisons read without a default database, and a session cannot return to having none.
         let mut reader = connect_target(self.subtask).await?;
         let reading = Box::pin(Self::read_back(&mut reader, comparison, groups, written));
-        results.extend(TARGET_TIMEOUT.query(TARGET_ERROR, reading).await?);
+        let verified = TARGET_TIMEOUT.query(TARGET_ERROR, reading).await?;
+
+        // Later comparisons must know that these copies have lost a clause.
+        let mut incomplete = Vec::new();
+        for (_, need) in &verified {
+            if let Need::Write(write) = need {
+                incomplete.push(write.record.clone());
+            }
+        }
+        TARGET_TIMEOUT.query(WRITE_ERROR, store_records(&mut self.target, self.subtask, &incomplete)).await?;
+        results.extend(verified);
         Ok(results)
     }
 
@@ -218,21 +229,29 @@ impl<'a> ObjectWriter<'a> {
         store_records(&mut self.target, self.subtask, &changed).await.map(|()| records)
     }
 
-    /// Completes the records of new objects with the definitions that the target prints.
+    /// Completes the records of new objects with the definitions that the target prints, and verifies their headers.
     async fn read_back(
         reader: &mut Conn,
         comparison: &Comparison,
         groups: &BTreeSet<ObjectGroup>,
-        mut written: BTreeMap<ObjectKey, Record>,
+        mut written: BTreeMap<ObjectKey, PendingWrite>,
     ) -> mysql_async::Result<Vec<(ObjectKey, Need)>> {
         let schemas = written.keys().map(|key| key.name.schema.clone()).collect();
         let mut listed = list_objects(reader, groups, &schemas).await?;
         listed.retain(|object| written.contains_key(&object.key));
         let mut results = Vec::new();
         for (object, shown) in show_definitions(reader, listed).await? {
-            let Some(record) = written.remove(&object.key) else { continue };
+            let Some(mut write) = written.remove(&object.key) else { continue };
             let need = match shown {
-                Ok(actual) => Need::Nothing(Record { target_hash: actual.fingerprint(), ..record }),
+                Ok(actual) => {
+                    write.record.target_hash = actual.fingerprint();
+                    write.record.rejection = compare_headers(&write.wanted, &actual);
+                    if write.record.rejection.is_some() {
+                        Need::Write(Box::new(write))
+                    } else {
+                        Need::Nothing(write.record)
+                    }
+                }
                 Err(reason) => {
                     Need::Access(unreadable(&comparison.target, Scope::Downstream, &object.key, &reason))
                 }

@@ -16,7 +16,7 @@ use super::{
     definers::{TargetAccounts, map_definer},
     definition::{Definition, ObjectKey, ObjectKind},
     privileges::{check_creation, hidden_on_source, unreadable},
-    problem::{Rejection, occupied, untranslatable},
+    problem::{NOT_SUPPORTED, Rejection, occupied, untranslatable},
     read::{ListedObject, ShownDefinition, list_objects, show_definitions},
     records::{Record, read_opposite_records, read_records},
     routes::{Routes, names_object},
@@ -28,8 +28,6 @@ use super::{
 use crate::accounts::Account;
 
 pub const FOREIGN_ORIGIN: &str = "was not created by the task";
-/// MySQL's `ER_NOT_SUPPORTED_YET`, under which a record stores that an object has no translation.
-const NOT_SUPPORTED: u16 = 1235;
 const SOURCE_ERROR: &str = "cannot read the views and stored programs of the source";
 pub const TARGET_ERROR: &str = "cannot read the views and stored programs of the target";
 
@@ -223,7 +221,7 @@ impl Comparison {
             Ok(comparison)
         };
         let mut comparison = TARGET_TIMEOUT.query(TARGET_ERROR, Box::pin(comparing)).await?;
-        Box::pin(recognise_substitutes(subtask, &mut comparison.objects)).await?;
+        Box::pin(recognise_substitutes(subtask, &comparison.target, &mut comparison.objects)).await?;
         Ok(comparison)
     }
 

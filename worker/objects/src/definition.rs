@@ -5,7 +5,7 @@ use dm_proto::config::ObjectGroup;
 use dm_schema::{
     TableName,
     charset::{normalise_charset, normalise_collation},
-    lex::{Cursor, Token, tokenize},
+    lex::{Token, tokenize},
     quote_identifier,
 };
 use dm_worker_db::server::ServerInfo;
@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
     pipeline::{DdlScript, run_scripts},
+    printed::PrintedParts,
     settings::{RAW_BYTES, Settings},
 };
 use crate::accounts::Account;
@@ -98,9 +99,9 @@ impl fmt::Display for ObjectKey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Firing {
     pub table: String,
-    /// The timing and the event, such as `BEFORE INSERT`.
+    /// The clauses before `ON`, such as `BEFORE INSERT` or `BEFORE UPDATE OF price`.
     pub action: String,
-    /// The position among the table's triggers for the same action.
+    /// The position among the table's triggers for the same timing and event.
     pub order: u64,
 }
 
@@ -111,11 +112,11 @@ pub struct Definition {
     pub definer: Account,
     pub settings: Settings,
     pub firing: Option<Firing>,
-    /// The clause before the definer: a view's `ALGORITHM`.
+    /// The clauses before the definer, such as a view's `ALGORITHM`.
     pub algorithm: String,
-    /// The clause after the definer: a view's `SQL SECURITY`, or `AGGREGATE`.
+    /// The clauses after the definer, such as `SQL SECURITY`, `JSON RELATIONAL DUALITY` or `AGGREGATE`.
     pub modifier: String,
-    /// The text after the name, or from a trigger's `FOR EACH ROW`. An event's status is always `DISABLE`.
+    /// The text after the name, or after a trigger's table. An event's status is always `DISABLE`.
     pub body: String,
     /// The text is invalid in its character set, so `body` has one character for each byte.
     pub is_raw: bool,
@@ -130,35 +131,16 @@ impl Definition {
         self.is_raw = decoded.is_none();
         let text = decoded.unwrap_or_else(|| RAW_BYTES.decode_without_bom_handling(printed).0.into_owned());
         let tokens = tokenize(&text, self.settings.lexer_mode()).ok()?;
-        let keywords: Vec<&str> = self.key.kind.keyword().split(' ').collect();
-        let keyword = find_words(&tokens, &keywords)?;
-        let clause = |word: &str, length: usize| {
-            let at = find_words(&tokens[..keyword], &[word])?;
-            Some(format!("{} ", &text[tokens[at].start..tokens.get(at + length - 1)?.end]))
-        };
-        self.algorithm = clause("ALGORITHM", 3).unwrap_or_default();
-        self.modifier = clause("SQL", 3).or_else(|| clause("AGGREGATE", 1)).unwrap_or_default();
-        let mut c = Cursor::new(&tokens);
-        c.seek(keyword + keywords.len());
-        c.take()?;
-        if c.eat_punct('.') {
-            c.take()?;
+        let parts = PrintedParts::parse(self.key.kind, &text, &tokens)?;
+
+        self.algorithm = parts.before_definer;
+        self.modifier = parts.after_definer;
+        self.body = parts.body;
+        if let Some((firing, action)) = self.firing.as_mut().zip(parts.action) {
+            // Only the body stays raw. The names of columns are valid in the character set.
+            firing.action =
+                if self.is_raw { self.settings.decode(&RAW_BYTES.encode(&action).0)? } else { action };
         }
-        let after_name = c.offset();
-        let body = match self.key.kind {
-            ObjectKind::Trigger => {
-                let row = &tokens[find_words(&tokens, &["FOR", "EACH", "ROW"])? + 2];
-                format!("FOR EACH ROW {}", text[row.end..].trim_ascii_start())
-            }
-            ObjectKind::Event => {
-                let status = find_words(&tokens, &["PRESERVE"])? + 1;
-                let next = tokens[status..].iter().find(|t| t.is_word("COMMENT") || t.is_word("DO"))?;
-                format!("{}DISABLE {}", &text[after_name..tokens[status].start], &text[next.start..])
-            }
-            _ => text[after_name..].to_owned(),
-        };
-        // MySQL 8.0 can store the delimiter with the body.
-        self.body = body.trim_end_matches(|c: char| c == ';' || c.is_ascii_whitespace()).to_owned();
         Some(self)
     }
 
@@ -239,6 +221,16 @@ impl Definition {
         Ok(script)
     }
 
+    /// Returns the script with which MariaDB checks the CREATE statement, without executing it.
+    pub fn prepare_script(&self) -> Result<DdlScript> {
+        let mut script = self.script_with(None, "CREATE")?;
+        if let Some(create) = script.statements.last_mut() {
+            let digits = String::from_iter(create.iter().map(|byte| format!("{byte:02x}")));
+            *create = format!("PREPARE trial FROM X'{digits}'").into_bytes();
+        }
+        Ok(script)
+    }
+
     fn script_with(&self, drop: Option<String>, verb: &str) -> Result<DdlScript> {
         let statements = self.create_statements(drop, verb).ok_or_else(|| {
             Error::Other(format!("the character set of {} cannot express its names", self.key).into())
@@ -281,9 +273,4 @@ pub fn definer_sql(definer: &Account) -> String {
         "" => quote_identifier(&definer.user),
         host => format!("{}@{}", quote_identifier(&definer.user), quote_identifier(host)),
     }
-}
-
-/// Returns the index at which these unquoted words first follow each other.
-fn find_words(tokens: &[Token<'_>], words: &[&str]) -> Option<usize> {
-    tokens.windows(words.len()).position(|run| run.iter().zip(words).all(|(token, word)| token.is_word(word)))
 }

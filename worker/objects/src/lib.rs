@@ -7,8 +7,10 @@ mod definers;
 mod definition;
 mod diff;
 mod events;
+mod lost_clauses;
 mod pipeline;
 mod preview;
+mod printed;
 mod privileges;
 mod problem;
 mod read;
@@ -24,6 +26,7 @@ mod switch;
 mod translate;
 mod triggers;
 mod verdict;
+mod view_trial;
 mod watch;
 
 pub use self::{
@@ -37,6 +40,6 @@ pub use self::{
     routes::mentions_database,
     statistics::refresh_statistics,
     switch::{PreparedObjects, Tolerance, prepare_switch, read_migrated_objects, review_objects},
-    triggers::{Trigger, read_triggers},
+    triggers::{Trigger, read_triggers, verify_triggers},
     watch::{copy_objects, count_object_changes, keep_objects_current, release_names},
 };

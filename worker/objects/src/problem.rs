@@ -21,6 +21,8 @@ const SYNTAX_ERROR_EXCERPT: &str = " near '";
 const DENIED: [u16; 6] = [1044, 1045, 1142, 1143, 1227, 1370];
 /// The errors that `log_bin_trust_function_creators` prevents.
 pub const UNTRUSTED_CREATOR: [u16; 2] = [1418, 1419];
+/// MySQL's `ER_NOT_SUPPORTED_YET`, under which a record stores that an object has no translation, or has lost a clause.
+pub const NOT_SUPPORTED: u16 = 1235;
 const MAX_MESSAGE_CHARS: usize = 500;
 /// The number of problems that are described one by one.
 const MAX_PROBLEMS: usize = 20;

@@ -31,6 +31,18 @@ pub struct ListedObject {
     comment: String,
 }
 
+impl ListedObject {
+    /// Describes an object that was created from `definition`.
+    pub fn of(definition: &Definition) -> Self {
+        Self {
+            key: definition.key.clone(),
+            definer: definition.definer.clone(),
+            firing: definition.firing.clone(),
+            comment: String::new(),
+        }
+    }
+}
+
 /// A definition, or the reason why the server did not return it.
 pub type ShownDefinition = std::result::Result<Definition, String>;
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_dial::query_until_error;
+use dm_proto::config::ObjectGroup;
 use dm_schema::{TableName, quote_identifier, quote_string};
 use dm_worker_db::{
     connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE, convert_rows},
@@ -14,10 +15,12 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     definition::{Definition, ObjectKey, ObjectKind},
+    lost_clauses::find_lost_clauses,
     pipeline::{DdlScript, run_scripts},
     problem::Rejection,
-    read::EVENTS_DISABLED,
-    routes::{DottedName, dotted_names, expects_table},
+    read::{EVENTS_DISABLED, list_objects},
+    routes::{DottedName, dotted_names, expects_table, folded},
+    view_trial::{READ_ONLY_TRANSACTION, prepare_views, prevent_early_calls},
 };
 
 const SCRATCH_PREFIX: &str = "raft_dm_trial_";
@@ -41,11 +44,23 @@ pub struct Rehearsal {
     pub(crate) functions: BTreeSet<TableName>,
 }
 
-/// The script of a scratch object, and the names that it defines and uses.
+/// A scratch table or object, and the names that it uses.
 struct ScratchObject {
     name: TableName,
+    /// `None` for a table.
+    definition: Option<Definition>,
+    /// `None` if the object cannot be created.
     script: Option<DdlScript>,
     uses: Vec<TableName>,
+    /// The view calls a function that has no scratch copy.
+    calls_real_function: bool,
+}
+
+/// The body of a scratch view, and the names in it.
+struct RedirectedView {
+    body: String,
+    tables: Vec<TableName>,
+    functions: Vec<TableName>,
 }
 
 impl Rehearsal {
@@ -98,7 +113,13 @@ impl Rehearsal {
             let name = self.scratch_table(&table);
             if originals.insert(name.clone(), table).is_none() {
                 let script = create.map(|sql| DdlScript::new(&self.meta_schema, [sql]));
-                scratch.push(ScratchObject { name, script, uses: Vec::new() });
+                scratch.push(ScratchObject {
+                    name,
+                    definition: None,
+                    script,
+                    uses: Vec::new(),
+                    calls_real_function: false,
+                });
             }
         }
         let tables = scratch.len();
@@ -107,19 +128,20 @@ impl Rehearsal {
         }
         scratch.extend(self.objects.iter().map(|object| self.scratch_object(object, &originals)));
 
+        let prepared = self.find_views_to_prepare(conn, &scratch).await?;
         self.remove_scratch_objects(conn).await?;
-        let scripts = Vec::from_iter(scratch.iter().filter_map(|object| object.script.clone()));
-        let mut errors = self.execute(conn, scripts).await?.into_iter();
+        let mut results = self.try_scratch_objects(conn, &scratch, &prepared).await?;
         self.remove_scratch_objects(conn).await?;
 
         // The users of these objects fail for no reason of their own.
         let mut unavailable = BTreeSet::new();
         let mut outcomes = Vec::new();
-        for (index, ScratchObject { name, script, uses }) in scratch.into_iter().enumerate() {
-            let outcome = match script.and_then(|_| errors.next()) {
+        for (index, ScratchObject { name, uses, .. }) in scratch.into_iter().enumerate() {
+            let outcome = match results.remove(&index) {
                 Some(None) => Outcome::Accepted,
                 Some(Some(error))
                     if index >= tables
+                        && error.code != READ_ONLY_TRANSACTION
                         && !AMBIGUOUS_NAME.contains(&error.code)
                         && !uses.iter().any(|used| unavailable.contains(used)) =>
                 {
@@ -128,13 +150,73 @@ impl Rehearsal {
                 _ => Outcome::Untried,
             };
             match &outcome {
-                Outcome::Accepted => {}
+                Outcome::Accepted if !prepared.contains(&index) => {}
                 Outcome::Rejected(rejection) if rejection.concerns_definition() => {}
                 _ => unavailable.extend([name]),
             }
             outcomes.push(outcome);
         }
         Ok(outcomes.split_off(tables))
+    }
+
+    /// Returns the indexes of the views whose creation could call one of the target's own functions.
+    async fn find_views_to_prepare(
+        &self,
+        conn: &mut Conn,
+        scratch: &[ScratchObject],
+    ) -> Result<BTreeSet<usize>> {
+        if !self.server.is_mariadb() {
+            return Ok(BTreeSet::new());
+        }
+        let used = scratch.iter().flat_map(|object| &object.uses);
+        let schemas = used
+            .map(|name| self.server.stored_name(&name.schema))
+            .filter(|schema| *schema != self.meta_schema)
+            .collect();
+        let listed = list_objects(conn, &[ObjectGroup::Views].into(), &schemas).await?;
+        let views = BTreeSet::from_iter(
+            listed.iter().map(|view| folded(&view.key.name.schema, &view.key.name.table)),
+        );
+
+        let mut indexes = BTreeSet::new();
+        for (index, object) in scratch.iter().enumerate() {
+            let uses_real_view =
+                object.uses.iter().any(|name| views.contains(&folded(&name.schema, &name.table)));
+            if object.script.is_some() && (object.calls_real_function || uses_real_view) {
+                indexes.insert(index);
+            }
+        }
+        Ok(indexes)
+    }
+
+    /// Creates the scratch objects, except for the `prepared` views. Returns the server's error by the index of each object
+    /// that was tried.
+    async fn try_scratch_objects(
+        &self,
+        conn: &mut Conn,
+        scratch: &[ScratchObject],
+        prepared: &BTreeSet<usize>,
+    ) -> Result<BTreeMap<usize, Option<ServerError>>> {
+        let (indexes, scripts): (Vec<usize>, Vec<DdlScript>) = (0..scratch.len())
+            .filter(|index| !prepared.contains(index))
+            .filter_map(|index| Some((index, scratch[index].script.clone()?)))
+            .unzip();
+        let mut results = BTreeMap::from_iter(indexes.into_iter().zip(self.execute(conn, scripts).await?));
+
+        let with_definition = |index: &usize| Some((*index, scratch[*index].definition.as_ref()?));
+        let created = results.iter().filter(|(_, error)| error.is_none()).map(|(index, _)| index);
+        let (indexes, definitions): (Vec<usize>, Vec<&Definition>) =
+            created.filter_map(with_definition).unzip();
+        for (index, rejection) in indexes.into_iter().zip(find_lost_clauses(conn, &definitions).await?) {
+            if let Some(Rejection { code, message }) = rejection {
+                results.insert(index, Some(ServerError { code, message, state: String::new() }));
+            }
+        }
+
+        let (indexes, views): (Vec<usize>, Vec<&Definition>) =
+            prepared.iter().filter_map(with_definition).unzip();
+        results.extend(indexes.into_iter().zip(prepare_views(conn, &views).await?));
+        Ok(results)
     }
 
     fn scratch_object(
@@ -146,12 +228,16 @@ impl Rehearsal {
         let mut trial = object.clone();
         trial.key.name = self.scratch_name(*kind, name);
         let mut uses = Vec::new();
+        let mut calls_real_function = false;
         let mut can_be_tried = true;
         if let Some((firing, table)) = trial.firing.as_mut().zip(table_of_trigger(object)) {
             uses.push(self.scratch_table(&table));
             firing.table.clone_from(&uses[0].table);
         } else if *kind == ObjectKind::View {
-            (trial.body, uses) = self.redirect_view(object, originals);
+            let redirected = self.redirect_view(object, originals);
+            trial.body = redirected.body;
+            calls_real_function = redirected.functions.iter().any(|name| !originals.contains_key(name));
+            uses = [redirected.tables, redirected.functions].concat();
             // The load has yet to create the sequence.
             can_be_tried =
                 !object.tokens().iter().any(|token| token.is_word("NEXTVAL") || token.is_word("LASTVAL"));
@@ -160,22 +246,29 @@ impl Rehearsal {
             can_be_tried &= !matches!(kind, ObjectKind::Package | ObjectKind::PackageBody)
                 && !object.settings.modes().any(|mode| mode == "ORACLE");
         }
+        if *kind == ObjectKind::Function && self.server.is_mariadb() {
+            prevent_early_calls(&mut trial);
+        }
         let script = if can_be_tried { trial.script(&self.server).ok() } else { None };
-        ScratchObject { name: trial.key.name, script, uses }
+        ScratchObject {
+            name: trial.key.name.clone(),
+            definition: Some(trial),
+            script,
+            uses,
+            calls_real_function,
+        }
     }
 
-    /// Returns a view's body with the scratch names of what the target lacks, and all names that this body uses.
-    fn redirect_view(
-        &self,
-        view: &Definition,
-        originals: &BTreeMap<TableName, TableName>,
-    ) -> (String, Vec<TableName>) {
+    /// Returns a view's body with the scratch names of what the target lacks.
+    fn redirect_view(&self, view: &Definition, originals: &BTreeMap<TableName, TableName>) -> RedirectedView {
         let tokens = view.tokens();
         let mut body = view.body.clone();
-        let mut uses = Vec::new();
+        let mut tables = Vec::new();
+        let mut functions = Vec::new();
         let mut redirect = |kind, name: &TableName| {
             let scratch = self.scratch_name(kind, name);
             let used = if originals.contains_key(&scratch) { &scratch } else { name };
+            let uses = if kind == ObjectKind::Function { &mut functions } else { &mut tables };
             uses.push(used.clone());
             used.quoted()
         };
@@ -212,7 +305,7 @@ impl Rehearsal {
             };
             body.replace_range(tokens[first].start..tokens[last].end, &replacement);
         }
-        (body, uses)
+        RedirectedView { body, tables, functions }
     }
 
     /// A delimiter in a scratch object's body does no harm. Each DDL job of TiDB takes so long that a batch would seem to hang.

@@ -15,6 +15,9 @@ use super::{
 };
 use crate::accounts::Account;
 
+/// MySQL does not replace a JSON duality view with an ordinary view, or the reverse.
+const OTHER_KIND_OF_VIEW: u16 = 6483;
+
 /// The privileges of one account on a routine.
 struct RoutineGrant {
     grantee: Account,
@@ -36,10 +39,12 @@ pub async fn replace_object(conn: &mut Conn, server: &ServerInfo, wanted: &Defin
         let outcome = recreate(conn, &trial, &grants).await;
         outcome.and(drop_object(conn, &trial.key).await)?;
     }
-    if has_or_replace {
-        wanted.create_with(conn, None, "CREATE OR REPLACE").await
-    } else {
-        recreate(conn, wanted, &grants).await
+    if !has_or_replace {
+        return recreate(conn, wanted, &grants).await;
+    }
+    match wanted.create_with(conn, None, "CREATE OR REPLACE").await {
+        Err(Error::Server(error)) if error.code == OTHER_KIND_OF_VIEW => recreate(conn, wanted, &[]).await,
+        replaced => replaced,
     }
 }
 

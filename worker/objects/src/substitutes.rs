@@ -1,7 +1,7 @@
 //! Tells the user's substitute for a rejected object from an unrelated object of the same name.
 
 use dm_proto::config::SubtaskConfig;
-use dm_worker_db::{failure::Failure, problem::Problem};
+use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use mysql_async::prelude::Queryable;
 
 use super::{
@@ -11,6 +11,7 @@ use super::{
     problem::{OBJECTS, Rejection},
     records::Record,
     server::{TARGET_TIMEOUT, connect_target},
+    view_trial::{READ_ONLY_TRANSACTION, prepare_views},
 };
 
 /// The errors for a view, a routine and an event that exist already.
@@ -20,6 +21,7 @@ const ALREADY_EXISTS: [u16; 3] = [1050, 1304, 1537];
 /// before it checks the name, so a CREATE that is bound to fail shows whether the server would accept the definition.
 pub async fn recognise_substitutes(
     subtask: &SubtaskConfig,
+    target: &ServerInfo,
     objects: &mut [ComparedObject],
 ) -> Result<(), Failure> {
     let mut connection = None;
@@ -33,6 +35,12 @@ pub async fn recognise_substitutes(
         let probing = async {
             // The statement queues the object's other users while it waits for its lock.
             conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
+            if target.is_mariadb() && object.key.kind == ObjectKind::View {
+                let error = prepare_views(conn, &[&write.wanted]).await?.pop().flatten();
+                let rejection =
+                    error.filter(|error| error.code != READ_ONLY_TRANSACTION).map(Rejection::from);
+                return Ok(rejection.filter(Rejection::concerns_definition));
+            }
             let rejection = Rejection::of(write.wanted.create(conn).await)?;
             if rejection.is_none() {
                 // The user has just dropped the object, and only the task's writer may create the copy.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     definition::{Definition, StoredName},
+    lost_clauses::find_lost_clauses,
     read::{list_objects, show_definitions},
 };
 
@@ -47,4 +48,17 @@ pub async fn read_triggers(conn: &mut Conn, schemas: &BTreeSet<String>) -> Resul
         triggers.extend(Trigger::new(shown.map_err(unreadable)?));
     }
     Ok(triggers)
+}
+
+/// Reads back triggers that were just created. Returns those that the server has stored with other clauses, each with the
+/// description of the difference.
+pub async fn verify_triggers(conn: &mut Conn, created: &[Trigger]) -> Result<Vec<(TableName, String)>> {
+    let definitions = Vec::from_iter(created.iter().map(|trigger| &trigger.definition));
+    let rejections = find_lost_clauses(conn, &definitions).await?;
+
+    let mut changed = Vec::new();
+    for (definition, rejection) in definitions.into_iter().zip(rejections) {
+        changed.extend(rejection.map(|rejection| (definition.key.name.clone(), rejection.message)));
+    }
+    Ok(changed)
 }

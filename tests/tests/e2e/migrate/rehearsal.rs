@@ -114,6 +114,58 @@ async fn what_cannot_be_tried_is_one_warning() -> Result<()> {
     Ok(())
 }
 
+/// MariaDB calls a DETERMINISTIC function with constant arguments to derive the type of a view's column.
+#[tokio::test(flavor = "multi_thread")]
+async fn trying_a_view_calls_no_function() -> Result<()> {
+    const CALLS: &str = "SELECT COUNT(*) FROM audit.calls";
+    let user = User::new().await?;
+    let counted = "(n INT) RETURNS INT DETERMINISTIC BEGIN INSERT INTO audit.calls VALUES (n); RETURN n; END";
+    for server in [&user.source, &user.target] {
+        server
+            .run(&[
+                "CREATE DATABASE audit",
+                "CREATE TABLE audit.calls (n INT) ENGINE = MyISAM",
+                &format!("CREATE FUNCTION audit.counted{counted}"),
+                "CREATE VIEW audit.initials AS SELECT LEFT(USER(), audit.counted(1)) AS c",
+                "CREATE FUNCTION audit.width() RETURNS INT DETERMINISTIC RETURN 2",
+                "TRUNCATE audit.calls",
+            ])
+            .await?;
+    }
+    user.source
+        .run(&[
+            "USE shop",
+            "CREATE FUNCTION last_id() RETURNS INT DETERMINISTIC RETURN (SELECT MAX(id) FROM shop.orders)",
+            "CREATE VIEW reading AS SELECT LEFT(note, last_id()) AS c FROM orders",
+            "CREATE VIEW nested AS SELECT c FROM reading",
+            "CREATE VIEW narrow AS SELECT LEFT(note, audit.width()) AS c FROM orders",
+            &format!("CREATE FUNCTION counted{counted}"),
+            "CREATE VIEW writing AS SELECT LEFT(note, counted(2)) AS c FROM orders",
+        ])
+        .await?;
+    let output = user.migrate(&["--dry-run", "--once"])?.expect(0, &["Nothing blocks"]).await?;
+    ensure!(!output.contains("could not be tried"), "{output}");
+    assert_eq!(user.target.value::<u32>(CALLS).await?, 0);
+
+    // These views reach a function that the target already has, and the last one has a namesake there.
+    user.source
+        .run(&[
+            "CREATE VIEW shop.direct AS SELECT SUBSTR(note, audit.counted(3)) AS c FROM shop.orders",
+            "CREATE VIEW shop.indirect AS SELECT c FROM audit.initials",
+            "CREATE VIEW shop.taken AS SELECT LEFT(USER(), audit.counted(4)) AS c",
+        ])
+        .await?;
+    user.target.run(&["CREATE DATABASE shop", "CREATE VIEW shop.taken AS SELECT 1 AS c"]).await?;
+    let mut run = user.migrate(&["--dry-run", "--once"])?;
+    run.expect(0, &["`taken` on the target differs", "could not be tried", "`direct`", "`indirect`"]).await?;
+    assert_eq!(user.target.value::<u32>(CALLS).await?, 0);
+
+    user.source.run(&["DROP VIEW shop.direct, shop.indirect, shop.taken, shop.writing"]).await?;
+    user.migrate(&["--once"])?.expect(0, &["all equal"]).await?;
+    assert_eq!(user.target.value::<u32>("SELECT COUNT(*) FROM shop.nested").await?, 3);
+    Ok(())
+}
+
 mod extended {
     use super::*;
 

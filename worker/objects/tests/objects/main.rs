@@ -5,4 +5,5 @@ mod accounts;
 mod changes;
 mod commands;
 mod definitions;
+mod headers;
 mod routes;
