@@ -103,6 +103,12 @@ impl Barrier {
         link.execute("create the write barrier", &statements).await
     }
 
+    /// Returns whether the server has this barrier's counters. Without them, a trigger would fail every write.
+    pub async fn has_counters(&self, link: &Link) -> Result<bool, Failure> {
+        let sql = format!("SELECT 1 FROM {} {}", self.table(), self.row("close"));
+        Ok(!link.rows_unless::<u8>("read the write barrier", sql, &MISSING_TABLE).await?.is_empty())
+    }
+
     /// Returns the work that adds the triggers which `tables` lack.
     pub async fn missing_triggers(
         &self,

@@ -1,6 +1,6 @@
 //! What the reverse task and `--back` must leave intact, and the way back from a lost target.
 use anyhow::{Result, ensure};
-use dm_tests::pairs;
+use dm_tests::{Database, DatabaseOptions, Server, pairs};
 use mysql_async::prelude::Queryable as _;
 
 use super::{
@@ -75,6 +75,71 @@ async fn forced_switch_back_needs_no_target_and_closes_it_when_it_returns() -> R
         ensure!(!is_writable(&m.target).await && automation(&m.target).await? == (1, 0));
         assert_eq!(m.source.value::<u32>("SELECT COUNT(*) FROM shop.invoices").await?, 0);
         m.cutover(&["--finish", "--allow", "foreign-writes"]).await?.expect("finished", true).map(drop)
+    })
+    .await
+}
+
+#[tokio::test]
+async fn trigger_keeps_its_column_list_on_both_sides() -> Result<()> {
+    with_migration(between((Server::MariaDb118, Server::MariaDb118)), async |m| {
+        m.grant_everything().await?;
+        m.source
+            .run(&[
+                "USE shop",
+                "GRANT UPDATE ON shop.* TO owner",
+                "CREATE TABLE items (id INT PRIMARY KEY, price INT, stock INT, log TEXT)",
+                "INSERT INTO items VALUES (1, 1, 1, '')",
+                "create definer = owner trigger z before update of price on items for each row set new.log = concat(new.log, 'p')",
+                "CREATE DEFINER = owner TRIGGER a BEFORE UPDATE ON items FOR EACH ROW SET NEW.log = CONCAT(NEW.log, '.')",
+            ])
+            .await?;
+        let assert_triggers = async |server: &Database| {
+            server.run(&["UPDATE shop.items SET log = ''", "UPDATE shop.items SET stock = 2", "UPDATE shop.items SET price = 2"]).await?;
+            assert_eq!(server.value::<String>("SELECT log FROM shop.items").await?, "..p.");
+            anyhow::Ok(())
+        };
+        m.start_task().await?;
+
+        m.switch(&["--reverse"]).await?;
+        assert_triggers(&m.target).await?;
+        m.switch(&["--back"]).await?;
+        assert_triggers(&m.source).await?;
+
+        // A forced switch restores the saved triggers instead.
+        m.switch(&["--reverse"]).await?;
+        m.target.kill9()?;
+        m.switch(&["--back", "--force"]).await?;
+        assert_triggers(&m.source).await
+    })
+    .await
+}
+
+#[tokio::test]
+async fn another_server_at_the_old_address_gets_no_barrier() -> Result<()> {
+    with_migration(between(pairs::MARIADB_TO_MARIADB), async |m| {
+        m.grant_everything().await?;
+        let address = m.put_source_behind_proxy().await?;
+        m.start_task().await?;
+        m.switch(&["--stop-writes", "databases"]).await?;
+
+        let other = Database::start(Server::MariaDb, DatabaseOptions::default()).await?;
+        other
+            .run(&[
+                "GRANT ALL ON *.* TO dm_source",
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.guests (id SERIAL)",
+                "SET GLOBAL log_output = 'TABLE', general_log = ON",
+            ])
+            .await?;
+        address.redirect(other.port());
+        address.reset_connections();
+        other.wait_for_row("SELECT 1 FROM mysql.general_log WHERE argument RLIKE 'shop_[b]arrier'").await?;
+
+        // The coordinator reports this write only after it has decided about the triggers.
+        other.run(&["INSERT INTO shop.guests VALUES ()"]).await?;
+        m.wait_status("the write", |status| status["foreignWrites"].to_string().contains("guests")).await?;
+        assert_eq!(automation(&other).await?, (0, 0));
+        Ok(())
     })
     .await
 }

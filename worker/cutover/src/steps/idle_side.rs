@@ -61,6 +61,11 @@ pub async fn unbarred_tables(
         .get(&link.server.key)
         .filter(|plan| !plan.is_demoted(info) && !info.is_on("super_read_only"));
     let Some(mut barrier) = plan.and_then(|plan| plan.barrier.clone()) else { return Ok(None) };
+    // A promoted replica has the counters. Any other server at this address has nothing to do with the switch.
+    if !barrier.has_counters(link).await? {
+        return Ok(None);
+    }
+
     let tables = list_migrated_tables(link, &steps.topology).await?;
     barrier.schemas.extend(tables.iter().map(|table| table.schema.clone()));
     let work = barrier.missing_triggers(link, &steps.topology, &tables).await?;
