@@ -3,6 +3,7 @@
 use super::follow::Readiness;
 use super::migration::Migration;
 use super::server::Side;
+use super::verify::Omissions;
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
@@ -119,6 +120,12 @@ impl Migration {
         if !self.plan.args.copy_only {
             // The diff accepts changes that are still on their way to the target.
             let position = self.phase("Following", Self::catch_up).await?;
+            // Healing may have left one of those changes to the user.
+            if self.next_status().await?.subtask.verification.is_some_and(|tables| tables.different > 0) {
+                self.omissions = Omissions::default();
+                let report = self.phase("Verifying", Self::verify).await?;
+                self.require_equal(&report)?;
+            }
             text = match self.data_dir {
                 Some(_) => format!("at {position}. The same command applies later changes."),
                 None => format!("The cluster keeps replicating until `dmctl stop-task {}`.", self.plan.task),

@@ -62,3 +62,19 @@ async fn a_switch_waits_for_the_healing_and_the_way_back_survives_ddl() -> Resul
     user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
     user.assert_equal(&["shop"]).await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_ends_with_exit_code_1_if_healing_leaves_a_table_to_the_user() -> Result<()> {
+    let user = User::new().await?;
+    user.migrate(&["--once"])?.expect(0, &["Done"]).await?;
+    user.target.run(&["INSERT INTO shop.orders VALUES (100, 'foreign')"]).await?;
+    user.source.run(&[RANDOM_COLUMN]).await?;
+
+    let mut run = user.migrate(&["--once"])?;
+    run.expect(1, &["Caught up", "51112", "--repair"]).await?;
+    assert_eq!(user.target.value::<String>("SELECT note FROM shop.orders WHERE id = 100").await?, "foreign");
+
+    user.beside(&run, "diff shop --repair --yes")?.expect(0, &[]).await?;
+    user.migrate(&["--once"])?.expect(0, &["all equal", "Done"]).await?;
+    user.assert_equal(&["shop"]).await
+}

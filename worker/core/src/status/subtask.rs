@@ -12,7 +12,6 @@ use dm_proto::{
         LoadProgress, MetaStage, ProcessError, ShardReport, Stage, StopPoint, SubtaskReport, ValidationReport,
     },
 };
-use dm_table_state::Ledger;
 use dm_target::TargetActivity;
 use dm_worker_db::failure::{Failure, RetryPolicy};
 use parking_lot::{Mutex, MutexGuard};
@@ -443,10 +442,10 @@ impl SubtaskStatus {
                 Unsynced::StagingColumns,
             ),
             (s.stage == Stage::Running && !self.guards.objects.is_current(), Unsynced::Objects),
-            // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
-            (self.verification.read(Ledger::withholds_synced), Unsynced::Healing),
         ];
         reasons.extend(own.into_iter().filter_map(|(applies, reason)| applies.then_some(reason)));
+        // A suspicion is recorded before its statement counts as applied, so the ledger must be read last.
+        reasons.extend(self.verification.read(Unsynced::of_healing));
         reasons
     }
 

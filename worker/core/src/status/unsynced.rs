@@ -1,4 +1,5 @@
 //! The one definition of `synced`: a subtask is synced up to a position if no [`Unsynced`] reason applies.
+use dm_table_state::Ledger;
 use dm_worker_db::source::SourceEnd;
 
 use std::{fmt, sync::Arc};
@@ -19,17 +20,28 @@ pub enum Unsynced {
     Objects,
     SourceLags,
     GuardCheck,
+    /// Healing has left a table to the user, so waiting does not end this reason.
+    Unhealed,
 }
 
 impl Unsynced {
+    /// Returns the reason that the tables under suspicion give, if there are any.
+    pub fn of_healing(ledger: &Ledger) -> Option<Self> {
+        if !ledger.withholds_synced() {
+            return None;
+        }
+        let has_work = ledger.loaded_epoch.is_none() || ledger.healing_tables().next().is_some();
+        Some(if has_work { Self::Healing } else { Self::Unhealed })
+    }
+
     /// Returns whether a diff would find differences that the task is about to remove by itself.
     fn delays_verification(self) -> bool {
-        self.delays_drain() || self == Self::Objects
+        matches!(self, Self::Behind | Self::Healing | Self::Objects)
     }
 
     /// Returns whether a cutover's drain waits for the reason to end. Its checklist has decided about the others.
     pub fn delays_drain(self) -> bool {
-        matches!(self, Self::Behind | Self::Healing)
+        matches!(self, Self::Behind | Self::Healing | Self::Unhealed)
     }
 }
 
@@ -46,6 +58,7 @@ impl fmt::Display for Unsynced {
             Self::Objects => "views, routines or accounts are still being copied",
             Self::SourceLags => "the source is a replica that is behind its primary",
             Self::GuardCheck => "the check for triggers, events and lost cascades has not finished",
+            Self::Unhealed => "healing has left a table to the user, until a diff has found its rows equal",
         })
     }
 }
