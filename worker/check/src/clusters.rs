@@ -16,15 +16,21 @@ use super::CheckItems;
 const KEYS_ITEM: &str = "group_keys";
 const SEQUENCES_ITEM: &str = "galera_sequences";
 
-/// Fails an item if the target is a replication group, and would have `keyless` tables.
+/// Fails an item if the target is a cluster that needs primary keys, and would have `keyless` tables.
 pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut CheckItems) {
-    if keyless.is_empty() || matches!(target.cluster(), None | Some(Cluster::Galera)) {
+    if keyless.is_empty() {
         return;
     }
-    let message = format!(
-        "Group Replication on the target rejects the rows of tables without a primary key (error 3098): {}",
-        format_name_list(keyless)
-    );
+    let tables = format_name_list(keyless);
+    let message = match (target.variable("pxc_strict_mode"), target.cluster()) {
+        (mode @ ("ENFORCING" | "MASTER"), _) => format!(
+            "pxc_strict_mode = {mode} on the target rejects the rows of tables without a primary key: {tables}"
+        ),
+        (_, None | Some(Cluster::Galera)) => return,
+        _ => format!(
+            "Group Replication on the target rejects the rows of tables without a primary key (error 3098): {tables}"
+        ),
+    };
     let advice = "Add a primary key on the source, or create the tables on the target with an additional AUTO_INCREMENT \
                   primary key.";
     items.fail(

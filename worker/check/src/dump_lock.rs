@@ -39,14 +39,23 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
         return items.pass(ITEM);
     }
     let lacks = format!("source account {user} lacks RELOAD");
-    if can_use(Consistency::Lock, TABLE_LOCK_PRIVILEGES) {
+    let needs_table_locks =
+        kind == Consistency::Lock || (kind == Consistency::Auto && !identity.enforces_gtids());
+    if identity.forbids_explicit_locks() && needs_table_locks {
+        let message = "cannot open a consistent snapshot: pxc_strict_mode = ENFORCING on the source forbids LOCK TABLES";
+        let advice = format!("Run `{};` on the source.", identity.permit_explicit_locks_sql());
+        return items
+            .fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(advice));
+    }
+    if can_use(Consistency::Lock, TABLE_LOCK_PRIVILEGES) && !identity.forbids_explicit_locks() {
         let prefix = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
         return items.pass_with_message(
             ITEM,
             format!("{prefix}the snapshot is opened under LOCK TABLES ... READ on the copied tables"),
         );
     }
-    let privilege = if kind == Consistency::Flush { "RELOAD" } else { "LOCK TABLES" };
+    let needs_reload = kind == Consistency::Flush || identity.forbids_explicit_locks();
+    let privilege = if needs_reload { "RELOAD" } else { "LOCK TABLES" };
     let lacking = |message: String| {
         Failure::new(Code::CheckFailed, message)
             .advise_grants(Scope::Upstream, vec![grants.grant_globally(&[privilege])])

@@ -12,6 +12,7 @@ use dm_schema::quote_identifier;
 use dm_worker_db::{
     connection::{self, convert_rows},
     failure::{Failure, format_mysql_error},
+    problem::Problem,
     server::{Cluster, ServerInfo},
     source::read_source_end,
 };
@@ -196,6 +197,9 @@ impl Gate {
     pub async fn take(server: &Server, task: &str) -> Result<Self, Failure> {
         let open = |number: usize| async move {
             let (link, info) = Link::open(server).await?;
+            if let Some(problem) = check_user_locks(server, &info) {
+                return Err(problem.to_failure(Code::CutoverFailed));
+            }
             // TiDB does not reveal the holder of a lock.
             if !info.is_tidb() {
                 let hash = xxh3_128(format!("{task}\0{}", server.key).as_bytes());
@@ -245,6 +249,20 @@ impl Gate {
     pub async fn binlog_end(&self) -> Result<Position, Failure> {
         binlog_end(&self.main, &self.info).await
     }
+}
+
+/// Returns a blocker if a setting of the server forbids the user locks of a gate.
+pub fn check_user_locks(server: &Server, info: &ServerInfo) -> Option<Problem> {
+    if !info.forbids_explicit_locks() {
+        return None;
+    }
+    let message = format!(
+        "pxc_strict_mode = ENFORCING on {server} forbids GET_LOCK and LOCK TABLES, which the switch needs"
+    );
+    let advice =
+        format!("Run this statement on {server}, and keep the setting until the cutover is finished.");
+    let blocker = Problem::blocker("servers", message, advice);
+    Some(blocker.with_statements([info.permit_explicit_locks_sql()]).on_server(server.scope()))
 }
 
 /// Reads the end of a server's binlog.

@@ -337,6 +337,17 @@ impl Probe {
         let lock =
             other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), PROBE_TIMEOUT).await;
         if if_supported(lock)? != Some(Some(Some(1))) {
+            let strict_mode = self
+                .rows::<(String, String)>("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('pxc_strict_mode')")
+                .await?;
+            if strict_mode.iter().flatten().any(|(_, mode)| mode == "ENFORCING") {
+                return Err(unsafe_target(
+                    "pxc_strict_mode = ENFORCING on the target forbids user locks (GET_LOCK), which are needed to wait \
+                     for a previous worker's DDL",
+                    "Run `SET GLOBAL pxc_strict_mode = MASTER;` on each node of the target, and add the setting to \
+                     their option files. The target's address must lead to one node at a time.",
+                ));
+            }
             return Err(unsafe_target(
                 "the target does not support user locks (GET_LOCK), which are needed to wait for a \
                  previous worker's DDL",

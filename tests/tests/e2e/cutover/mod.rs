@@ -7,6 +7,7 @@ pub mod commands;
 mod handover;
 mod hook;
 mod locks;
+mod percona;
 mod proxysql_hook;
 mod replicas;
 mod shared_servers;

@@ -5,7 +5,7 @@ use dm_worker_db::{failure::Failure, problem::Problem, server::ServerInfo};
 use super::{Checklist, closing::list, opening::read_held_accounts, roles::check_role, unless_allowed};
 use crate::{
     applied::describe_applied,
-    gate::Link,
+    gate::{Link, check_user_locks},
     plan::{ReadOnly, ServerPlan},
     schedule::Schedule,
     topology::{Side, TARGET, Topology},
@@ -35,6 +35,7 @@ pub async fn check_forced(
     for server in topology.servers_of(Side::New) {
         let (link, info) = Link::open(server).await?;
         checks.extend(check_role(&topology.options, server, &info));
+        checks.extend(check_user_locks(server, &info));
         let closed = plan.idle.get(&server.key).cloned().unwrap_or_default().on(&info);
         let mut changes = ServerPlan {
             unlock: closed.lock,

@@ -13,7 +13,12 @@ use super::{
     settings::compare_settings,
     unless_allowed,
 };
-use crate::{gate::Link, plan::ServerPlan, sessions::undecided_xa, topology::Topology};
+use crate::{
+    gate::{Link, check_user_locks},
+    plan::ServerPlan,
+    sessions::undecided_xa,
+    topology::Topology,
+};
 
 const NAME: &str = "servers";
 
@@ -32,6 +37,7 @@ pub async fn check_old_server(
     let (server, mut checks) = (&survey.server, Vec::new());
     let locks_accounts = topology.options.stop_writes() == StopWrites::Accounts;
     checks.extend(check_role(&topology.options, server, &survey.info));
+    checks.extend(check_user_locks(server, &survey.info));
     if survey.info.is_on("super_read_only")
         && !survey.info.role().is_follower()
         && !checks.iter().any(Problem::is_blocker)
@@ -168,6 +174,7 @@ pub fn compare_servers(topology: &Topology, Checklist { checks, surveys, .. }: &
         let Some((old, new)) = surveys.get(&channel.from).zip(surveys.get(&channel.to)) else { continue };
         checks.extend(compare_settings(&old.variables, &new.variables, topology.options.back));
         checks.extend(check_durability(new));
+        checks.extend(check_user_locks(&new.server, &new.info));
         if !old.sequences.is_empty() && new.info.flavor != Flavor::MariaDb {
             let message =
                 format!("these sequences are not migrated to {}: {}", new.server, list(&old.sequences));

@@ -37,7 +37,7 @@ const VARIABLES: &str = "aurora_version auto_increment_increment auto_increment_
     group_replication_single_primary_mode gtid_binlog_pos gtid_domain_id gtid_executed gtid_mode gtid_slave_pos \
     gtid_strict_mode innodb_flush_log_at_trx_commit innodb_native_foreign_keys innodb_read_only lc_time_names log_bin \
     log_bin_trust_function_creators log_replica_updates log_slave_updates max_allowed_packet max_connections old_mode \
-    partial_revokes performance_schema read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
+    partial_revokes performance_schema pxc_strict_mode read_only sql_mode super_read_only sync_binlog system_time_zone time_zone transaction_isolation \
     sql_require_primary_key tx_isolation wsrep_gtid_mode wsrep_on";
 /// The variables that must be 1 for every commit to survive a power failure.
 pub const DURABILITY_SETTINGS: [&str; 2] = ["innodb_flush_log_at_trx_commit", "sync_binlog"];

@@ -203,6 +203,17 @@ impl ServerInfo {
         !(self.is_mariadb() && self.cluster() == Some(Cluster::Galera)) || self.is_on("wsrep_gtid_mode")
     }
 
+    /// Returns whether the server is a node of Percona XtraDB Cluster that rejects GET_LOCK, LOCK TABLES and
+    /// `FLUSH TABLES ... WITH READ LOCK`. It still permits the global read lock.
+    pub fn forbids_explicit_locks(&self) -> bool {
+        self.variable("pxc_strict_mode") == "ENFORCING"
+    }
+
+    /// Returns the statement that ends [`Self::forbids_explicit_locks`], and keeps the mode's other restrictions.
+    pub fn permit_explicit_locks_sql(&self) -> String {
+        self.setting_statement("pxc_strict_mode", "MASTER")
+    }
+
     fn group_primary(&self) -> Option<&str> {
         self.variables.get("group_replication_primary_member").map(String::as_str)
     }

@@ -36,6 +36,8 @@ const LOCK_ATTEMPTS: u32 = 6;
 /// If the worker is frozen or disconnected for this long, the source closes the session, which releases the lock.
 const SESSION_TIMEOUT_SECONDS: u32 = 5;
 const STATEMENT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Percona XtraDB Cluster has no error number of its own for `pxc_strict_mode`.
+const FORBIDDEN_BY_STRICT_MODE: u16 = 1105;
 
 /// A statement that blocks writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -189,6 +191,11 @@ impl LockMethod {
             Err(error @ mysql_async::Error::Server(e)) if matches!(e.code, 1044 | 1045 | 1142 | 1227) => {
                 Ok(LockReply::Denied(format_mysql_error(error)))
             }
+            Err(error @ mysql_async::Error::Server(e))
+                if e.code == FORBIDDEN_BY_STRICT_MODE && context.identity.forbids_explicit_locks() =>
+            {
+                Ok(LockReply::Denied(format_mysql_error(error)))
+            }
             Err(error) if is_missing_object(error) => Err(Failure::new(
                 Code::LoadFailed,
                 "a source table was dropped or renamed before it could be locked for the snapshot",
@@ -257,7 +264,8 @@ pub async fn may_flush_behind_hidden_statement(
     let source = &context.identity;
     let needs_global_lock = !source.is_mariadb()
         && context.subtask.mydumper.consistency == Consistency::Auto
-        && !source.grants.has_anywhere(source.privileges_for(Capability::LockTables));
+        && (source.forbids_explicit_locks()
+            || !source.grants.has_anywhere(source.privileges_for(Capability::LockTables)));
     if !needs_global_lock || source.can(Capability::ReadRows) || source.can(Capability::ListSessions) {
         return Ok(false);
     }
@@ -286,9 +294,11 @@ fn denied_error(context: &SubtaskContext) -> Failure {
     let also =
         if consistency == Consistency::None { " and remove `--consistency none` from the task" } else { "" };
     let account = context.identity.grants.account();
+    let mut statements = format!("GRANT {privilege} ON *.* TO {account};");
+    if context.identity.forbids_explicit_locks() {
+        statements = format!("{}; {statements}", context.identity.permit_explicit_locks_sql());
+    }
     Failure::new(Code::DumpLockRefused, "cannot lock the source for a consistent snapshot")
         .scope(Scope::Upstream)
-        .workaround(format!(
-            "Run \"GRANT {privilege} ON *.* TO {account};\" on the source{also}, then run `resume-task`."
-        ))
+        .workaround(format!("Run \"{statements}\" on the source{also}, then run `resume-task`."))
 }

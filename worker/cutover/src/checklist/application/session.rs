@@ -54,7 +54,7 @@ impl TrialSession {
     pub async fn open(server: &Server) -> Result<Self, Failure> {
         let (link, info) = Link::open(server).await?;
         let mut setup = vec!["SET SESSION lock_wait_timeout = 1, time_zone = DEFAULT".to_owned()];
-        if !info.is_tidb() {
+        if !info.is_tidb() && !info.forbids_explicit_locks() {
             setup.push(format!("DO GET_LOCK(CONCAT('{TRIAL_LOCK_PREFIX}', CONNECTION_ID()), 0)"));
         }
         link.execute(ACTION, &setup).await?;
