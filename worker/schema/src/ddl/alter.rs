@@ -73,22 +73,29 @@ struct AlterSummary {
     new_name: Option<TableName>,
     /// The old and the new name of each renamed column, in lower case.
     renamed_columns: Vec<(String, String)>,
+    /// The names of the dropped columns, in lower case.
+    dropped_columns: Vec<String>,
 }
 
 impl AlterSummary {
     /// Returns how the statement is recovered if its outcome on the target is unknown.
     fn class(&self) -> DdlClass {
-        let swapped = self
-            .renamed_columns
-            .iter()
-            .any(|(old, new)| old != new && self.renamed_columns.iter().any(|(other, _)| other == new));
-        if self.undecidable || swapped {
+        if self.undecidable || self.moves_values_between_columns() {
             DdlClass::Neither
         } else if self.repeatable {
             DdlClass::Repeatable
         } else {
             DdlClass::Decidable
         }
+    }
+
+    /// Returns whether a column takes the name of one that the statement drops or renames. The definition can then stay
+    /// as it was, while a second execution would move the values again.
+    fn moves_values_between_columns(&self) -> bool {
+        let is_freed = |name: &String| {
+            self.dropped_columns.contains(name) || self.renamed_columns.iter().any(|(old, _)| old == name)
+        };
+        self.renamed_columns.iter().any(|(old, new)| old != new && is_freed(new))
     }
 }
 
@@ -115,6 +122,8 @@ fn parse_clause(
         c.eat_word("COLUMN");
         c.eat_words(&["IF", "EXISTS"]);
         record_renamed_column(c, summary, false);
+    } else if c.is_word("DROP") {
+        summary.dropped_columns.extend(dropped_column(c));
     } else if c.is_word("ADD") {
         summary.undecidable |= adds_unnamed_key(c);
     } else if c.is_words(&["TRUNCATE", "PARTITION"]) {
@@ -129,13 +138,35 @@ fn parse_clause(
 
 /// Parses `old [TO] new` and records the renamed column.
 fn record_renamed_column(c: &mut Cursor<'_, '_>, summary: &mut AlterSummary, with_to: bool) {
-    let old = c.eat_identifier();
+    let old = eat_column_name(c);
     if with_to {
         c.eat_word("TO");
     }
-    if let (Some(old), Some(new)) = (old, c.eat_identifier()) {
-        summary.renamed_columns.push((old.to_lowercase(), new.to_lowercase()));
+    if let (Some(old), Some(new)) = (old, eat_column_name(c)) {
+        summary.renamed_columns.push((old, new));
     }
+}
+
+/// Returns the column that the DROP clause at the cursor removes, or `None` if it removes another kind of object.
+fn dropped_column(c: &Cursor<'_, '_>) -> Option<String> {
+    let mut c = c.clone();
+    c.take();
+    if c.is_any_word(&["INDEX", "KEY", "PRIMARY", "FOREIGN", "CHECK", "CONSTRAINT", "PARTITION"]) {
+        return None;
+    }
+    c.eat_word("COLUMN");
+    c.eat_words(&["IF", "EXISTS"]);
+    eat_column_name(&mut c)
+}
+
+/// Parses a column name, and returns it in lower case. MySQL 5.7 and MariaDB accept a qualifier, as in `t.a` or `.a`.
+fn eat_column_name(c: &mut Cursor<'_, '_>) -> Option<String> {
+    c.eat_punct('.');
+    let mut name = c.eat_identifier()?;
+    while c.eat_punct('.') {
+        name = c.eat_identifier()?;
+    }
+    Some(name.to_lowercase())
 }
 
 /// Returns whether the ADD clause at the cursor adds an index or constraint without a name. The server

@@ -11,7 +11,7 @@ use crate::ddl::facts::{Facts, RuleError};
 ///
 /// The text alone does not show this for `ADD INDEX (a)` or `CHANGE a b .., CHANGE b a ..`. An index can
 /// replace the implicit index of a foreign key under the same name, and swapped columns can be moved back to
-/// their positions.
+/// their positions. `DROP a, CHANGE b a .., ADD b ..` can leave the same columns in the same order.
 pub fn mark_decidable_steps(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), RuleError> {
     if steps.iter().all(|step| step.class != DdlClass::Neither) {
         return Ok(());
@@ -82,6 +82,11 @@ mod tests {
         assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a), ADD INDEX (a), DROP INDEX a"));
         assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT"));
         assert!(!is_change_visible(plain, "ALTER TABLE `d`.`t` CHANGE a b INT, CHANGE b a INT FIRST"));
+        assert!(!is_change_visible(
+            plain,
+            "ALTER TABLE `d`.`t` DROP b, CHANGE a b INT, ADD a INT FIRST, ADD KEY a (a), DROP KEY a"
+        ));
+        assert!(is_change_visible(plain, "ALTER TABLE `d`.`t` DROP b, CHANGE a b INT"));
         let child = "CREATE TABLE t (a INT, KEY a (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
         assert!(
             !is_change_visible(child, "ALTER TABLE `d`.`t` ADD INDEX (a)"),
