@@ -12,7 +12,7 @@ pub enum DdlClass {
     /// The statement changes a definition, so `SHOW CREATE` shows whether it has run.
     Decidable,
     /// The statement is safe to repeat: DROP IF EXISTS, CREATE IF NOT EXISTS, or TRUNCATE if nothing was
-    /// applied after it.
+    /// applied after it. A statement that the target has rejected gets this class too.
     Repeatable,
     /// The operator must decide.
     Neither,

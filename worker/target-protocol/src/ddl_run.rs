@@ -95,7 +95,12 @@ impl Shared {
         stored?;
         hold(Failpoint::AfterIntent);
         set?;
-        self.run_statement(link, &record, layout).await?;
+        if let Err(error) = self.run_statement(link, &record, layout).await {
+            if error.is_permanent_rejection() {
+                self.record_rejection(&record).await?;
+            }
+            return Err(error);
+        }
         hold(Failpoint::AfterStatement);
         let (done, restored) =
             tokio::join!(self.record_ddl_done(&record), self.restore_session(link, &record));
@@ -127,6 +132,28 @@ impl Shared {
                 }
             };
             shared.send_control_request(control, &[], fill).await
+        })
+        .await
+    }
+
+    /// Makes the intent of a rejected statement repeatable, because the statement is known not to have run.
+    ///
+    /// The definitions cannot show this later. Some statements do not change them, and the user's fix of the table
+    /// would pass for the statement's result.
+    async fn record_rejection(&self, record: &DdlRecord) -> Result<(), TargetError> {
+        // The load recovers its own statements, and a job's outcome is in the server's job list.
+        if record.txn.is_none() || record.jobs.is_some() || record.class == DdlClass::Repeatable {
+            return Ok(());
+        }
+
+        let sql = format!(
+            "UPDATE {} SET `class` = '{}' WHERE {}",
+            self.names.ddl,
+            DdlClass::Repeatable.as_str(),
+            self.intent_condition(record)
+        );
+        self.with_control_lane(async |shared, control| {
+            shared.send_control_request(control, &[], |request| request.record(sql.as_bytes())).await
         })
         .await
     }

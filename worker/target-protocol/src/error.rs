@@ -423,6 +423,12 @@ impl TargetError {
         matches!(self, Self::Sql { code, message, .. } if matches!(classify_server_error(*code, message), ServerErrorClass::Conflict | ServerErrorClass::Unavailable))
     }
 
+    /// Returns whether the server has refused the statement itself, and will do so again until somebody fixes the cause.
+    pub(crate) fn is_permanent_rejection(&self) -> bool {
+        let Self::Sql { code, message, .. } = self else { return false };
+        classify_server_error(*code, message) == ServerErrorClass::Permanent && !self.is_unclassified()
+    }
+
     /// Returns whether the server's error shows neither its cause nor whether the request has committed.
     pub fn is_unclassified(&self) -> bool {
         matches!(self, Self::Sql { code, message, .. } if is_unclassified_error(*code, message))

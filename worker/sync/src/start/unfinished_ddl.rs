@@ -3,9 +3,10 @@ use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{error::Code, worker::OperatorKind};
-use dm_schema::TableName;
+use dm_schema::{SqlMode, TableName, ddl};
 use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError};
 use dm_worker_core::{
+    added::{moves_partition, objects_changed_by},
     checkpoint::stored::StoredTables,
     context::SubtaskContext,
     tables::registry::TableRegistry,
@@ -16,7 +17,10 @@ use dm_worker_core::{
 use dm_worker_db::failure::Failure;
 use tracing::{info, warn};
 
-use crate::pending_operators::{PendingOperators, is_step_of_operator};
+use crate::{
+    ddl::{has_words, redefines_columns},
+    pending_operators::{PendingOperators, is_step_of_operator},
+};
 
 /// The result of recovering an unfinished DDL statement.
 pub enum DdlRecovery {
@@ -117,6 +121,9 @@ pub async fn recover_unfinished_ddl(
     };
     info!(?decision, "decided how to recover the unfinished DDL statement");
     if decision == DdlDecision::Run && record.txn.is_some() && !partly_executed {
+        if record.class == DdlClass::Repeatable {
+            verification::begin_events(context, &risks_of_repetition(&sql)).await?;
+        }
         // Let the stream run the statement again, so that rows of other tables need not wait for it.
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(DdlRecovery::Discarded);
@@ -131,6 +138,22 @@ pub async fn recover_unfinished_ddl(
         context.status.operator_done(operator.id);
     }
     Ok(DdlRecovery::Executed)
+}
+
+/// Returns the risks of executing a statement that the target has rejected before. The user may have executed it
+/// meanwhile, which the task cannot see if it only moves rows or values.
+fn risks_of_repetition(sql: &str) -> Vec<TableEvent> {
+    let renames_columns = redefines_columns(sql) || has_words(sql, &["RENAME", "COLUMN"]);
+    let reason = "a statement that moves its rows or values was repeated after the target had rejected it";
+
+    let mut risks = Vec::new();
+    for part in ddl::parse(sql, SqlMode::default(), "").unwrap_or_default() {
+        if part.class == ddl::DdlClass::Neither && (renames_columns || moves_partition(&part)) {
+            let tables = objects_changed_by(&part).into_iter().cloned();
+            risks.extend(tables.map(|table| TableEvent::Risk(table, reason.to_owned())));
+        }
+    }
+    risks
 }
 
 fn affects_merged_table(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failure> {
