@@ -103,13 +103,12 @@ fn add_written_events(event: &mut EventTypes, kind: &ClauseKind, text: &str) {
         DropColumn(_) => event.add("drop column"),
         ChangeColumn(..) if starts_with(&["RENAME"]) => event.add("rename column"),
         ChangeColumn(from, to) => {
-            event.add("modify column");
+            event.redefines_column = true;
             if !same_name(from, to) {
                 event.add("rename column");
             }
         }
         AlterColumn(_) if has_words(&tokens, &["DEFAULT"]) => event.add("modify default value"),
-        AlterColumn(_) => event.add("modify column"),
         AddKey if !has_words(&tokens, &["PRIMARY", "KEY"]) => event.add("create index"),
         DropKey(_) if starts_with(&["DROP", "PRIMARY"]) => event.add("drop primary key"),
         DropKey(name) => {
@@ -231,6 +230,7 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
     let keeps_range =
         matches!(ColumnFit::between(&range(old), &range(new)), Ok(ColumnFit::Same | ColumnFit::Wider));
     let events = [
+        (converts_type(old, new), "modify column"),
         (!keeps_range, "value range decrease"),
         (fraction(old) > fraction(new) && !new.ty.kind.is_text(), "precision decrease"),
         (
@@ -246,6 +246,39 @@ fn add_column_events(event: &mut EventTypes, old: &Column, new: &Column) {
         || old.has_other_expression(new)
         || old.ty.unsigned != new.ty.unsigned
         || (old.ty.kind != new.ty.kind && !keeps_values(&range(old), &range(new)));
+}
+
+/// Returns whether a column changes its type in the sense of DM's `modify column`. A change within one type, or between
+/// integers, has other events or none. So has a move to a longer string type, except between CHAR and VARCHAR.
+fn converts_type(old: &Column, new: &Column) -> bool {
+    use TypeKind::*;
+    // DM distinguishes text from binary strings only by their character set.
+    let as_text = |kind| match kind {
+        Binary => Char,
+        VarBinary => VarChar,
+        TinyBlob => TinyText,
+        Blob => Text,
+        MediumBlob => MediumText,
+        LongBlob => LongText,
+        kind => kind,
+    };
+    let string_length = |column: &Column| match as_text(column.ty.kind) {
+        Char | VarChar => Some(u64::from(column.ty.length.unwrap_or(1))),
+        TinyText => Some((1 << 8) - 1),
+        Text => Some((1 << 16) - 1),
+        MediumText => Some((1 << 24) - 1),
+        LongText => Some((1 << 32) - 1),
+        _ => None,
+    };
+
+    match (as_text(old.ty.kind), as_text(new.ty.kind)) {
+        (from, to) if from == to || (from.is_integer() && to.is_integer()) => false,
+        (Char, VarChar) | (VarChar, Char) => true,
+        _ => match (string_length(old), string_length(new)) {
+            (Some(from), Some(to)) => to < from,
+            _ => true,
+        },
+    }
 }
 
 /// Compares two pairs of a character set and a collation. A definition may omit the default collation, which depends

@@ -84,7 +84,8 @@ pub const NEVER: [&str; 6] = [
 ];
 
 /// Event types that can only be detected by comparing the table definitions before and after the statement.
-pub(super) const DEFINITION_DEPENDENT_EVENTS: [&str; 10] = [
+pub(super) const DEFINITION_DEPENDENT_EVENTS: [&str; 11] = [
+    "modify column",
     "set default value",
     "value range decrease",
     "precision decrease",
@@ -99,6 +100,7 @@ pub(super) const DEFINITION_DEPENDENT_EVENTS: [&str; 10] = [
 
 /// The event types that `incompatible ddl changes` includes.
 const INCOMPATIBLE_EVENTS: &[&str] = &[
+    "modify column",
     "value range decrease",
     "precision decrease",
     "rename column",
@@ -135,7 +137,9 @@ pub struct EventTypes {
     names: Vec<&'static str>,
     /// Whether event types may be missing because the table definitions are unknown.
     pub(super) definitions_unknown: bool,
-    /// Whether a `modify column` changes how values are stored or computed, which makes it incompatible.
+    /// Whether the clause is a MODIFY or CHANGE of a column.
+    pub(super) redefines_column: bool,
+    /// Whether the clause changes how values are stored or computed, which makes it incompatible whatever its names.
     pub(super) converts_values: bool,
 }
 
@@ -170,7 +174,7 @@ impl EventTypes {
             "modify schema charset and collate" => self.covered_by("modify schema charset and collation"),
             "modify table charset and collate" => {
                 let either = ["modify charset", "modify collation"].map(|n| self.covered_by(n));
-                (!self.names.contains(&"modify column") && either.contains(&Some(true))).then_some(true)
+                (!self.redefines_column && either.contains(&Some(true))).then_some(true)
             }
             "set default value" => self.covered_by("modify default value"),
             name => self.names.contains(&name).then_some(true),
@@ -179,11 +183,15 @@ impl EventTypes {
 
     /// Returns the names for which an entry of `events` includes this change.
     pub(super) fn matching_names<'a>(&self, entry: &'a str) -> Vec<&'a str> {
-        let is_incompatible = |name: &&str| {
-            INCOMPATIBLE_EVENTS.contains(name) || (*name == "modify column" && self.converts_values)
-        };
         match entry {
-            "incompatible ddl changes" => self.names.iter().copied().filter(is_incompatible).collect(),
+            "incompatible ddl changes" => {
+                let mut names = self.names.clone();
+                names.retain(|name| INCOMPATIBLE_EVENTS.contains(name));
+                if names.is_empty() && self.converts_values {
+                    names.push("incompatible ddl changes");
+                }
+                names
+            }
             "all" | "all ddl" | "all dml" => self.names.clone(),
             name => vec![name],
         }

@@ -139,7 +139,8 @@ fn event_types_that_need_the_definition_are_not_guessed() {
         f(&["precision decrease"]).decide("d", "t", Some(&event), &[]),
         FilterDecision::Unknown(_)
     ));
-    assert!(matches!(f(&["modify column"]).decide("d", "t", Some(&event), &[]), FilterDecision::Skip(_)));
+    assert!(matches!(f(&["modify column"]).decide("d", "t", Some(&event), &[]), FilterDecision::Unknown(_)));
+    assert!(matches!(f(&["alter table"]).decide("d", "t", Some(&event), &[]), FilterDecision::Skip(_)));
     assert!(matches!(f(&["drop column"]).decide("d", "t", Some(&event), &[]), FilterDecision::Keep));
 }
 
