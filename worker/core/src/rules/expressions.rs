@@ -118,8 +118,9 @@ impl ExpressionRules {
             let mut bound = rule.bind(model)?;
             for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&mut bound.parts) {
                 let mut edits = Vec::new();
-                for (range, local) in expression.timestamp_literals() {
-                    edits.push((range.clone(), quote_string(&source.convert_to_utc(local, zone).await?)));
+                for literal in expression.timestamp_literals().iter().filter(|literal| !literal.is_utc) {
+                    let utc = source.convert_to_utc(&literal.time, zone).await?;
+                    edits.push((literal.range.clone(), quote_string(&utc)));
                 }
                 let in_utc =
                     Expression::parse(&replace_ranges(text, edits)).and_then(|parsed| parsed.bind(model));
@@ -168,8 +169,11 @@ fn localise_times(text: &str, expression: &BoundExpression, zone: &str) -> Strin
         Some((range.clone(), if is_date { format!("DATE({now})") } else { now }))
     });
     let literals = expression.timestamp_literals().iter();
-    let literals = literals.map(|(range, local)| {
-        (range.clone(), format!(" CONVERT_TZ({},{zone},'+00:00')", quote_string(local)))
+    let literals = literals.map(|literal| {
+        // MySQL 5.7 and MariaDB would ignore the offset in the original literal.
+        let time = quote_string(&literal.time);
+        let utc = if literal.is_utc { time } else { format!(" CONVERT_TZ({time},{zone},'+00:00')") };
+        (literal.range.clone(), utc)
     });
     replace_ranges(text, calls.chain(literals).collect())
 }

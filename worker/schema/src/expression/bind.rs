@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::model::TableModel;
 use crate::row::RowImage;
 
+use super::bind_literal::TimestampLiteral;
 use super::error::{EvaluationError, ExpressionError};
 use super::like::LikePattern;
 use super::node::Node;
@@ -24,7 +25,7 @@ pub struct BoundExpression {
     uses_now: bool,
     /// The byte ranges of the calls that use the current local time.
     local_time_calls: Vec<Range<usize>>,
-    timestamp_literals: Vec<(Range<usize>, String)>,
+    timestamp_literals: Vec<TimestampLiteral>,
 }
 
 impl BoundExpression {
@@ -71,9 +72,9 @@ impl BoundExpression {
         &self.local_time_calls
     }
 
-    /// Returns the byte range and the value of each literal that is compared with a TIMESTAMP column. The expression
+    /// Returns the literals that are compared with a TIMESTAMP column. The expression
     /// takes them as UTC, so the caller must first convert those of another time zone.
-    pub fn timestamp_literals(&self) -> &[(Range<usize>, String)] {
+    pub fn timestamp_literals(&self) -> &[TimestampLiteral] {
         &self.timestamp_literals
     }
 
@@ -101,7 +102,7 @@ pub(super) type BindResult = Result<(Node, OperandType), ExpressionError>;
 pub(super) struct Binder<'a> {
     text: &'a str,
     pub(super) table: &'a TableModel,
-    pub(super) timestamp_literals: RefCell<Vec<(Range<usize>, String)>>,
+    pub(super) timestamp_literals: RefCell<Vec<TimestampLiteral>>,
     clock: Arc<Clock>,
     local_time_calls: RefCell<Vec<Range<usize>>>,
 }

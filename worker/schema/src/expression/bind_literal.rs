@@ -1,11 +1,25 @@
 //! Binds the operands whose meaning depends on what they are compared with.
+use std::ops::Range;
+
 use super::bind::{BindResult, Binder};
 use super::node::Node;
 use super::number::ExactNumber;
 use super::operand::OperandType;
 use super::scalar::Scalar;
+use super::temporal::offset_literal_to_utc;
 use super::tree::{SyntaxKind, SyntaxNode};
 use crate::model::{Column, TypeKind};
+
+/// A literal that an expression compares with a TIMESTAMP column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TimestampLiteral {
+    /// The literal's bytes in the text of the expression.
+    pub range: Range<usize>,
+    /// The date and time, without an offset.
+    pub time: String,
+    /// Whether the literal had an offset, with which `time` has been converted. Otherwise `time` is a local time.
+    pub is_utc: bool,
+}
 
 impl Binder<'_> {
     /// Binds an operand that is compared with `other`.
@@ -23,7 +37,14 @@ impl Binder<'_> {
             (SyntaxKind::Text(text), Some(column))
                 if column.ty.kind == TypeKind::Timestamp && !text.starts_with("0000") =>
             {
-                self.timestamp_literals.borrow_mut().push((tree.start..tree.end, text.clone()));
+                let utc = offset_literal_to_utc(text);
+                let is_utc = utc.is_some();
+                let time = utc.unwrap_or_else(|| text.clone());
+                let bound =
+                    self.bind_node(&SyntaxNode { kind: SyntaxKind::Text(time.clone()), ..tree.clone() });
+                let literal = TimestampLiteral { range: tree.start..tree.end, time, is_utc };
+                self.timestamp_literals.borrow_mut().push(literal);
+                return bound;
             }
             _ => {}
         }

@@ -1,5 +1,5 @@
 //! Packs dates and times into integers that sort chronologically.
-use chrono::NaiveDate;
+use chrono::{Datelike as _, NaiveDate, TimeDelta, Timelike as _};
 use dm_binlog::Value;
 
 use super::function::TemporalPart;
@@ -73,6 +73,37 @@ pub(super) fn parse_datetime_literal(text: &str, fraction: Option<u32>) -> Optio
     (clock[0] < 24).then(|| pack([year, month, day], clock, micros))
 }
 
+/// Converts `YYYY-MM-DD hh:mm:ss[.f]+hh:mm` to the same instant in UTC, without an offset. Returns `None` for other text.
+pub(super) fn offset_literal_to_utc(text: &str) -> Option<String> {
+    /// The offsets in minutes that MySQL accepts.
+    const OFFSETS: std::ops::RangeInclusive<i64> = -(14 * 60 - 1)..=14 * 60;
+
+    let (date, rest) = text.split_once(' ')?;
+    let (time, offset) = rest.split_at(rest.find(['+', '-'])?);
+    let [hours, minutes] = parse_fixed_width_fields(offset.get(1..)?, ':', [2, 2])?;
+    let sign = if offset.starts_with('-') { -1 } else { 1 };
+    let offset_minutes = sign * (hours * 60 + minutes);
+    if minutes >= 60 || !OFFSETS.contains(&offset_minutes) {
+        return None;
+    }
+
+    let (whole, fraction) = time.split_at(time.find('.').unwrap_or(time.len()));
+    let [year, month, day] = parse_fixed_width_fields(date, '-', [4, 2, 2])?;
+    let [hour, minute, second] = parse_fixed_width_fields(whole, ':', [2, 2, 2])?;
+    let local = NaiveDate::from_ymd_opt(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?)?
+        .and_hms_opt(hour.try_into().ok()?, minute.try_into().ok()?, second.try_into().ok()?)?;
+    let utc = local.checked_sub_signed(TimeDelta::try_minutes(offset_minutes)?)?;
+    Some(format!(
+        "{:04}-{:02}-{:02} {:02}:{:02}:{:02}{fraction}",
+        utc.year(),
+        utc.month(),
+        utc.day(),
+        utc.hour(),
+        utc.minute(),
+        utc.second()
+    ))
+}
+
 /// Parses and packs `[-][h]hh:mm:ss[.f]` with at most `fraction` fractional digits.
 pub(super) fn parse_time_literal(text: &str, fraction: u32) -> Option<i64> {
     let (negative, text) = match text.strip_prefix('-') {
@@ -106,10 +137,14 @@ fn parse_time_fields(text: &str, max_fraction_digits: u32, hour_digits: usize) -
     (clock[1] < 60 && clock[2] < 60).then_some((clock, micros))
 }
 
-/// Parses three numbers with exactly the given numbers of digits.
-fn parse_fixed_width_fields(text: &str, separator: char, widths: [usize; 3]) -> Option<[i64; 3]> {
+/// Parses numbers with exactly the given numbers of digits.
+fn parse_fixed_width_fields<const N: usize>(
+    text: &str,
+    separator: char,
+    widths: [usize; N],
+) -> Option<[i64; N]> {
     let mut parts = text.split(separator);
-    let mut all = [0; 3];
+    let mut all = [0; N];
     for (to, width) in all.iter_mut().zip(widths) {
         let part = parts.next().filter(|p| p.len() == width && p.bytes().all(|b| b.is_ascii_digit()))?;
         *to = part.parse().ok()?;
@@ -120,6 +155,22 @@ fn parse_fixed_width_fields(text: &str, separator: char, widths: [usize; 3]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_literal_with_an_offset_is_converted_to_utc() {
+        for (text, expected) in [
+            ("2024-05-05 10:00:00+02:00", Some("2024-05-05 08:00:00")),
+            ("2023-12-31 23:00:00.25-05:30", Some("2024-01-01 04:30:00.25")),
+            ("2024-03-01 00:00:00+14:00", Some("2024-02-29 10:00:00")),
+            ("2024-05-05 10:00:00", None),
+            ("2024-05-05 10:00:00+14:01", None),
+            ("2024-05-05 10:00:00+01:60", None),
+            ("2024-05-05 10:00:00+2:00", None),
+            ("2024-02-30 10:00:00+02:00", None),
+        ] {
+            assert_eq!(offset_literal_to_utc(text).as_deref(), expected, "{text}");
+        }
+    }
 
     #[test]
     fn only_canonical_date_and_time_literals_are_accepted() {
