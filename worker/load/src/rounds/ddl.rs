@@ -231,7 +231,10 @@ fn moved_tables<'t>(
             (_, Some(new)) if rules.online_ddl_role(&new.name) == OnlineDdlRole::Ordinary => Some(&new.name),
             _ => Some(name),
         });
-        if after != Some(table) {
+        // Such a statement can only be skipped. The load then owes the target the table that has taken the name.
+        let is_replaced = after.is_some_and(|after| !rules.migrates(after))
+            && parts.iter().any(|part| part.new_name.as_ref().is_some_and(|new| new.name == *table));
+        if after != Some(table) && !is_replaced {
             moved.push((stored(table), after.map(stored)));
         }
     }

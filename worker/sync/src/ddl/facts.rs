@@ -56,7 +56,7 @@ pub enum FactRequest {
     SourceCharsets,
     /// The source's current `SHOW CREATE TABLE`.
     SourceCreateTable(TableName),
-    /// The statements that change a source table or database later in the binlog.
+    /// The statements that change a source table or database, from the current one to the end of the binlog.
     LaterDdl(TableName),
     /// The value of a global variable of the source.
     SourceGlobal(&'static str),
@@ -144,6 +144,12 @@ impl<'a> Facts<'a> {
     /// Returns the statements after the current one that change its table or database `name`, or `None` if the
     /// backlog is too long to read.
     pub fn later_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
+        // The first unapplied statement is the one that is being planned.
+        Ok(self.unapplied_ddl(name)?.map(|parts| parts.get(1..).unwrap_or_default()))
+    }
+
+    /// Works like [`Self::later_ddl`], but includes the current statement if it changes `name`.
+    pub fn unapplied_ddl(&self, name: &TableName) -> Result<Option<&'a [DdlStatement]>, RuleError> {
         let known = self.cache.later_ddl.get(name);
         known.map(Option::as_deref).ok_or_else(|| RuleError::MissingFact(FactRequest::LaterDdl(name.clone())))
     }

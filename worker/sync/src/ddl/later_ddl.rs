@@ -11,8 +11,8 @@ use tracing::warn;
 /// Limits how long one statement delays the stream.
 const READ_AHEAD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the statements up to `until` that change the table or database `name`, after the one that is being
-/// planned. Returns `None` after a timeout.
+/// Returns the statements up to `until` that change the table or database `name` and are not in `executed`.
+/// Returns `None` after a timeout.
 pub async fn read_later_ddl(
     context: &SubtaskContext,
     executed: &ExecutedSet,
@@ -24,10 +24,9 @@ pub async fn read_later_ddl(
         unapplied.extend(parts.iter().filter(|part| objects_changed_by(part).contains(&name)).cloned());
     });
     let Ok(scanned) = tokio::time::timeout(READ_AHEAD_TIMEOUT, scan).await else {
-        warn!(%name, "the backlog is too long to search for later DDL; assuming the source's global settings");
+        warn!(%name, "the backlog is too long to search for later DDL");
         return Ok(None);
     };
     scanned?;
-    // The first unapplied statement is the one that is being planned.
-    Ok(Some(unapplied.into_iter().skip(1).collect()))
+    Ok(Some(unapplied))
 }

@@ -95,6 +95,8 @@ impl<'a> RuleRunner<'a> {
             }
             FactRequest::LaterDdl(name) => {
                 let until = servers.source.binlog_end().await?.position;
+                // Earlier statements on excluded tables enter the executed set with a batch.
+                state.drain().await?;
                 let executed = state.target().executed();
                 let later = Box::pin(read_later_ddl(self.context, &executed, &until, &name)).await?;
                 cache.later_ddl.insert(name, later);

@@ -22,6 +22,8 @@ use crate::ddl::{
     planning::{
         databases,
         event_filter::{is_skipped_by_filter, substitute_definition},
+        excluded_tables::check_partition_move,
+        excluded_templates::expand_excluded_template,
         extracted_columns::check_extract_target_exists,
         online::{OnlineAction, online_actions, two_step::check_two_step_swap},
         other_writers::{
@@ -66,6 +68,7 @@ pub fn plan_event(
             _ => {}
         }
         if *action != OnlineAction::Ordinary {
+            check_partition_move(part, &catalog.rules)?;
             continue;
         }
         let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
@@ -77,6 +80,7 @@ pub fn plan_event(
             }
             continue;
         }
+        check_partition_move(part, &catalog.rules)?;
         check_extract_target_exists(facts, part, &mut notes)?;
         if is_database_ddl {
             // Statements on databases are checked below, once they are routed.
@@ -121,6 +125,7 @@ pub fn plan_event(
     if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.is_cutover) {
         mismatch = recomputed_columns::adapt_column_recomputation(facts, step, &statement)?;
     }
+    expand_excluded_template(facts, &mut plan, &statement.statements)?;
     match mismatch {
         None => Ok(plan),
         Some(ResultMismatch { reason, .. }) if heals => Ok(Plan { doubt: Some(reason), ..plan }),

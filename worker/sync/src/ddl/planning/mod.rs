@@ -6,6 +6,8 @@ pub mod event;
 pub mod event_filter;
 #[cfg(test)]
 mod event_tests;
+mod excluded_tables;
+mod excluded_templates;
 pub mod extracted_columns;
 pub mod lookalikes;
 pub mod online;

@@ -1,5 +1,4 @@
 //! Filters and routes the parts of a DDL event, and tracks their effect on the source's definitions.
-use dm_proto::error::Code;
 use dm_schema::{
     Dialect, TableName,
     ddl::{DdlKind, DdlStatement, SequenceUse, UnknownDecision},
@@ -7,12 +6,9 @@ use dm_schema::{
 };
 use dm_target::TxnId;
 use dm_worker_core::{
-    checkpoint::{
-        reload_advice::reload_command,
-        stored::{PendingDdl, StoredTable},
-    },
+    checkpoint::stored::{PendingDdl, StoredTable},
     tables::schema_tracker::SchemaTracker,
-    transaction::assembler::{Statement, Transaction, abbreviate_sql},
+    transaction::assembler::{Statement, Transaction},
     translation::translate,
 };
 use dm_worker_db::failure::Failure;
@@ -23,6 +19,7 @@ use crate::ddl::{
         catalog_changes::CatalogChanges,
         databases::route_database_ddl,
         event_filter::is_skipped_by_filter,
+        excluded_tables::check_rename,
         extracted_columns::{creates_table_with_extracted_columns, extracted_values_conflict},
         online::{OnlineAction, cutover_steps, online_actions},
     },
@@ -76,7 +73,7 @@ pub fn route_event(
                         continue;
                     }
                 },
-                _ if !part.tables.is_empty() && is_blocked(part, catalog)? => {
+                _ if !part.tables.is_empty() && is_blocked(part, statement, catalog)? => {
                     if action == OnlineAction::Forget {
                         effects.apply_online_action(
                             part,
@@ -138,7 +135,7 @@ pub fn route_event(
                 continue;
             }
         }
-        if is_blocked(part, catalog)? {
+        if is_blocked(part, statement, catalog)? {
             continue;
         }
         let before = part.subject().and_then(|s| effects.definition(s));
@@ -249,28 +246,10 @@ fn is_subject_replicated(part: &DdlStatement, catalog: &SchemaTracker) -> Result
 
 /// Returns whether the block-allow-list excludes a statement. Fails for a rename between an included and an
 /// excluded name, which has no equivalent on the target.
-fn is_blocked(part: &DdlStatement, catalog: &SchemaTracker) -> Result<bool, Failure> {
+fn is_blocked(part: &DdlStatement, statement: &Statement, catalog: &SchemaTracker) -> Result<bool, Failure> {
     let Some(subject) = part.subject() else { return Ok(false) };
-    let out = catalog.rules.target_of(subject)?.is_none();
-    if let Some(new) = &part.new_name
-        && catalog.rules.target_of(&new.name)?.is_none() != out
-    {
-        return Err(Failure::new(
-            Code::DdlUnparseable,
-            format!(
-                "cannot replicate a rename that crosses the block-allow-list, which includes only one of the \
-             two names: {}",
-                abbreviate_sql(part.canonical())
-            ),
-        )
-        .workaround(format!(
-            "If the table leaves the task, rename or drop it on the target as needed, then skip the \
-             statement with `binlog skip`. If it enters the task, the target lacks its rows: run {}, \
-             then `binlog skip`.",
-            reload_command(part.new_name.as_ref().map_or(subject, |new| &new.name))
-        )));
-    }
-    Ok(out)
+    check_rename(part, &statement.statements, &catalog.rules)?;
+    Ok(catalog.rules.target_of(subject)?.is_none())
 }
 
 /// Returns why a statement of an unknown kind cannot be sent to the target unchanged, or `None` if it can.
