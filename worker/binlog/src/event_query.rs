@@ -54,6 +54,8 @@ pub struct StatusVars<'a> {
     pub sql_require_primary_key: Option<bool>,
     /// Transaction number of an atomic DDL (MySQL 8; MariaDB's `Q_XID`).
     pub ddl_xid: Option<u64>,
+    /// Whether the event lists the databases that the statement has changed. MySQL does so for each write of a client.
+    pub lists_updated_databases: bool,
     /// The code of the first unknown variable. The variables after it could not be read.
     pub unknown: Option<u8>,
 }
@@ -167,6 +169,7 @@ impl<'a> StatusVars<'a> {
                 }
                 12 => {
                     const OVER_MAX_DBS: u8 = 254;
+                    vars.lists_updated_databases = true;
                     let count = r.u8()?;
                     if count != OVER_MAX_DBS {
                         for _ in 0..count {

@@ -9,13 +9,14 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, SubtaskReport};
-use dm_tests::{Database, Flavor, SOURCE_USER};
+use dm_tests::{Database, Flavor, SOURCE_USER, Server};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
     fixture::{WorkerFixture, assert_no_rows, assert_same_rows, run_pre_check},
     leader::Leader,
+    operators::wait_for_stop_point,
 };
 
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -190,6 +191,69 @@ async fn replicate_engine_ddl(source: Flavor, target: Flavor) -> Result<()> {
     let seen = leader.wait_for_subtask("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
     Ok(())
+}
+
+/// After a restart, MySQL 5.7 logs a DELETE statement for each MEMORY table, in the transaction that first opens it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_of_mysql_57_empties_its_memory_tables_on_the_target() -> Result<()> {
+    const MEMORY_TABLES: [&str; 5] = ["alone", "quoted", "joined_1", "joined_2", "written"];
+    // With GTIDs, the source would reject a transaction that writes to tables of both engines.
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, false).await?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE d", "CREATE TABLE d.safe (id INT PRIMARY KEY)"]).await?;
+    for table in MEMORY_TABLES {
+        let create = format!("CREATE TABLE d.{table} (id INT PRIMARY KEY) ENGINE=MEMORY");
+        fixture.source.run(&[&create, &format!("INSERT INTO d.{table} VALUES (1), (2)")]).await?;
+    }
+    fixture.wait_caught_up().await?;
+
+    // A running worker could be the first to open the tables.
+    fixture.pause(&leader).await?;
+    fixture.source.stop().await?;
+    fixture.source.restart().await?;
+    fixture
+        .source
+        .run(&[
+            "INSERT INTO d.alone VALUES (1)",
+            "BEGIN",
+            "INSERT INTO d.safe VALUES (1)",
+            "SELECT * FROM d.joined_1, d.joined_2",
+            "INSERT INTO d.safe VALUES (2)",
+            "COMMIT",
+            "INSERT INTO d.joined_1 VALUES (2)",
+            "BEGIN",
+            "INSERT INTO d.safe VALUES (3)",
+            "SELECT * FROM d.written",
+            "INSERT INTO d.written VALUES (7)",
+            "COMMIT",
+            "SET sql_mode = ANSI_QUOTES",
+            "SELECT * FROM d.quoted",
+        ])
+        .await?;
+    fixture.resume(&leader).await?;
+    fixture.wait_caught_up().await?;
+    for table in ["alone", "joined_1", "safe"] {
+        let sql = format!("SELECT * FROM d.{table}");
+        assert_same_rows(&fixture, &sql, &sql).await?;
+    }
+    for table in ["joined_2", "quoted"] {
+        let sql = format!("SELECT * FROM d.{table}");
+        assert_no_rows(&fixture, &sql, &sql).await?;
+    }
+
+    // The source has logged the new row of `written` before the DELETE, so the task must not vouch for such tables.
+    let logged = fixture.source.rows("SHOW BINLOG EVENTS IN 'binlog.000002'").await?;
+    let position_of = |text: &str| -> Result<u64> {
+        let event = logged.iter().find(|event| event.contains(text)).context("no such event")?;
+        Ok(event.split(", ").nth(1).context("no position")?.trim_matches('\'').parse()?)
+    };
+    assert!(position_of("(d.written)")? < position_of("DELETE FROM `d`.`written`")?);
+    let doubted = "SELECT table_name FROM dm_meta.t1_verification WHERE record LIKE '%of the MEMORY table%'";
+    assert_eq!(fixture.target.rows(doubted).await?, ["'joined_1'", "'joined_2'", "'written'"]);
+
+    // A client's DELETE with the same text could fire triggers and cascades.
+    fixture.source.run(&["SET binlog_format = STATEMENT", "DELETE FROM `d`.`safe`"]).await?;
+    wait_for_stop_point(&leader, 36014).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

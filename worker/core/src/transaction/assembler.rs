@@ -431,7 +431,8 @@ impl Assembler {
         transaction.end = self.position.clone();
         if transaction.is_noop {
             transaction.events.clear();
-            transaction.ddl = None;
+            // No rollback brings back the rows of a MEMORY table.
+            transaction.ddl.take_if(|ddl| !ddl.is_truncate());
         }
         transaction.events.seal()?;
         Ok(transaction)

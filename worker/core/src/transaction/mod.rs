@@ -4,6 +4,7 @@ pub mod binlog_range;
 pub mod excluded;
 pub mod gtid_order;
 pub mod location;
+mod memory_tables;
 pub mod observer;
 pub mod operators;
 pub mod prepared_xa;

@@ -5,15 +5,18 @@ use dm_binlog::{EventHeader, QueryEvent, StatusVars};
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode,
-    ddl::{DdlError, DdlStatement, empty_strings_as_null, parse},
+    ddl::{DdlError, DdlKind, DdlStatement, empty_strings_as_null, parse},
     lex::resolve_executable_comments,
     reset_early_collation, with_portable_types,
 };
 use dm_worker_db::failure::Failure;
 
-use super::text::{
-    Collations, abbreviate_sql, implicit_collations, introduced_strings_as_hex, printed_options,
-    text_collation,
+use super::{
+    memory_tables::truncate_after_restart,
+    text::{
+        Collations, abbreviate_sql, implicit_collations, introduced_strings_as_hex, printed_options,
+        text_collation,
+    },
 };
 
 /// `LOG_EVENT_THREAD_SPECIFIC_F`, a flag of the event header.
@@ -68,6 +71,14 @@ pub struct Statement {
     pub printed: Option<PrintedDefinition>,
 }
 
+impl Statement {
+    /// Returns whether the statement is a TRUNCATE. Within a transaction, only the server logs one, for the MEMORY
+    /// tables that a restart has emptied. The transaction's rows then belong to any table.
+    pub fn is_truncate(&self) -> bool {
+        self.statements.first().is_some_and(|part| part.kind == DdlKind::TruncateTable)
+    }
+}
+
 /// How complete the definition is that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a temporary table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PrintedDefinition {
@@ -108,6 +119,8 @@ pub(crate) fn parse_statement(
     header: &EventHeader,
     in_transaction: bool,
 ) -> Result<Statement, Failure> {
+    let truncate = truncate_after_restart(query, sql, syntax);
+    let sql = truncate.as_deref().unwrap_or(sql);
     let vars: &StatusVars<'_> = &query.vars;
     let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).with_mariadb(syntax.mariadb);
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;

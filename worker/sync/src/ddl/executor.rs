@@ -40,7 +40,7 @@ use super::{
     rule_runner::RuleRunner,
     session::target::adapt_steps_to_target,
     shards::coordinator::{Coordination, ShardCoordinator},
-    suspicions::{can_heal, inherited_exclusions, suspect_tables},
+    suspicions::{can_heal, inherited_exclusions, late_truncate_risks, suspect_tables},
     table_events::table_events,
 };
 use crate::{
@@ -132,7 +132,10 @@ impl<'a> DdlExecutor<'a> {
             state.wait_for_concurrent_ddl().await?;
             let pending =
                 routing::catalog_changes_of_skipped_event(transaction, state.catalog(), txn, |_| false);
-            return self.execute_plan(state, Plan::new(injected, pending), txn, transaction, None).await;
+            let other_rows = (rows_follow && statement.is_truncate()).then_some(rows);
+            return self
+                .execute_plan(state, Plan::new(injected, pending), txn, transaction, other_rows)
+                .await;
         }
 
         // 1. Plan. A statement is planned against the definitions that the previous statement has left.
@@ -397,6 +400,9 @@ impl<'a> DdlExecutor<'a> {
         if heals {
             plan.suspicions =
                 self.runner.run(state, |facts| suspect_tables(facts, &plan, &statement.statements)).await?;
+        }
+        if statement.is_truncate() && !transaction.events.is_empty() {
+            plan.suspicions.extend(late_truncate_risks(&plan, heals));
         }
         #[cfg(feature = "test-switches")]
         if dm_worker_core::test_switches::takes_fault("skip_ddl") {

@@ -14,7 +14,7 @@ use dm_worker_db::failure::Failure;
 
 use super::{
     facts::{Facts, RuleError},
-    plan::Plan,
+    plan::{Plan, step_table},
     table_events::{has_words, table_events},
 };
 
@@ -95,6 +95,20 @@ pub fn suspect_tables(
         }
     }
     Ok(events)
+}
+
+/// Returns the events for MEMORY tables whose emptying by a restart the source has logged in a transaction with rows.
+/// The source logs that at the commit, but new rows of such a table at once, so the TRUNCATE may come after them.
+pub fn late_truncate_risks(plan: &Plan, heals: bool) -> Vec<TableEvent> {
+    let reason = "the source may have logged new rows of the MEMORY table before its emptying by a restart";
+    let event = |table| {
+        if heals {
+            TableEvent::Suspect(table, Suspicion::of_rows(reason, RowEffect::Keys))
+        } else {
+            TableEvent::Risk(table, reason.to_owned())
+        }
+    };
+    plan.steps.iter().filter_map(step_table).map(event).collect()
 }
 
 fn suspicion_without_risk(

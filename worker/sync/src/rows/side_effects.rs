@@ -49,7 +49,7 @@ impl<'a> SideEffectGuard<'a> {
 
     /// Rejects a transaction that may have fired a trigger hidden from the task's account, or a foreign key
     /// cascade that the target would miss. Must be called before any part of the transaction is applied. A
-    /// DDL statement only clears the caches.
+    /// DDL statement only clears the caches, unless it shares its transaction with the rows of other tables.
     pub async fn check_side_effects(
         &mut self,
         tables: &mut TableRegistry,
@@ -59,7 +59,9 @@ impl<'a> SideEffectGuard<'a> {
             self.context.status.guards.count_ddl(statement.sql.to_ascii_uppercase().contains("REFERENCES"));
             count_object_changes(self.context, statement);
             self.clear_caches(tables);
-            return Ok(());
+            if !statement.is_truncate() {
+                return Ok(());
+            }
         }
         let subtask = &self.context.subtask;
         if !transaction.statement_changes.is_empty() && !is_ignored(subtask, visibility::ITEM) {

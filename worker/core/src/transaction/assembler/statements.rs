@@ -56,6 +56,9 @@ impl Assembler {
             Some(DdlKind::StatementDml) => return self.handle_statement_dml(&statement),
             _ => {}
         }
+        if current.begun && statement.is_truncate() {
+            return self.add_emptied_memory_table(header, statement).map(|()| None);
+        }
         // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
         let creates = statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
         let first = current.ddl.is_none() && current.events.is_empty();
@@ -71,10 +74,36 @@ impl Assembler {
         if matches!(kind, Some(DdlKind::Skip(_))) {
             return Ok(None);
         }
-        Err(self.unsupported_event_error(
+        Err(self.nested_ddl_error(header, &text))
+    }
+
+    /// Makes the TRUNCATE of a MEMORY table the open transaction's statement, which runs before its rows. The
+    /// transaction is the first to open that table since a restart, so none of its earlier rows is of that table.
+    fn add_emptied_memory_table(&mut self, header: &EventHeader, truncate: Statement) -> Result<(), Failure> {
+        let is_excluded = self.excluded.as_ref().is_some_and(|excluded| {
+            !truncate.garbled && truncate.statements.iter().all(|part| excluded.contains_all(&part.tables))
+        });
+        if is_excluded {
+            return Ok(());
+        }
+
+        let Some(open) = &mut self.open else { return Ok(()) };
+        match &mut open.ddl {
+            None => open.ddl = Some(truncate),
+            Some(earlier) if earlier.is_truncate() => {
+                earlier.sql = format!("{}; {}", earlier.sql, truncate.sql);
+                earlier.statements.extend(truncate.statements);
+            }
+            Some(_) => return Err(self.nested_ddl_error(header, &truncate.sql)),
+        }
+        Ok(())
+    }
+
+    fn nested_ddl_error(&self, header: &EventHeader, sql: &str) -> Failure {
+        self.unsupported_event_error(
             header,
-            &format!("a DDL statement inside a transaction: {}", abbreviate_sql(&text)),
-        ))
+            &format!("a DDL statement inside a transaction: {}", abbreviate_sql(sql)),
+        )
     }
 
     /// Skips statement-format DML if the rules exclude all its tables, and fails otherwise. Records the
@@ -115,7 +144,13 @@ impl Assembler {
                 return Ok(None);
             }
             // The XA_PREPARE event that follows ends the transaction.
-            (XaVerb::End, _) if begun => return Ok(None),
+            (XaVerb::End, _) if begun => {
+                // Only the rows of a prepared transaction are kept until its commit, so a statement would be lost.
+                return match self.open.as_ref().and_then(|open| open.ddl.as_ref()) {
+                    Some(ddl) => Err(self.nested_ddl_error(header, &ddl.sql)),
+                    None => Ok(None),
+                };
+            }
             (XaVerb::Commit | XaVerb::Rollback, Some(open)) => {
                 if let Some(xa) = parse_xa_resolution(text) {
                     open.xa = Some(xa);
