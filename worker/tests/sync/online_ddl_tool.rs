@@ -92,6 +92,29 @@ async fn percona_toolkit_on_mariadb_by_position() -> Result<()> {
     alter_twice_under_writes(Flavor::MariaDb, false).await
 }
 
+/// The tool prepends underscores until its names are free. No such name is in `do-tables`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_run_beside_the_tables_of_the_first_alters_a_listed_table() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.set_rules(
+        "    block-allow-list: listed\n",
+        "block-allow-list:\n  listed: {do-tables: [{db-name: shop, tbl-name: t}, {db-name: marker, tbl-name: m}]}\n",
+    );
+    let _leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&SETUP).await?;
+
+    // This run leaves `_t_new`, as an interrupted one does.
+    let unfinished = ["--no-swap-tables", "--no-drop-new-table"];
+    run_tool(&fixture.source, "shop", "ADD abandoned INT", &unfinished).await?;
+    run_tool(&fixture.source, "shop", "ADD first_added INT DEFAULT 1", &["--no-drop-old-table"]).await?;
+    alter_with_tool(&fixture.source, "ADD second_added INT DEFAULT 2").await?;
+    fixture.source.run(&["INSERT INTO shop.t (v, second_added) VALUES ('five', 5)"]).await?;
+
+    let leftovers = "SHOW TABLES FROM shop LIKE '\\_%'";
+    assert_eq!(fixture.source.rows(leftovers).await?, ["'_t_new'", "'_t_old'"]);
+    assert_equal_without_shadow_tables(&fixture).await
+}
+
 mod extended {
     use super::*;
 
