@@ -20,6 +20,7 @@ mod database_ddl;
 mod ddl_already_applied;
 mod ddl_context;
 mod ddl_implicit_effects;
+mod ddl_recovery;
 mod ddl_replication;
 mod ddl_special_cases;
 mod definition_translation;

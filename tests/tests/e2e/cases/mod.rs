@@ -28,6 +28,8 @@ case_files!(
     target_only_rows,
     target_only_rows_on_mariadb,
     repairs,
+    excluded_tables,
+    rejected_ddl,
     healing_and_foreign_rows
 );
 
