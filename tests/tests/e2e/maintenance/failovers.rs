@@ -48,6 +48,31 @@ async fn a_task_waits_for_a_late_mariadb_replica() -> Result<()> {
     assert_waits_for_a_late_replica(pairs::MARIADB_TO_MARIADB).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_no_longer_replicates_is_not_waited_for() -> Result<()> {
+    let (migration, address) = prepare(with_replica(pairs::MYSQL_80_TO_MARIADB), &[]).await?;
+    migration
+        .run(async |m| {
+            let replica = m.source.start_replica().await?;
+            m.start_task().await?;
+            replica.promote().await?;
+            insert(&m.source, 1).await?;
+            assert_rows_up_to(m, 1).await?;
+
+            move_address(&address, &replica);
+            let error = wait_for_error(m, 51009).await?;
+            let advice = error["Workaround"].as_str().unwrap_or_default();
+            ensure!(advice.starts_with("If you can still apply these transactions"), "{error}");
+
+            replica.replicate_from(&m.source).await?;
+            m.source.fail_over_to(&replica).await?;
+            insert(&replica, 2).await?;
+            m.command(&["resume-task", TASK]).await?;
+            assert_rows_up_to(m, 2).await
+        })
+        .await
+}
+
 async fn assert_reads_the_previous_relay_log(pair: Pair) -> Result<()> {
     let (migration, address) = prepare(with_replica(pair), &["enable-relay: true"]).await?;
     migration

@@ -1,7 +1,7 @@
 //! A source that starts on its own files with a new identity keeps its binlog positions. Another server does not.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Database, FixtureOptions, Migration, Pair, Proxy, pairs};
+use dm_tests::{FixtureOptions, Migration, Pair, Proxy, pairs};
 
 use super::{
     TASK, assert_rows_up_to, insert, move_address, prepare, purge_binlog, wait_for_error, wait_for_relay_log,
@@ -112,20 +112,47 @@ async fn the_relay_log_supplies_purged_files_after_a_new_port() -> Result<()> {
         .await
 }
 
-/// The copy has the same file, which begins alike, but another transaction at the task's position.
+/// The server has its own files again, but another transaction at the task's position.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_with_another_history_stops_the_task() -> Result<()> {
+async fn a_restored_source_on_another_port_stops_the_task() -> Result<()> {
     let (migration, address) = prepare(by_position(pairs::MARIADB_TO_MARIADB), &[]).await?;
     migration
         .run(async |m| {
-            let copy = m.source.copy_datadir()?;
-            let copy: Database = m.source.start_copy(copy).await?;
+            let backup = m.source.copy_datadir()?;
             start_with_one_row(m).await?;
+            address.cut();
+            m.source.stop().await?;
+            m.source.restore_datadir(&backup)?;
+            m.source.restart().await?;
             for id in [7, 8] {
-                insert(&copy, id).await?;
+                insert(&m.source, id).await?;
             }
 
-            move_address(&address, &copy);
+            change_port(m, &address).await?;
+            address.heal();
+
+            wait_for_error(m, 51008).await?;
+            assert_eq!(m.target.rows("SELECT id FROM shop.t").await?, ["'1'"]);
+            Ok(())
+        })
+        .await
+}
+
+/// The replica has the task's last event, and has not logged the row that it has replicated since.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_from_a_copy_of_the_disk_stops_the_task() -> Result<()> {
+    let (migration, address) = prepare(by_position(pairs::MARIADB_TO_MARIADB), &[]).await?;
+    migration
+        .run(async |m| {
+            start_with_one_row(m).await?;
+            m.command(&["pause-task", TASK]).await?;
+            let replica = m.source.start_replica().await?;
+            insert(&m.source, 2).await?;
+            m.source.fail_over_to(&replica).await?;
+            insert(&replica, 3).await?;
+
+            move_address(&address, &replica);
+            m.cluster.dmctl(&["resume-task", TASK]).await?;
 
             wait_for_error(m, 51008).await?;
             assert_eq!(m.target.rows("SELECT id FROM shop.t").await?, ["'1'"]);

@@ -22,6 +22,11 @@ async fn the_advised_repair_replaces_a_reload() -> Result<()> {
             ];
             m.source.run(&lost_changes).await?;
             purge_binlog(&m.source).await?;
+            // A start time must be later than the second in which the oldest file begins.
+            let purged_at: u64 = m.source.value("SELECT UNIX_TIMESTAMP()").await?;
+            m.source
+                .wait_for_row(&format!("SELECT 1 FROM DUAL WHERE UNIX_TIMESTAMP() > {purged_at}"))
+                .await?;
             m.cluster.dmctl(&["resume-task", TASK]).await?;
             let error = wait_for_error(m, 51009).await?;
             let advice = error["Workaround"].as_str().unwrap_or_default();

@@ -59,6 +59,11 @@ async fn assert_rows_up_to(m: &Migration, id: u32) -> Result<()> {
 async fn purge_binlog(server: &Database) -> Result<()> {
     server.run(&["FLUSH LOCAL BINARY LOGS"]).await?;
     let newest = server.binlog_files().await?.pop().context("no binlog file")?;
+    purge_before(server, &newest).await
+}
+
+/// Removes all binlog files but the `newest`.
+async fn purge_before(server: &Database, newest: &str) -> Result<()> {
     // A server keeps the files that a replica reads, and those that its crash recovery still needs.
     wait_until(TIMEOUT, "the purge", async || {
         server.run(&[&format!("PURGE BINARY LOGS TO '{newest}'")]).await?;

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use dm_tests::{FixtureOptions, Migration, Pair, pairs};
 
-use super::{TASK, assert_rows_up_to, insert, prepare, purge_binlog, wait_for_error};
+use super::{TASK, assert_rows_up_to, insert, prepare, purge_before, wait_for_error};
 
 /// Leaves the task running with the row 2, after the file of the transaction `forgotten` has been purged.
 async fn purge_prepared_transaction(m: &mut Migration) -> Result<()> {
@@ -22,8 +22,7 @@ async fn purge_prepared_transaction(m: &mut Migration) -> Result<()> {
 
     m.command(&["pause-task", TASK]).await?;
     let current = m.source.binlog_files().await?.pop().unwrap_or_default();
-    m.source.run(&[&format!("PURGE BINARY LOGS TO '{current}'")]).await?;
-    assert_eq!(m.source.binlog_files().await?, [current]);
+    purge_before(&m.source, &current).await?;
     m.command(&["resume-task", TASK]).await?;
     insert(&m.source, 2).await?;
     assert_rows_up_to(m, 2).await
@@ -44,8 +43,7 @@ async fn assert_continues(pair: Pair, gtid: bool) -> Result<()> {
             assert_rows_up_to(m, 3).await?;
 
             let records = "SELECT 1 FROM dm_meta.shop_definition WHERE definition LIKE '%excluded_xa%'";
-            m.target.wait_for_row(&format!("SELECT 1 FROM DUAL WHERE NOT EXISTS ({records})")).await?;
-            purge_binlog(&m.source).await
+            m.target.wait_for_row(&format!("SELECT 1 FROM DUAL WHERE NOT EXISTS ({records})")).await
         })
         .await
 }
@@ -58,6 +56,11 @@ async fn mysql_with_gtids_may_purge_the_file() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_without_gtids_may_purge_the_file() -> Result<()> {
     assert_continues(pairs::MYSQL_57_TO_80, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_may_purge_the_file() -> Result<()> {
+    assert_continues(pairs::MARIADB_TO_MARIADB, true).await
 }
 
 /// The load of the added table cannot see the prepared row, and the stream no longer has it.

@@ -4,6 +4,7 @@ use dm_proto::error::Code;
 use dm_target::{CheckpointRow, ExecutedSet, ResumePoint};
 use dm_worker_db::{
     failure::{Failure, RetryPolicy},
+    server::{Role, ServerInfo},
     source::{SourceFingerprint, SourceGtids},
 };
 use tracing::warn;
@@ -84,9 +85,20 @@ fn other_server_error(
     }))
 }
 
-/// Makes a failure about missing transactions wait for them. The address of a source can move to a replica before that
-/// replica has applied all that it has received.
-pub fn wait_for_late_replica(failure: Failure) -> Failure {
+/// Makes a failure about missing transactions wait for them, if `source` can still receive them. The address of a source
+/// can move to a replica before that replica has applied all that it has received.
+pub fn wait_for_late_replica(failure: Failure, source: &ServerInfo) -> Failure {
+    let follows_nobody =
+        source.role() == Role::Primary && source.cluster().is_none() && !source.may_hide_upstream();
+    if follows_nobody {
+        return failure.edit_workaround(|otherwise| {
+            format!(
+                "If you can still apply these transactions on this server, do so, then run `resume-task`. If they are \
+                 lost: {otherwise}"
+            )
+        });
+    }
+
     failure.retry_policy(RetryPolicy::Unreachable).edit_workaround(|otherwise| {
         format!(
             "If this server is a replica that is still catching up, no action is needed: the task continues once the \
@@ -124,7 +136,7 @@ async fn check_has_applied_gtids(
     let failure = missing_gtids_error(context, &source, &missing, fingerprint.as_ref());
     let has_failed_over = !context.identity.has_binlog_of(&checkpoint.source_identity)
         || context.identity.reads_previous_server();
-    Err(if has_failed_over { wait_for_late_replica(failure) } else { failure })
+    Err(if has_failed_over { wait_for_late_replica(failure, &context.identity) } else { failure })
 }
 
 /// Returns the `missing` GTIDs if there are any, and the task can continue without them.

@@ -100,7 +100,7 @@ pub async fn check_binlog_retained(
         let failure =
             binlog_failure(&error).context(message).reload_workaround(diverged_source_instructions());
         if has_failed_over && error.kind == ReplicationErrorKind::Diverged {
-            wait_for_late_replica(failure)
+            wait_for_late_replica(failure, &context.identity)
         } else {
             failure
         }
@@ -179,7 +179,7 @@ pub(super) async fn read_from_relay_log(
 ) -> Option<BinlogStart> {
     let log = context.process.statuses.relay(&context.source_id)?.log()?;
     let kept = log.event_at(&context.identity.unique_id(), &BinlogPosition::new(file, pos)).await.ok()??;
-    Some(BinlogStart { created: kept.created, event: Some((kept.end, kept.hash)) })
+    Some(BinlogStart { created: kept.created, server_id: None, event: Some((kept.end, kept.hash)) })
 }
 
 /// Fails if the file's creation time or the last applied event differs from the fingerprint.

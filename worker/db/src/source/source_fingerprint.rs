@@ -75,6 +75,8 @@ pub struct AppliedEvent {
 pub struct BinlogStart {
     /// The creation time of the binlog file.
     pub created: u32,
+    /// The `server_id` under which the file was created, if it is known.
+    pub server_id: Option<u32>,
     /// The end position and the hash of the event at the requested position.
     pub event: Option<(u64, u64)>,
 }
@@ -114,7 +116,10 @@ impl SourceFingerprint {
         text.to_string()
     }
 
-    /// Returns whether the source has the applied event at its position, byte for byte, whatever its identity.
+    /// Returns whether the source has the applied event at its position, byte for byte, in a file that it has written itself.
+    ///
+    /// A replica that was made from a copy of the disk has the file too, but another `server_id`. Its later positions are its
+    /// own, and it need not have logged what it has replicated.
     pub async fn is_in_binlog(&self, source: &SourceConfig, identity: &ServerInfo) -> Result<bool, Failure> {
         let Some(applied) = &self.applied else { return Ok(false) };
         let read = async |start, hashes_event| match read_stream_start(source, identity, start, hashes_event)
@@ -126,7 +131,8 @@ impl SourceFingerprint {
 
         // In another file the position may be inside an event, about which the server would log an error.
         let file = read(StartAt::beginning_of_file(&self.file), false).await?;
-        if file.is_none_or(|file| file.created != self.created) {
+        if file.is_none_or(|file| file.created != self.created || file.server_id != Some(identity.server_id))
+        {
             return Ok(false);
         }
         let event = read(StartAt::at_or_before(BinlogPosition::new(&self.file, applied.begin)), true).await?;
@@ -225,7 +231,11 @@ async fn read_leading_events(
             .decode(&bytes)
             .map_err(|e| corrupt_event_failure("at the position of the last applied transaction", e))?;
         if matches!(event, Event::Format(_)) {
-            found = Some(BinlogStart { created: header.timestamp, event: None });
+            found = Some(BinlogStart {
+                created: header.timestamp,
+                server_id: Some(header.server_id),
+                event: None,
+            });
             if !hash_first_event {
                 break;
             }

@@ -153,6 +153,6 @@ fn check_snapshot_order(
     Err(if is_same_server {
         failure.retry_policy(RetryPolicy::Retry)
     } else {
-        wait_for_late_replica(failure)
+        wait_for_late_replica(failure, &context.identity)
     })
 }
