@@ -2,7 +2,7 @@
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, EventHeader};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder};
 use dm_replication::StartAt;
 use tokio::{sync::watch, time::timeout};
 
@@ -12,6 +12,7 @@ use crate::{
     file_reader::{BinlogFileReader, FIRST_EVENT_POS},
     log::{RelayAvailability, RelayHead, RelayLog, run_blocking},
     name,
+    verifier::EventVerifier,
 };
 
 /// The same interval that the worker requests from a source.
@@ -104,6 +105,8 @@ pub struct RelayReader {
     preamble: VecDeque<Bytes>,
     /// Tracks the checksum algorithm of the current file.
     decoder: Decoder,
+    /// Finds the events that the disk has changed, which the source may still have intact.
+    verifier: EventVerifier,
     omissions: Omissions,
 }
 
@@ -160,6 +163,7 @@ impl RelayReader {
             head: log.head.subscribe(),
             events: Some(BinlogFileReader::open(&dir.join(&at.file), at.pos)?),
             decoder: Decoder::new(log.flavor),
+            verifier: EventVerifier::default(),
             preamble: VecDeque::new(),
             omissions: Omissions::default(),
             subdir: head.subdir,
@@ -210,19 +214,14 @@ impl RelayReader {
                 .events
                 .take()
                 .ok_or(RelayError::Unavailable("an earlier read was cancelled or failed"))?;
-            let continues_event = events.is_inside_event();
+            let start = events.pos();
             if let Some(event) = events.take_buffered()? {
                 self.events = Some(events);
-                if continues_event {
-                    return Ok(event);
-                }
-                let header = EventHeader::parse(&event)
-                    .map_err(RelayError::corrupt_event(&self.file, FIRST_EVENT_POS))?;
+                let header = self.verifier.push_stored(&mut self.decoder, &event, &self.file, start)?;
                 if artificial::is_filler(&header) {
                     self.omissions.padding_bytes += event.len() as u64;
                     continue;
                 }
-                self.decoder.observe_format_description(&event);
                 return Ok(event);
             }
             let writing = head.end.file == self.file;

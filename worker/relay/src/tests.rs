@@ -103,6 +103,41 @@ async fn files_and_streams_match_the_source() {
     }
 }
 
+/// A task that received the event would stop, although the source still has it intact.
+#[tokio::test]
+async fn a_changed_byte_is_never_returned_and_keeps_readers_out_of_its_file() {
+    const EVENTS: usize = 6;
+    for (flavor, file) in [(Flavor::MariaDb, MARIADB), (Flavor::MySql, MYSQL)] {
+        let dir = tempfile::tempdir().unwrap();
+        let file = closed(file);
+        let (log, mut writer) = open(dir.path(), flavor);
+        let name = |offset: usize| format!("b.{offset:06}");
+        let events = |offset: usize| stream(&name(offset), &file, 4)[..=EVENTS].to_vec();
+        let end = 4 + events(0)[1..].iter().map(Bytes::len).sum::<usize>();
+        for offset in 4..=end {
+            write(&mut writer, &events(offset)).unwrap();
+        }
+
+        for offset in 4..end {
+            let mut changed = file[..end].to_vec();
+            changed[offset] ^= 0x40;
+            std::fs::write(dir.path().join("uuid.000001").join(name(offset)), changed).unwrap();
+
+            let at = StartAt::beginning_of_file(&name(offset));
+            let mut reader = log.open_reader(SERVER, &at).await.unwrap().unwrap();
+            let mut intact = events(offset).into_iter();
+            let error = loop {
+                match reader.next().await {
+                    Ok(event) => assert_eq!(Some(event), intact.next(), "{flavor}, offset {offset}"),
+                    Err(error) => break error,
+                }
+            };
+            assert!(matches!(error, RelayError::Corrupt(_)), "{flavor}, offset {offset}: {error}");
+            assert!(log.open_reader(SERVER, &at).await.unwrap().is_none());
+        }
+    }
+}
+
 #[tokio::test]
 async fn reader_by_gtid_starts_in_the_newest_possible_file() {
     for (flavor, file) in SERVERS {

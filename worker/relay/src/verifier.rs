@@ -1,6 +1,8 @@
 //! Verifies and hashes the events of a stream in which a large compressed transaction arrives in parts.
 use dm_binlog::{DecodeError, Decoder, EventHeader, PayloadParts, hash_event};
 
+use crate::{error::RelayError, file_reader::FIRST_EVENT_POS};
+
 #[derive(Debug, Default)]
 pub(crate) struct EventVerifier {
     incomplete: Option<PayloadParts>,
@@ -29,5 +31,28 @@ impl EventVerifier {
         let header = parts.header;
         let complete = self.incomplete.take_if(|parts| parts.is_complete());
         Ok((header, complete.map(|parts| parts.hash())))
+    }
+
+    /// Consumes the event or the part that `file` has at offset `start`, and adopts the checksum algorithm of a format
+    /// description.
+    pub fn push_stored(
+        &mut self,
+        decoder: &mut Decoder,
+        part: &[u8],
+        file: &str,
+        start: u64,
+    ) -> Result<EventHeader, RelayError> {
+        let (header, _) = self.push(decoder, part).map_err(RelayError::corrupt_event(file, start))?;
+
+        // A format description with another size can seem to turn the checksums off, including its own.
+        let is_format = decoder.observe_format_description(part).is_some();
+        let has_own_size =
+            header.next_position().is_none_or(|end| u64::from(end) == start + part.len() as u64);
+        if start == FIRST_EVENT_POS && !(is_format && has_own_size) {
+            return Err(RelayError::Corrupt(format!(
+                "the relay log file {file} has no valid format description"
+            )));
+        }
+        Ok(header)
     }
 }
