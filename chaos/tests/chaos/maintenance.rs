@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::run::Scenario;
+use dm_tests::{FixtureOptions, Migration, pairs};
 use serde_json::Value as Json;
 
 use crate::run::run;
@@ -19,6 +20,33 @@ async fn assert_survives_each_fault(seed: u64, flags: &[&str]) -> Result<()> {
     let passes = report["summary"]["diffs"]["background_passes"].as_u64();
     ensure!(passes > Some(0), "the background verification has checked nothing: {text}");
     Ok(())
+}
+
+/// The run has found this case. A repair would have written the rows that the task was about to apply.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_that_spans_two_binlog_names_is_no_difference() -> Result<()> {
+    let options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+    let migration = Migration::prepare(options, "shop", &["s1"], &["shop"]).await?;
+    migration
+        .run(async |m| {
+            m.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+            m.source.run(&["FLUSH BINARY LOGS"; 3]).await?;
+            m.start_task().await?;
+
+            m.command(&["pause-task", "shop"]).await?;
+            m.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+            m.source.restart_with_binlog_name("renamed").await?;
+            m.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+            let report = m.cluster.dmctl(&["diff", "shop", "--output=json"]).await?.json()?;
+            ensure!(report["tables"][0]["state"] == "not-compared", "{report}");
+
+            m.command(&["resume-task", "shop"]).await?;
+            m.wait_same_data().await?;
+            let report = m.cluster.dmctl(&["diff", "shop", "--output=json"]).await?.json()?;
+            ensure!(report["tables"][0]["state"] == "equal", "{report}");
+            Ok(())
+        })
+        .await
 }
 
 mod heavy {

@@ -57,6 +57,11 @@ impl BinlogRange {
         .await
     }
 
+    /// Returns the position up to which the binlog has been read.
+    pub fn position(&self) -> &BinlogPosition {
+        self.observer.position()
+    }
+
     /// Returns the next transaction, or `None` at the end of the range.
     pub async fn next_transaction(&mut self) -> Result<Option<Box<Transaction>>, Failure> {
         let (mut last_heartbeat, mut idle_heartbeats) = (BinlogPosition::default(), 0);

@@ -44,14 +44,14 @@ impl PairBounds {
     pub fn known_start(&self, applied: Option<&BinlogPosition>) -> Option<BinlogPosition> {
         let bounds = &self.source.bounds;
         match (applied, &bounds.lower, self.target.executed.resume_point()) {
-            (Some(applied), Some(lower), _) => Some(applied.min(lower).clone()),
+            (Some(applied), Some(lower), _) => Some(window_start(applied, lower)),
             (Some(applied), None, ResumePoint::Gtid(executed)) => {
                 executed.is_subset_of(bounds.gtids.as_ref()?).then(|| applied.clone())
             }
             (None, Some(lower), ResumePoint::Gtid(executed)) => {
                 self.source.logged_gtids.as_ref()?.is_subset_of(&executed).then(|| lower.clone())
             }
-            (None, Some(lower), ResumePoint::Position(applied)) => Some(applied?.min(lower.clone())),
+            (None, Some(lower), ResumePoint::Position(applied)) => Some(window_start(&applied?, lower)),
             _ => None,
         }
     }
@@ -106,12 +106,19 @@ impl PairBounds {
             (_, _, Some(lower)) => lower,
             _ => return Ok(None),
         };
-        let first = open_range(process, source, StartAt::Gtid(in_both), end.clone())
-            .await?
-            .next_transaction()
-            .await?;
-        Ok(Some(first.as_ref().map_or(end, |first| end.min(&first.start)).clone()))
+        let mut range = open_range(process, source, StartAt::Gtid(in_both), end.clone()).await?;
+        Ok(Some(match range.next_transaction().await? {
+            Some(first) => window_start(&first.start, end),
+            None if range.position().is_comparable_with(end) => end.clone(),
+            None => range.position().clone(),
+        }))
     }
+}
+
+/// Returns the earlier of the target's position and that of the source's snapshot. If their binlog names differ, the
+/// target has not reached the new name yet, although its file may have the higher number.
+fn window_start(target: &BinlogPosition, snapshot: &BinlogPosition) -> BinlogPosition {
+    if target.is_comparable_with(snapshot) { target.min(snapshot).clone() } else { target.clone() }
 }
 
 /// The changes in a window, as far as the binlog has been read.
@@ -154,10 +161,11 @@ impl Window {
     pub async fn extend(&mut self, process: &Process, source: &Source, pair: &PairBounds) -> TableResult<()> {
         while self.changes.unknown.is_none() {
             let (end, known_tables) = (binlog_end(source).await?, self.keys.len());
+            if !self.read_to.is_comparable_with(&end) {
+                self.changes.unknown = Some("the source has changed the name of its binlog".to_owned());
+                break;
+            }
             if self.read_to >= end {
-                if !self.read_to.is_comparable_with(&end) {
-                    self.changes.unknown = Some("the source has changed the name of its binlog".to_owned());
-                }
                 break;
             }
             let mut range =
