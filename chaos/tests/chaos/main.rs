@@ -8,6 +8,7 @@ mod controls;
 mod cutover_faults;
 mod demo;
 mod diff;
+mod dropped_tables;
 mod failpoints;
 mod failpoints_masters;
 mod failpoints_workers;

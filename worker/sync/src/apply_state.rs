@@ -31,8 +31,8 @@ pub struct ApplyState<'a> {
     tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
-    /// The effects of the running DDL statement on the verification state of its tables.
-    table_events: Option<PendingEvents>,
+    /// What the running DDL statement does to target tables, and its effects on their verification state.
+    table_events: Option<(Vec<TableEvent>, PendingEvents)>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,
     /// A load writes without regard to the stream, so the stream cannot promise a pause during it.
@@ -189,7 +189,8 @@ impl<'a> ApplyState<'a> {
     /// Stores what the next DDL statement does to the rows of target tables. [`Self::finish_ddl`] completes the record.
     pub async fn begin_table_events(&mut self, events: &[TableEvent]) -> Result<(), Failure> {
         if !events.is_empty() {
-            self.table_events = Some(verification::begin_events(self.context, events).await?);
+            self.table_events =
+                Some((events.to_vec(), verification::begin_events(self.context, events).await?));
         }
         Ok(())
     }
@@ -197,9 +198,14 @@ impl<'a> ApplyState<'a> {
     /// Stages the definitions after a DDL statement for the next checkpoint, and reports the statement as
     /// finished, so that other shards may run their DDL.
     pub async fn finish_ddl(&mut self) -> Result<(), Failure> {
-        if let Some(events) = self.table_events.take() {
-            verification::finish_events(&self.context.status, events);
+        if let Some((events, effects)) = self.table_events.take() {
+            verification::finish_events(&self.context.status, effects);
+            self.tables.forget_removed_targets(&events);
         }
+        // Each table that has had rows has a definition, until the source drops or renames it.
+        let exists = |table: &TableName| self.tables.tracker.get(table).is_some();
+        self.context.process.metrics.sync.retain_tables(&self.context.task, &self.context.source_id, exists);
+
         if self.tables.servers.lacks_select {
             // Such a task lists the target's tables, which show the statement only now.
             verification::request_table_list(&self.context.status);

@@ -1,101 +1,183 @@
 //! Counts row changes per target table, once when they are read and again when they are applied.
-use std::collections::HashMap;
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
 use dm_binlog::RowsKind;
 use dm_schema::TableName;
 use dm_target::{ExecutedSet, TxnId};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use prometheus::{IntCounter, IntCounterVec};
 
-/// The row counters of one attempt. Rows that it read but did not apply are dropped, because the next attempt
-/// reads them again.
-pub struct RowMetrics {
+/// The values of the label `type`.
+const KINDS: [&str; 3] = ["insert", "update", "delete"];
+
+/// The series of one subtask's target tables. They outlast its attempts, and are removed with their tables.
+pub(super) struct TableSeries {
     /// The families for read rows and for applied rows.
     families: [IntCounterVec; 2],
     /// Task, source and worker.
     labels: [String; 3],
-    state: Mutex<State>,
+    by_source: Mutex<HashMap<TableName, TableCounts>>,
 }
 
-#[derive(Default)]
-struct State {
-    /// Each table's indices into `counts`, for inserts, updates and deletes.
-    indices: HashMap<TableName, [Option<usize>; 3]>,
-    counts: Vec<Count>,
-    /// The indices of the counts with rows read since the mark.
-    fresh: Vec<usize>,
-    /// The current transaction.
-    last: Option<TxnId>,
-    /// A transaction, and the rows per index that are applied once the watermark contains it. Keeping one
-    /// mark instead of one per transaction avoids allocations on the hot path.
-    mark: Option<(TxnId, Vec<(usize, u64)>)>,
+/// The counters to which one source table adds its rows. The shards of a merged table share their series.
+struct TableCounts {
+    target: TableName,
+    /// The counters in the order of [`KINDS`]. A kind has none until its first row.
+    by_kind: [Option<Arc<Count>>; KINDS.len()],
 }
 
 struct Count {
     read: IntCounter,
     applied: IntCounter,
-    /// Rows that were read since the mark was set.
-    fresh: u64,
+    /// The rows that the current attempt has read since it set its mark.
+    fresh: AtomicU64,
+}
+
+impl TableSeries {
+    pub(super) fn new(families: [IntCounterVec; 2], labels: [&str; 3]) -> Self {
+        Self { families, labels: labels.map(str::to_owned), by_source: Mutex::default() }
+    }
+
+    /// Removes the series of each target table for none of whose source tables `exists` returns true.
+    pub(super) fn retain(&self, exists: impl Fn(&TableName) -> bool) {
+        let mut by_source = self.by_source.lock();
+        let removed = by_source.extract_if(|source, _| !exists(source));
+        let mut unused: HashSet<TableName> = removed.map(|(_, counts)| counts.target).collect();
+        if unused.is_empty() {
+            return;
+        }
+
+        for counts in by_source.values() {
+            unused.remove(&counts.target);
+        }
+        for target in &unused {
+            self.remove_series(target);
+        }
+    }
+
+    fn remove_series(&self, target: &TableName) {
+        for family in &self.families {
+            for kind in KINDS {
+                // The series does not exist if the table has had no row of this kind.
+                let _ = family.remove_label_values(&self.label_values(kind, target));
+            }
+        }
+    }
+
+    /// Returns the counters for a kind of change, and creates them at its first row.
+    fn count_of(&self, source: &TableName, target: &TableName, kind: RowsKind) -> Arc<Count> {
+        let slot = match kind {
+            RowsKind::Write => 0,
+            RowsKind::Update => 1,
+            RowsKind::Delete => 2,
+        };
+        let is_rerouted = match self.by_source.lock().get(source) {
+            Some(counts) if counts.target != *target => true,
+            Some(TableCounts { by_kind, .. }) => match &by_kind[slot] {
+                Some(count) => return Arc::clone(count),
+                None => false,
+            },
+            None => false,
+        };
+        if is_rerouted {
+            self.retain(|other| other != source);
+        }
+
+        let labels = self.label_values(KINDS[slot], target);
+        let [read, applied] = self.families.each_ref().map(|family| family.with_label_values(&labels));
+        let count = Arc::new(Count { read, applied, fresh: AtomicU64::new(0) });
+
+        let empty = || TableCounts { target: target.clone(), by_kind: Default::default() };
+        self.by_source.lock().entry(source.clone()).or_insert_with(empty).by_kind[slot] =
+            Some(Arc::clone(&count));
+        count
+    }
+
+    fn label_values<'a>(&'a self, kind: &'a str, target: &'a TableName) -> [&'a str; 7] {
+        let [task, source, worker] = self.labels.each_ref().map(String::as_str);
+        [kind, task, "0", source, worker, &target.schema, &target.table]
+    }
+}
+
+/// The row counters of one attempt. Rows that it read but did not apply are dropped, because the next attempt
+/// reads them again.
+pub struct RowMetrics {
+    series: Arc<TableSeries>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The counters with rows read since the mark.
+    fresh: Vec<Arc<Count>>,
+    /// The current transaction.
+    last: Option<TxnId>,
+    /// Keeping one mark instead of one per transaction avoids allocations on the hot path.
+    mark: Option<Mark>,
+}
+
+/// The rows that are applied once the watermark contains `txn`.
+struct Mark {
+    txn: TxnId,
+    rows: Vec<(IntCounter, u64)>,
 }
 
 impl RowMetrics {
-    pub(super) fn new(families: [IntCounterVec; 2], labels: [&str; 3]) -> Self {
-        Self { families, labels: labels.map(str::to_owned), state: Mutex::default() }
+    pub(super) fn new(series: Arc<TableSeries>) -> Self {
+        Self { series, state: Mutex::default() }
     }
 
     /// Attributes the following rows to `txn`.
     pub fn begin(&self, txn: &TxnId) {
-        self.lock().last = Some(txn.clone());
+        self.state.lock().last = Some(txn.clone());
     }
 
-    /// Counts row changes that were read from the binlog and will be applied to `table`.
-    pub fn count_read(&self, table: &TableName, kind: RowsKind, rows: u64) {
-        let (slot, kind) = match kind {
-            RowsKind::Write => (0, "insert"),
-            RowsKind::Update => (1, "update"),
-            RowsKind::Delete => (2, "delete"),
-        };
-        let state = &mut *self.lock();
-        let index = state.indices.get(table).and_then(|indices| indices[slot]).unwrap_or_else(|| {
-            let [task, source, worker] = self.labels.each_ref().map(String::as_str);
-            let labels = [kind, task, "0", source, worker, &table.schema, &table.table];
-            let [read, applied] = self.families.each_ref().map(|family| family.with_label_values(&labels));
-            let index = state.counts.len();
-            state.counts.push(Count { read, applied, fresh: 0 });
-            state.indices.entry(table.clone()).or_default()[slot] = Some(index);
-            index
-        });
-        let count = &mut state.counts[index];
+    /// Counts row changes of `source` that were read from the binlog and will be applied to `target`.
+    pub fn count_read(&self, source: &TableName, target: &TableName, kind: RowsKind, rows: u64) {
+        let count = self.series.count_of(source, target, kind);
         count.read.inc_by(rows);
-        if count.fresh == 0 && rows > 0 {
-            state.fresh.push(index);
+
+        let mut state = self.state.lock();
+        if rows > 0 && count.fresh.fetch_add(rows, Ordering::Relaxed) == 0 {
+            state.fresh.push(count);
         }
-        count.fresh += rows;
     }
 
     /// Adds rows to the applied counters once the executed set `low` contains their transactions. Rows are
     /// counted in groups, so the counters can lag behind `low`.
     pub fn count_applied(&self, low: &ExecutedSet) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.pass_mark(low);
         if state.mark.is_none() && !state.fresh.is_empty() {
-            let rows =
-                state.fresh.drain(..).map(|index| (index, std::mem::take(&mut state.counts[index].fresh)));
-            state.mark = state.last.clone().zip(Some(rows.collect()));
+            let take = |count: Arc<Count>| (count.applied.clone(), count.fresh.swap(0, Ordering::Relaxed));
+            let rows = state.fresh.drain(..).map(take).collect();
+            state.mark = state.last.clone().map(|txn| Mark { txn, rows });
             state.pass_mark(low);
         }
     }
+}
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+impl Drop for RowMetrics {
+    fn drop(&mut self) {
+        for count in &self.state.get_mut().fresh {
+            count.fresh.store(0, Ordering::Relaxed);
+        }
     }
 }
 
 impl State {
     /// Counts the mark's rows as applied and clears the mark, if `low` contains its transaction.
     fn pass_mark(&mut self, low: &ExecutedSet) {
-        if let Some((_, rows)) = self.mark.take_if(|(txn, _)| low.contains(txn)) {
-            rows.into_iter().for_each(|(index, rows)| self.counts[index].applied.inc_by(rows));
+        if let Some(mark) = self.mark.take_if(|mark| low.contains(&mark.txn)) {
+            for (applied, rows) in mark.rows {
+                applied.inc_by(rows);
+            }
         }
     }
 }

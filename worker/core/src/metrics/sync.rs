@@ -1,12 +1,15 @@
 //! Metrics of the sync unit.
+use std::{collections::HashMap, sync::Arc};
+
 use dm_process::metrics::Metrics;
-use dm_schema::ddl::StoredObject;
+use dm_schema::{TableName, ddl::StoredObject};
+use parking_lot::Mutex;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     exponential_buckets, linear_buckets,
 };
 
-use super::RowMetrics;
+use super::{RowMetrics, rows::TableSeries};
 use crate::status::SyncStats;
 
 /// The sync metric families. [`SyncMetrics::for_subtask`] returns the series of one subtask.
@@ -29,6 +32,8 @@ pub struct SyncMetrics {
     spool_bytes: IntGaugeVec,
     rows_filtered: IntGaugeVec,
     skipped_object_ddl: IntCounterVec,
+    /// The series of `added_jobs` and `finished_jobs`, by task and source.
+    table_series: Mutex<HashMap<[String; 2], Arc<TableSeries>>>,
 }
 
 /// The sync metric series of one subtask.
@@ -81,6 +86,7 @@ impl SyncMetrics {
             &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
         Ok(Self {
             worker: worker.to_owned(),
+            table_series: Mutex::default(),
             lag: metrics.add(histogram(
                 "dm_syncer_replication_lag",
                 "Seconds between a commit on the source and on the target",
@@ -183,10 +189,7 @@ impl SyncMetrics {
         let worker = self.worker.as_str();
         SubtaskSyncMetrics {
             lag: self.lag.with_label_values(&[task, source, worker]),
-            rows: RowMetrics::new(
-                [self.added_jobs.clone(), self.finished_jobs.clone()],
-                [task, source, worker],
-            ),
+            rows: RowMetrics::new(self.table_series(task, source)),
             finished_transactions: self.finished_transactions.with_label_values(&[task, worker, source]),
             source_file: self.binlog_file.with_label_values(&["master", task, source]),
             source_pos: self.binlog_pos.with_label_values(&["master", task, source]),
@@ -208,8 +211,26 @@ impl SyncMetrics {
         }
     }
 
-    /// Removes the gauges of a subtask that has left this worker.
+    fn table_series(&self, task: &str, source: &str) -> Arc<TableSeries> {
+        let create = || {
+            let families = [self.added_jobs.clone(), self.finished_jobs.clone()];
+            Arc::new(TableSeries::new(families, [task, source, &self.worker]))
+        };
+        Arc::clone(self.table_series.lock().entry([task, source].map(str::to_owned)).or_insert_with(create))
+    }
+
+    /// Removes the row counters of a subtask's target tables, unless `exists` returns true for one of their source tables.
+    pub fn retain_tables(&self, task: &str, source: &str, exists: impl Fn(&TableName) -> bool) {
+        self.table_series(task, source).retain(exists);
+    }
+
+    /// Removes the gauges of a subtask that has left this worker, and the counters of its tables, because this worker
+    /// would not learn that they are dropped.
     pub(super) fn forget(&self, task: &str, source: &str) {
+        if let Some(series) = self.table_series.lock().remove(&[task, source].map(str::to_owned)) {
+            series.retain(|_| false);
+        }
+
         let worker = self.worker.as_str();
         // The series do not exist if the subtask never reached the sync unit.
         for family in [&self.rows_missed, &self.spool_bytes, &self.rows_filtered] {

@@ -7,10 +7,16 @@ use dm_target::TableCost;
 const MEMORY: Duration = Duration::from_secs(60);
 const MAX_TABLES: usize = 3;
 const MIN_PERCENT: u128 = 5;
+/// Tables that are created and dropped all the time would otherwise stay until the times are halved.
+const MAX_TRACKED_TABLES: usize = 256;
 
 /// The time of the row statements, by table and by the reason for their cost.
 #[derive(Debug, Default)]
-pub struct SlowTables(HashMap<TableCost, Duration>);
+pub struct SlowTables {
+    times: HashMap<TableCost, Duration>,
+    /// The time of the tables that are no longer tracked.
+    other_time: Duration,
+}
 
 impl SlowTables {
     pub fn add(&mut self, times: HashMap<TableCost, Duration>) {
@@ -18,22 +24,32 @@ impl SlowTables {
             return;
         }
         if self.total() > MEMORY {
-            self.0.values_mut().for_each(|time| *time /= 2);
-            self.0.retain(|_, time| time.as_millis() > 0);
+            self.times.values_mut().for_each(|time| *time /= 2);
+            self.other_time /= 2;
         }
         for (cost, time) in times {
-            *self.0.entry(cost).or_default() += time;
+            *self.times.entry(cost).or_default() += time;
+        }
+        if self.times.len() > MAX_TRACKED_TABLES {
+            self.forget_faster_half();
         }
     }
 
+    fn forget_faster_half(&mut self) {
+        let mut tables = Vec::from_iter(self.times.drain());
+        tables.sort_by_key(|(_, time)| Reverse(*time));
+        self.other_time += tables.drain(MAX_TRACKED_TABLES / 2..).map(|(_, time)| time).sum::<Duration>();
+        self.times.extend(tables);
+    }
+
     fn total(&self) -> Duration {
-        self.0.values().sum()
+        self.other_time + self.times.values().sum::<Duration>()
     }
 
     /// Describes the tables with the largest shares of the time.
     pub fn describe(&self) -> Vec<String> {
         let total = self.total().as_micros().max(1);
-        let shares = self.0.iter().map(|(cost, time)| (100 * time.as_micros() / total, cost));
+        let shares = self.times.iter().map(|(cost, time)| (100 * time.as_micros() / total, cost));
         let mut shares: Vec<_> = shares.filter(|(percent, _)| *percent >= MIN_PERCENT).collect();
         shares.sort_by_key(|(percent, cost)| (Reverse(*percent), &cost.table));
         let describe = |(percent, TableCost { table, reason }): (u128, &TableCost)| {
@@ -56,5 +72,22 @@ mod tests {
         assert_eq!(tables.describe(), ["a takes 100% of the write time: no key"]);
         (0..5).for_each(|_| tables.add(time("b", "")));
         assert_eq!(tables.describe(), ["b takes 96% of the write time: the number or size of its changes"]);
+    }
+
+    #[test]
+    fn many_short_lived_tables_count_in_the_total_but_are_not_kept() {
+        let mut tables = SlowTables::default();
+        let time = |table: &str, millis| {
+            HashMap::from([(
+                TableCost { table: table.into(), reason: "no key" },
+                Duration::from_millis(millis),
+            )])
+        };
+        tables.add(time("slow", 1000));
+        for number in 0..3000 {
+            tables.add(time(&format!("t{number}"), 1));
+        }
+        assert!(tables.times.len() <= MAX_TRACKED_TABLES);
+        assert_eq!(tables.describe(), ["slow takes 25% of the write time: no key"]);
     }
 }

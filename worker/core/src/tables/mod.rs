@@ -17,6 +17,7 @@ pub mod persisted;
 mod persisted_tests;
 pub mod provenance;
 pub mod registry;
+pub mod removed;
 mod row_definition;
 mod running_ddl;
 pub mod schema_tracker;

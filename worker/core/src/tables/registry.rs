@@ -36,7 +36,7 @@ use crate::{
     guards::cascades::RiskyChanges,
     rules::{Rules, row_filter::RowFilter},
     status::SubtaskStatus,
-    verification,
+    verification::{self, TableEvent},
 };
 
 /// The advice for an expression filter that does not fit its table, for example after DROP COLUMN.
@@ -346,6 +346,29 @@ impl TableRegistry {
             self.foreign_keys.invalidate();
         }
         self.tracker.apply(pending);
+    }
+
+    /// Forgets the target tables that a finished statement has dropped or renamed.
+    pub fn forget_removed_targets(&mut self, events: &[TableEvent]) {
+        // The rows of a table that is renamed back and forth are still there.
+        let is_reused = |name: &TableName| {
+            events.iter().any(|event| matches!(event, TableEvent::Renamed { to, .. } if to == name))
+        };
+        for event in events {
+            match event {
+                TableEvent::Dropped(table) => {
+                    self.tracker.removed.forget_target(table);
+                    self.unverified.forget(table);
+                }
+                TableEvent::Renamed { from, to } => {
+                    if !is_reused(from) {
+                        self.tracker.removed.forget_target(from);
+                    }
+                    self.unverified.rename(from, to);
+                }
+                _ => {}
+            }
+        }
     }
 
     /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.

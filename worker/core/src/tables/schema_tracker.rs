@@ -4,10 +4,13 @@ use std::{
     sync::Arc,
 };
 
-use dm_schema::{TableModel, TableName, normalise_charset};
+use dm_schema::{TableModel, TableName, ddl::DdlStatement, normalise_charset};
 use dm_worker_db::failure::Failure;
 
-use super::listed::ListedTables;
+use super::{
+    listed::ListedTables,
+    removed::{RemovedTables, removed_names},
+};
 use crate::{
     checkpoint::{
         lookalikes::lookalike_names,
@@ -15,6 +18,10 @@ use crate::{
     },
     rules::Rules,
 };
+
+/// The number of dropped databases that are remembered. Such an entry keeps a restart from adopting the character set of
+/// a later database with the same name, but every checkpoint of a DDL statement stores all entries again.
+const MAX_DROPPED_DATABASES: usize = 16;
 
 /// The definitions of the source's tables at the stream's position, and the rules that route their rows.
 pub struct SchemaTracker {
@@ -26,12 +33,13 @@ pub struct SchemaTracker {
     cluster: String,
     tables: BTreeMap<TableName, Arc<StoredTable>>,
     online: Vec<StoredOnlineDdl>,
-    /// The migrated tables that have existed on the source during this attempt. Tables with a definition may
-    /// be missing.
+    /// The migrated tables that exist on the source. Tables with a definition may be missing.
     existing: BTreeSet<TableName>,
+    /// The tables that the source has dropped or renamed during this attempt.
+    pub(super) removed: RemovedTables,
     /// The tables whose target other sources may also write to, including those without a definition.
     pub listed: ListedTables,
-    /// Default character sets of the source's databases.
+    /// Default character sets of the source's databases. That of a dropped database is empty.
     charsets: BTreeMap<String, String>,
     excluded_xa: ExcludedXa,
     /// Whether the next checkpoint has to store the definitions.
@@ -50,6 +58,7 @@ impl SchemaTracker {
             excluded_xa: stored.excluded_xa.clone(),
             tables: stored.by_name(),
             existing: BTreeSet::new(),
+            removed: RemovedTables::default(),
             listed: ListedTables::default(),
             changed: false,
         }
@@ -126,6 +135,11 @@ impl SchemaTracker {
         }
         self.online = ddl.online.unwrap_or(std::mem::take(&mut self.online));
         self.publish_lookalikes();
+        if ddl.charsets.values().any(String::is_empty)
+            && self.charsets.values().filter(|charset| charset.is_empty()).count() >= MAX_DROPPED_DATABASES
+        {
+            self.charsets.retain(|_, charset| !charset.is_empty());
+        }
         self.charsets.extend(ddl.charsets);
         self.changed = true;
     }
@@ -164,8 +178,22 @@ impl SchemaTracker {
         self.existing.extend(names.filter(|name| matches!(rules.target_of(name), Ok(Some(_)))));
     }
 
-    /// Forgets the table names of a database that the source has dropped.
-    pub fn forget_database(&mut self, schema: &str) {
+    /// Records the tables and databases that a statement drops or renames on the source. A table remains among
+    /// [`Self::known_names`] while its target table exists.
+    pub fn record_removals(&mut self, parts: &[DdlStatement]) {
+        for name in removed_names(parts) {
+            if name.is_schema() {
+                self.forget_database(&name.schema);
+            } else if self.existing.remove(name)
+                && let Ok(Some(target)) = self.rules.target_of(name)
+            {
+                self.removed.add(name.clone(), target);
+            }
+        }
+    }
+
+    fn forget_database(&mut self, schema: &str) {
+        self.removed.forget_source_database(schema);
         self.existing.retain(|name| name.schema != schema);
         self.listed.remove_matching(|name| name.schema == schema);
     }
@@ -184,7 +212,7 @@ impl SchemaTracker {
 
     /// Like [`Self::tables_of`], for all source databases.
     pub fn known_names(&self) -> impl Iterator<Item = &TableName> {
-        self.names().chain(&self.existing)
+        self.names().chain(&self.existing).chain(self.removed.names())
     }
 
     /// Returns whether shard DDL is coordinated and several tables, of any source, may merge into `target`.

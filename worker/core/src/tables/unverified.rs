@@ -77,6 +77,32 @@ impl UnverifiedTables {
 
     fn report(&mut self, table: &TableName) {
         self.reported.insert(table.clone());
+        self.publish_finding();
+    }
+
+    /// Removes a dropped table, or the tables of a dropped database, from the finding.
+    pub fn forget(&mut self, dropped: &TableName) {
+        let before = self.reported.len();
+        self.reported
+            .retain(|table| table != dropped && !(dropped.is_schema() && table.schema == dropped.schema));
+        if self.reported.len() < before {
+            self.publish_finding();
+        }
+    }
+
+    /// Makes the finding name a renamed table by its new name.
+    pub fn rename(&mut self, from: &TableName, to: &TableName) {
+        if self.reported.remove(from) {
+            self.report(to);
+        }
+    }
+
+    fn publish_finding(&self) {
+        if self.reported.is_empty() {
+            self.status.set_findings(FINDING, &[]);
+            return;
+        }
+
         let message = format!(
             "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
              worker cannot compare the values with the source's: {}",

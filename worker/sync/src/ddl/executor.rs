@@ -409,12 +409,7 @@ impl<'a> DdlExecutor<'a> {
             plan.steps.clear();
         }
         plan.log_notes();
-        if let [part] = statement.statements.as_slice()
-            && part.kind == DdlKind::DropDatabase
-            && let Some(database) = part.subject()
-        {
-            state.tables_mut().tracker.forget_database(&database.schema);
-        }
+        state.tables_mut().tracker.record_removals(&statement.statements);
         Ok(plan)
     }
 

@@ -249,7 +249,7 @@ impl<'a> RowApplier<'a> {
                     record_skipped_rows(self.context, &table, rows.kind).await?;
                 }
                 self.metrics.event_rows.observe(count as f64);
-                self.metrics.rows.count_read(table.writer.target(), rows.kind, count);
+                self.metrics.rows.count_read(&table.source, table.writer.target(), rows.kind, count);
                 Ok(count)
             }
             table => {

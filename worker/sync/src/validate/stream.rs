@@ -128,6 +128,9 @@ impl<'a> ValidationStream<'a> {
                 self.validator.pending().touch_tables(None);
             }
         }
+        if let Some(statement) = &transaction.ddl {
+            self.validator.tables.lock().await.record_removals(&statement.statements);
+        }
         match transaction.xa.take() {
             // The validator's position must not wait for a transaction that has nothing to validate.
             Some(XaStep::Prepare(_)) if changes.is_empty() => {}

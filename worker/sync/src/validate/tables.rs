@@ -1,6 +1,6 @@
 //! Determines which tables are validated, which key identifies their rows, and how the rows are compared.
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -9,10 +9,10 @@ use dm_binlog::TableMap;
 use dm_proto::worker::{RowError, ValidatedTable};
 use dm_schema::{
     Incomparable, RowComparer, RowFinder, SqlMode, TableDefaults, TableModel, TableName,
-    create_table_from_map,
+    create_table_from_map, ddl::DdlStatement,
 };
 use dm_worker_core::{
-    context::SubtaskContext, rules::Rules, target_server::TargetCatalog,
+    context::SubtaskContext, rules::Rules, tables::removed::removed_names, target_server::TargetCatalog,
     transaction::text::charset_of_collation,
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
@@ -26,6 +26,8 @@ const DEFINITION_RETRY_DELAY: Duration = Duration::from_secs(1);
 const INCOMPARABLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Tables with a message are reported first.
 const MAX_REPORTED_TABLES: usize = 1000;
+/// This many dropped or renamed tables stay in the report, which tells of their changes that were not compared.
+const MAX_REMOVED_TABLES: usize = 100;
 /// The cache is cleared when it reaches this size.
 const MAX_CACHED_TABLE_MAPS: usize = 4096;
 
@@ -96,8 +98,12 @@ pub struct ValidatedTables {
     source: SourceCatalog,
     target: TargetCatalog,
     compares_all_columns: bool,
-    states: Vec<TableState>,
+    /// The tables by number. A number is not used again, because pending rows may still have it.
+    states: BTreeMap<u32, TableState>,
     numbers: HashMap<TableName, u32>,
+    next_number: u32,
+    /// The numbers of the tables that the source has dropped or renamed, the oldest first.
+    removed: VecDeque<u32>,
     by_map: HashMap<u64, (Arc<TableMap>, RowEventHandling)>,
     /// The cached list of the source's tables, for finding those that share a target.
     listed: Option<Vec<TableName>>,
@@ -117,8 +123,10 @@ impl ValidatedTables {
             source: SourceCatalog::new(Arc::clone(&context.source)),
             target: TargetCatalog::new(context),
             compares_all_columns,
-            states: Vec::new(),
+            states: BTreeMap::new(),
             numbers: HashMap::new(),
+            next_number: 0,
+            removed: VecDeque::new(),
             by_map: HashMap::new(),
             listed: None,
         })
@@ -128,7 +136,7 @@ impl ValidatedTables {
     pub fn invalidate_all(&mut self) {
         self.by_map.clear();
         self.listed = None;
-        for state in &mut self.states {
+        for state in self.states.values_mut() {
             state.comparable = None;
         }
     }
@@ -141,13 +149,42 @@ impl ValidatedTables {
         self.listed = None;
         self.by_map.clear();
         let mut numbers = Vec::new();
-        for (number, state) in self.states.iter_mut().enumerate() {
+        for (number, state) in &mut self.states {
             if altered.contains(&lower(&state.source)) {
                 state.comparable = None;
-                numbers.push(u32::try_from(number).unwrap_or(u32::MAX));
+                numbers.push(*number);
             }
         }
         numbers
+    }
+
+    /// Records the tables that a statement drops or renames, and forgets the oldest such tables. The pending rows of a
+    /// forgotten table are abandoned.
+    pub fn record_removals(&mut self, parts: &[DdlStatement]) {
+        for name in removed_names(parts) {
+            let numbers = if name.is_schema() {
+                let in_database = self.states.iter().filter(|(_, state)| state.source.schema == name.schema);
+                Vec::from_iter(in_database.map(|(number, _)| *number))
+            } else {
+                Vec::from_iter(self.numbers.get(name).copied())
+            };
+            self.removed.retain(|number| !numbers.contains(number));
+            self.removed.extend(numbers);
+        }
+
+        let surplus = self.removed.len().saturating_sub(MAX_REMOVED_TABLES);
+        for number in self.removed.drain(..surplus) {
+            if let Some(state) = self.states.remove(&number) {
+                self.numbers.remove(&state.source);
+            }
+        }
+    }
+
+    /// Records why a table is not validated, or that it is validated again.
+    fn set_stopped(&mut self, number: u32, reason: Option<String>) {
+        if let Some(state) = self.states.get_mut(&number) {
+            state.stopped = reason;
+        }
     }
 
     /// Returns whether the rows of a table map are tracked, and by which key. The result is cached.
@@ -171,7 +208,7 @@ impl ValidatedTables {
         let Some(target) = self.rules.target_of(&name)? else { return Ok(RowEventHandling::Skip(None)) };
         let number = self.register_table(&name, target);
         let stop = |tables: &mut Self, reason: &str| {
-            tables.states[number as usize].stopped = Some(reason.to_owned());
+            tables.set_stopped(number, Some(reason.to_owned()));
             Ok(RowEventHandling::Skip(None))
         };
         if !self.rules.keeps_all_rows(&name) {
@@ -195,7 +232,7 @@ impl ValidatedTables {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
         // The table may have gained a key, or lost a filter, since.
-        self.states[number as usize].stopped = None;
+        self.set_stopped(number, None);
         let finder = Arc::new(finder);
         if finder.key_matches_map(&model, map) {
             return Ok(RowEventHandling::Track(number, finder));
@@ -219,19 +256,28 @@ impl ValidatedTables {
 
     /// Returns the number of a source table, and assigns one if the table is new.
     fn register_table(&mut self, source: &TableName, target: TableName) -> u32 {
-        if let Some(number) = self.numbers.get(source) {
-            self.states[*number as usize].target = target;
-            return *number;
+        if let Some(&number) = self.numbers.get(source)
+            && let Some(state) = self.states.get_mut(&number)
+        {
+            state.target = target;
+            // The table may have been created again.
+            self.removed.retain(|removed| *removed != number);
+            return number;
         }
-        let number = u32::try_from(self.states.len()).unwrap_or(u32::MAX);
-        self.states.push(TableState {
-            source: source.clone(),
-            target,
-            stopped: None,
-            comparable: None,
-            obstacle: None,
-            skipped: (0, String::new()),
-        });
+
+        let number = self.next_number;
+        self.next_number = number.wrapping_add(1);
+        self.states.insert(
+            number,
+            TableState {
+                source: source.clone(),
+                target,
+                stopped: None,
+                comparable: None,
+                obstacle: None,
+                skipped: (0, String::new()),
+            },
+        );
         self.numbers.insert(source.clone(), number);
         number
     }
@@ -239,7 +285,7 @@ impl ValidatedTables {
     /// Returns the comparer of a table, building it if necessary, or else whether to retry or to abandon its
     /// rows.
     pub async fn readiness(&mut self, number: u32) -> Result<TableReadiness, Failure> {
-        let Some(state) = self.states.get(number as usize) else { return Ok(TableReadiness::Abandon) };
+        let Some(state) = self.states.get(&number) else { return Ok(TableReadiness::Abandon) };
         if state.stopped.is_some() {
             return Ok(TableReadiness::Abandon);
         }
@@ -253,13 +299,13 @@ impl ValidatedTables {
         match self.build_comparer(&source, &target).await? {
             Ok(comparable) => {
                 let comparable = Arc::new(comparable);
-                let state = &mut self.states[number as usize];
-                state.comparable = Some(Arc::clone(&comparable));
+                if let Some(state) = self.states.get_mut(&number) {
+                    state.comparable = Some(Arc::clone(&comparable));
+                }
                 Ok(TableReadiness::Ready(comparable))
             }
             Err(Incomparable::NoCommonKey { table, key }) => {
-                self.states[number as usize].stopped =
-                    Some(Incomparable::NoCommonKey { table, key }.to_string());
+                self.set_stopped(number, Some(Incomparable::NoCommonKey { table, key }.to_string()));
                 Ok(TableReadiness::Abandon)
             }
             Err(error) => {
@@ -272,7 +318,8 @@ impl ValidatedTables {
     /// Returns `Abandon` if a table could not be compared for [`INCOMPARABLE_TIMEOUT`], and otherwise
     /// `RetryLater`.
     fn retry_or_abandon(&self, number: u32) -> TableReadiness {
-        let since = self.states[number as usize].obstacle.as_ref().map(|(since, ..)| since.elapsed());
+        let obstacle = self.states.get(&number).and_then(|state| state.obstacle.as_ref());
+        let since = obstacle.map(|(since, ..)| since.elapsed());
         if since.is_some_and(|since| since >= INCOMPARABLE_TIMEOUT) {
             TableReadiness::Abandon
         } else {
@@ -347,7 +394,7 @@ impl ValidatedTables {
     /// Records why a table cannot be compared at present. Its definitions are read again before the next
     /// query.
     pub fn record_obstacle(&mut self, number: u32, reason: String) {
-        if let Some(state) = self.states.get_mut(number as usize) {
+        if let Some(state) = self.states.get_mut(&number) {
             state.comparable = None;
             let since = state.obstacle.as_ref().map_or_else(Instant::now, |(since, ..)| *since);
             state.obstacle = Some((since, reason, Instant::now()));
@@ -356,14 +403,14 @@ impl ValidatedTables {
 
     /// Records that the rows of a table could be read.
     pub fn clear_obstacle(&mut self, number: u32) {
-        if let Some(state) = self.states.get_mut(number as usize) {
+        if let Some(state) = self.states.get_mut(&number) {
             state.obstacle = None;
         }
     }
 
     /// Counts `changes` changes of a table as not compared, for `reason`.
     pub fn record_skipped(&mut self, number: u32, changes: u64, reason: &str) {
-        if let Some(state) = self.states.get_mut(number as usize).filter(|_| changes > 0) {
+        if let Some(state) = self.states.get_mut(&number).filter(|_| changes > 0) {
             state.skipped.0 += changes;
             if state.skipped.1 != reason {
                 state.skipped.1 = reason.to_owned();
@@ -375,7 +422,7 @@ impl ValidatedTables {
     /// tables first. Tables that occur in `errors` include their column names.
     pub fn to_report(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
         let mut tables: Vec<ValidatedTable> =
-            self.states.iter().map(|state| state.to_report(errors)).collect();
+            self.states.values().map(|state| state.to_report(errors)).collect();
         tables.sort_by_key(|table| (!table.stopped, table.message.is_empty()));
         tables.truncate(MAX_REPORTED_TABLES);
         tables

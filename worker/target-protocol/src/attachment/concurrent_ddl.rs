@@ -42,6 +42,8 @@ impl Attachment {
             shared.drain_tables(&ddl.tables).await?;
         }
         let mut tasks = self.tasks.lock().await;
+        // The set keeps the memory of each finished statement until its task is joined.
+        while tasks.try_join_next().is_some() {}
         shared.check_alive()?;
         // There is no await below, so cancellation cannot leave the state half updated.
         let mut state = shared.state();
