@@ -3,7 +3,8 @@
 use super::DiffScope;
 use dm_proto::error::{Code, Error};
 use dm_proto::pb::{
-    DiffObject, DiffObjectState, DiffProgress, DiffStage, DiffTable, DiffTableState, GetDiffResponse,
+    DiffMode, DiffObject, DiffObjectState, DiffProgress, DiffStage, DiffTable, DiffTableState,
+    GetDiffResponse,
 };
 use std::collections::{BTreeMap, HashSet};
 
@@ -75,6 +76,13 @@ impl DiffReport {
     /// Returns the tables that a repair would change.
     pub fn repairable_tables(&self) -> impl Iterator<Item = &DiffTable> {
         self.response.tables.iter().filter(|table| differing_rows(table) > 0)
+    }
+
+    /// Returns whether this is a repair that has left rows different, each for a reason that its table names.
+    pub fn has_only_rejected_repairs(&self) -> bool {
+        self.response.mode() == DiffMode::DiffRepair
+            && self.repairable_tables().next().is_some()
+            && self.repairable_tables().all(|table| !table.reason.is_empty())
     }
 
     /// Returns the names of the tables that differ or were not compared.

@@ -79,6 +79,16 @@ struct ShardProgress<'a> {
     open: Option<&'a PendingDdl>,
 }
 
+/// The start of a staging column's quoted name in a shape.
+const STAGING_COLUMN_PREFIX: &str = "`_dm_new";
+
+impl ShardProgress<'_> {
+    /// Returns whether the shard writes to a staging column, which stays until the other shards use it too.
+    fn is_staged(&self) -> bool {
+        self.open.is_none() && self.shape.contains(STAGING_COLUMN_PREFIX)
+    }
+}
+
 /// Returns the shard DDL locks of a task, or of all tasks if `task` is empty.
 pub fn shard_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let tasks = state.tasks.iter().filter(|(name, _)| task.is_empty() || *name == task);
@@ -161,9 +171,13 @@ fn table_lock(
     unreported: &[Shard],
 ) -> Option<ShardLock> {
     let first = entries.iter().filter_map(|e| Some((e.open?.serial, e))).min_by_key(|(serial, _)| *serial);
-    let ahead = || entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| e.ddls);
+    let ahead = || entries.iter().filter(|e| !e.ddl.is_empty()).max_by_key(|e| (e.is_staged(), e.ddls));
     let first = first.map(|(_, entry)| entry).or_else(ahead)?;
     let has = |e: &&ShardProgress<'_>| {
+        // A shard that still uses the old column is behind, even if it has run the same statement earlier.
+        if first.is_staged() && !e.is_staged() {
+            return false;
+        }
         e.ddl == first.ddl || e.ddls > first.ddls || (e.shape == first.shape && !e.shape.is_empty())
     };
     let (synced, unsynced): (Vec<&ShardProgress<'_>>, Vec<&ShardProgress<'_>>) =

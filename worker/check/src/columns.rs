@@ -1,4 +1,5 @@
 //! Pre-check that the target's columns can store the values of the source's columns.
+mod advice;
 
 use dm_binlog::Flavor;
 use dm_proto::{
@@ -66,6 +67,7 @@ async fn compare_tables(
     let mut unchecked = Vec::new();
     let (mut errors, mut warnings, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
+    let mut advice = advice::ColumnAdvice::default();
     let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
         (Vec::new(), Vec::new(), Vec::new());
     let mut full_text = Vec::new();
@@ -116,6 +118,7 @@ async fn compare_tables(
             Some(_) if subtask.is_restored => {}
             Some(other) => {
                 let other = other.renamed(to.clone());
+                advice.add_missing_columns(&model, &other, &extracted);
                 errors.extend(incompatible_columns(&model, &other).iter().map(ToString::to_string));
                 narrow.extend(narrower_columns(&model, &other).iter().map(ToString::to_string));
                 errors.extend(
@@ -124,6 +127,7 @@ async fn compare_tables(
             }
             None if !extracted.is_empty() => {
                 errors.push(missing_extract_table_error(name, to, &extracted).error.message.clone());
+                advice.add_missing_table(to, &extracted);
             }
             None => {
                 // Without a load, either the operator or a DDL statement in the binlog creates the table.
@@ -244,10 +248,9 @@ async fn compare_tables(
         return Ok(());
     }
     items.require(ITEM, errors.is_empty(), || {
-        Failure::new(Code::CheckFailed, format_entries(&errors)).scope(Scope::Downstream).workaround(
-            "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
-             MODIFY), or exclude the tables with block-allow-list.",
-        )
+        Failure::new(Code::CheckFailed, format_entries(&errors))
+            .scope(Scope::Downstream)
+            .workaround(advice.into_workaround(errors.len()))
     });
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Applies `ignore-checking-items` to the results of the pre-check.
 use std::collections::BTreeSet;
 
+use dm_worker_core::added::ADDED_TABLES;
 use dm_worker_db::problem::Impact;
 
 use super::{
@@ -38,7 +39,9 @@ pub fn apply_ignored_items(ignored: &BTreeSet<String>, items: &mut CheckItems) {
     let all = ignored.contains("all");
     let covers = |item: &str| {
         let part = ITEM_ALIASES.iter().any(|(name, of)| *of == item && ignored.contains(*name));
-        !MANDATORY_ITEMS.contains(&item) && (all || part || ignored.contains(item))
+        // The task repeats this check when it starts, and only the item's own name confirms that the target has the rows.
+        let is_covered_by_all = all && item != ADDED_TABLES;
+        !MANDATORY_ITEMS.contains(&item) && (is_covered_by_all || part || ignored.contains(item))
     };
     let list = items.list_mut();
     list.retain(|item| item.impact != Impact::Warning || !covers(&item.name));

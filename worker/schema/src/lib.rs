@@ -44,10 +44,11 @@ pub use filter::{
     target_databases,
 };
 pub use merge::{
-    AlterClauses, ColumnReset, DefinitionConflict, MergeTurn, OtherShard, RemainingDdl, ShardMerge,
-    ShardMergeState, ShardSourceState, added_columns, column_name_after, describe_table_mismatch,
-    is_staging_column, lost_values, recreated_column, remaining_ddl, resolve_numbered_foreign_keys,
-    shard_load_problems, split_alter,
+    AlterClauses, ColumnReset, ConflictRemedy, DefinitionConflict, LosslessChange, MergeTurn, OtherShard,
+    PlannedReset, RemainingDdl, ShardMerge, ShardMergeState, ShardSourceState, add_for_one_shard,
+    added_columns, column_name_after, describe_table_mismatch, is_staging_column, lossless_change,
+    lost_values, recreated_column, remaining_ddl, resolve_numbered_foreign_keys, shard_load_problems,
+    split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,

@@ -1,13 +1,14 @@
 //! The statement after which a target table accepts the source's rows.
 use std::sync::Arc;
 
-use dm_proto::UnitKind;
+use dm_proto::{UnitKind, error::shell_word};
 use dm_schema::{
-    ALLOW_ZERO_DATES_SQL, Column, SqlMode, TableModel, TableName, WriteError,
+    ALLOW_ZERO_DATES_SQL, Column, LosslessChange, SqlMode, TableModel, TableName, WriteError,
+    add_for_one_shard,
     charset::default_collation,
     incompatible_columns,
     lex::{Cursor, TokenKind, tokenize},
-    narrower_columns, quote_identifier,
+    lossless_change, narrower_columns, quote_identifier,
 };
 use dm_worker_core::{
     checkpoint::stored::StoredTable,
@@ -34,6 +35,8 @@ struct FailedTable<'a> {
     /// The definition of `source` as SQL.
     create: String,
     target: TableName,
+    /// The definition that the source has now, which may be newer than `source`.
+    current: Option<TableModel>,
 }
 
 /// Returns the advice for the target table with the quoted name `target`, or `None` if its definition does not show the
@@ -45,6 +48,18 @@ pub async fn advise(
     tracked: Option<&TableModel>,
 ) -> Result<Option<String>, Failure> {
     let Some(table) = FailedTable::read(context, target, tracked).await? else { return Ok(None) };
+    let existing = TargetCatalog::new(context).read_model(&table.target).await?;
+    let special = match (&existing, defect) {
+        (Some(existing), TableDefect::Missing) => table.misspelling_advice(existing),
+        (Some(existing), TableDefect::Narrow(column)) if table.is_merged()? => {
+            table.merged_type_advice(existing, column.as_deref())?
+        }
+        _ => None,
+    };
+    if special.is_some() {
+        return Ok(special);
+    }
+
     let lacks_values = *defect == TableDefect::Missing && context.status.unit() == Some(UnitKind::Sync);
     if lacks_values {
         // Without this risk, an earlier diff would vouch for a table that is created empty.
@@ -54,7 +69,6 @@ pub async fn advise(
             "the table or a column was missing on the target",
         );
     }
-    let existing = TargetCatalog::new(context).read_model(&table.target).await?;
     let sql = match &existing {
         Some(existing) => table.alter_statement(existing, defect)?,
         None => table.create_statements().await?,
@@ -92,10 +106,77 @@ impl<'a> FailedTable<'a> {
             None => None,
         };
         // The server's text is preferred, because a model lacks comments, CHECK constraints and partitions.
-        let current =
-            current.filter(|(model, _)| tracked.is_none_or(|tracked| tracked.has_same_column_layout(model)));
-        let definition = current.or_else(|| tracked.map(|model| (model.clone(), model.to_create())));
-        Ok(definition.map(|(source, create)| Self { context, rules, source, create, target }))
+        let printed = current
+            .clone()
+            .filter(|(model, _)| tracked.is_none_or(|tracked| tracked.has_same_column_layout(model)));
+        let definition = printed.or_else(|| tracked.map(|model| (model.clone(), model.to_create())));
+        let current = current.map(|(model, _)| model);
+        Ok(definition.map(|(source, create)| Self { context, rules, source, create, target, current }))
+    }
+
+    /// Returns whether the target table may have the rows of other shards.
+    fn is_merged(&self) -> Result<bool, Failure> {
+        for other in self.context.other_subtasks.iter() {
+            if Rules::new(other)?.may_write_to(&self.target) {
+                return Ok(true);
+            }
+        }
+        Ok(self.context.subtask.shard_mode.is_some() && self.rules.routes_to(&self.target))
+    }
+
+    /// Returns the advice for a tracked column that both servers have under another name. Adding the column would split
+    /// its values over the two names.
+    fn misspelling_advice(&self, existing: &TableModel) -> Option<String> {
+        let current = self.current.as_ref()?;
+        let is_misspelt = |(tracked, actual): &(&Column, &Column)| {
+            existing.column(&tracked.name).is_none()
+                && current.column(&tracked.name).is_none()
+                && existing.column(&actual.name).is_some()
+                && self.source.column(&actual.name).is_none()
+        };
+        let (tracked, actual) = self.source.columns.iter().zip(&current.columns).find(is_misspelt)?;
+
+        let [tracked, actual] = [tracked, actual].map(|column| quote_identifier(&column.name));
+        let name = &self.source.name;
+        let [task, source, schema, table] =
+            [self.context.task.as_str(), &self.context.source_id, name.schema.as_str(), &name.table]
+                .map(shell_word);
+        let update = format!("dmctl binlog-schema update {task} {schema} {table}");
+        Some(format!(
+            "The tracked definition has column {tracked} where the source and the target have {actual}. Run `{update} \
+             --from-source -s {source}`, then `resume-task`. If the source has altered the table since this position, \
+             save the earlier CREATE TABLE statement in a file, and run `{update} FILE -s {source}` instead."
+        ))
+    }
+
+    /// Returns the advice for a column of a merged table that does not hold the shard's values. Returns `None` if the
+    /// shard's own type holds the values of the other shards too.
+    fn merged_type_advice(
+        &self,
+        existing: &TableModel,
+        column: Option<&str>,
+    ) -> Result<Option<String>, Failure> {
+        let create = self.translate(&self.create, (&self.source.name, &self.target))?;
+        let wanted = StoredTable::from_create(&self.target, create).model()?;
+        let names = match column {
+            Some(name) => vec![name.to_owned()],
+            None => narrow_columns(&self.source, existing),
+        };
+        let change =
+            names.iter().find_map(|name| lossless_change(existing.column(name)?, wanted.column(name)?));
+
+        let alter = format!("{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {}", self.target);
+        Ok(change.map(|change| match change {
+            LosslessChange::Widen(clause) => format!(
+                "Run \"{alter} {clause};\" on the target, so that the column holds the values of all shards, then run \
+                 `resume-task`."
+            ),
+            LosslessChange::SetAside(clauses) => format!(
+                "No type holds both this shard's values and those on the target. Once all shards have the new type, \
+                 run \"{alter} {clauses};\" on the target, which keeps the old values, then run `resume-task` and \
+                 `dmctl diff --repair`."
+            ),
+        }))
     }
 
     /// Converts a definition of the source into one line of the target's dialect.
@@ -147,6 +228,10 @@ impl<'a> FailedTable<'a> {
             create = self.translate(&self.source.to_create(), names)?;
         }
         let clauses = match defect {
+            TableDefect::Missing if self.is_merged()? => {
+                let missing = wanted.columns.iter().filter(|column| existing.column(&column.name).is_none());
+                missing.map(add_for_one_shard).collect()
+            }
             TableDefect::Missing => add_clauses(&self.source, existing, &create),
             TableDefect::Narrow(Some(column)) => modify_clauses(std::slice::from_ref(column), &create),
             TableDefect::Narrow(None) => modify_clauses(&narrow_columns(&self.source, existing), &create),
@@ -179,7 +264,12 @@ fn add_clauses(source: &TableModel, existing: &TableModel, create: &str) -> Vec<
             Some(previous) => format!("AFTER {}", quote_identifier(&previous.name)),
             None => "FIRST".to_owned(),
         };
-        Some(format!("ADD COLUMN {} {position}", column_definition(create, &column.name)?))
+        let mut text = format!("ADD COLUMN {} {position}", column_definition(create, &column.name)?);
+        if column.auto_increment {
+            // The server rejects an AUTO_INCREMENT column without an index.
+            text += &format!(", ADD KEY ({})", quote_identifier(&column.name));
+        }
+        Some(text)
     };
     missing.filter_map(clause).collect()
 }

@@ -9,6 +9,7 @@ use dm_proto::{
     error::{Code, with_subtask},
     worker::{DefinitionOp, DefinitionRequest, DefinitionResponse, DrainRequest, Stage},
 };
+use dm_schema::TableName;
 use dm_worker_core::{
     context::{ApplyGate, Process, RetryHints},
     desired::DesiredSubtask,
@@ -348,15 +349,26 @@ impl SubtaskActor {
         })
     }
 
-    /// Shows or changes a table definition. Rejects the request unless the subtask is paused, when nothing
-    /// else writes its checkpoint.
-    async fn handle_definition_call(&self, call: DefinitionCall) {
-        let desired = self.desired.borrow().clone();
-        let Some(desired) = desired
-            .filter(|_| self.status.stage() == Stage::Paused && !matches!(self.state, State::Attempting(_)))
-        else {
+    /// Shows or changes a table definition. Rejects the request unless the subtask is paused, when nothing else writes
+    /// its checkpoint, or is blocked at a shard's DDL.
+    async fn handle_definition_call(&mut self, call: DefinitionCall) {
+        if call.request.op() == DefinitionOp::DefinitionShow
+            && let Some(look_up) = self.status.waiting_definitions()
+        {
+            let name = TableName::new(&call.request.schema, &call.request.table);
+            let shown =
+                look_up(&name).map(|text| DefinitionResponse { text, ..DefinitionResponse::default() });
+            return call.respond_with(std::future::ready(shown)).await;
+        }
+
+        let Some(desired) = self.desired.borrow().clone() else { return call.reject_not_paused() };
+        if self.status.has_shard_conflict() {
+            // The status says Paused, but the unit still owns the checkpoint. The next attempt decides the statement again.
+            self.stop_attempt(Some(&desired)).await;
+        } else if self.status.stage() != Stage::Paused || matches!(self.state, State::Attempting(_)) {
             return call.reject_not_paused();
-        };
+        }
+
         let attempt = self.new_attempt(&desired, CancellationToken::new());
         let request = call.request.clone();
         // This future is large and rarely needed. Unboxed, it would enlarge every wait.

@@ -2,6 +2,7 @@
 mod apply_state;
 mod checkpoint;
 mod ddl;
+mod definition_text;
 mod failed_transaction;
 mod hold;
 mod operators;
@@ -9,6 +10,7 @@ mod pending_operators;
 mod pipeline;
 mod rows;
 mod shard_report;
+mod shard_state;
 mod start;
 mod stop_point;
 mod target;

@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::{
-    error::Code,
+    error::{Code, shell_word},
     worker::{ShardDdl, ShardPause, ShardReport, ShardTable},
 };
 use dm_schema::{ALLOW_ZERO_DATES_SQL, is_staging_column, quote_identifier};
@@ -43,7 +43,7 @@ impl<'a> ShardReporter<'a> {
         let (_, applied) = self.context.status.sync.positions();
         let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
         self.withheld_until = withheld_until;
-        self.context.status.set_staging_columns(&staging_findings(catalog)?);
+        self.context.status.set_staging_columns(&staging_findings(&self.context.task, catalog)?);
         let digest =
             xxh3_64(format!("{:?}{:?}{:?}", report.texts, report.tables, self.pauses).as_bytes()).max(1);
         self.context.status.set_shards(ShardReport { ddl, digest, pauses: self.pauses.clone(), ..report });
@@ -58,7 +58,9 @@ impl<'a> ShardReporter<'a> {
 }
 
 /// Returns a finding for each staging column to which shards of this source write.
-fn staging_findings(catalog: &SchemaTracker) -> Result<Vec<Failure>, Failure> {
+fn staging_findings(task: &str, catalog: &SchemaTracker) -> Result<Vec<Failure>, Failure> {
+    // The commands name no source, because the other sources may write to the column too.
+    let task = shell_word(task);
     let mut staged = BTreeMap::new();
     for shard in catalog.names().filter_map(|name| catalog.get(name)) {
         for (column, staging) in shard.merge.renamed.iter().filter(|(_, name)| is_staging_column(name)) {
@@ -75,8 +77,8 @@ fn staging_findings(catalog: &SchemaTracker) -> Result<Vec<Failure>, Failure> {
         );
         Failure::new(Code::ShardColumnRecreated, message).workaround(format!(
             "Alter the remaining shards, which `dmctl shard-ddl-lock` lists. If they will not follow, run \
-             `dmctl pause-task`, run \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {} DROP COLUMN {staging};\" on the \
-             target (rename the column instead if the table has no column {column}), then run `dmctl resume-task` \
+             `dmctl pause-task {task}`, run \"{ALLOW_ZERO_DATES_SQL}; ALTER TABLE {} DROP COLUMN {staging};\" on the \
+             target (rename the column instead if the table has no column {column}), then run `dmctl resume-task {task}` \
              and `dmctl diff --repair`.",
             target.quoted()
         ))

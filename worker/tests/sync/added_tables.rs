@@ -201,8 +201,13 @@ async fn a_finished_full_task_rejects_added_tables() -> Result<()> {
     select_databases(&mut fixture, "shop, late", "");
     let error = assert_rules_rejected(&fixture, &leader, 2).await?;
     assert!(error.contains("`late`.`t`") && error.contains("`task-mode: full`"), "{error}");
+
+    // Only the check's own name confirms that the target has the rows.
+    fixture.add_rules("", "ignore-checking-items: [all]\n");
+    assert_rules_rejected(&fixture, &leader, 3).await?;
+
     select_databases(&mut fixture, "shop", "");
-    leader.assign(fixture.bound_sources(3, MetaStage::MetaCreated)).await?;
+    leader.assign(fixture.bound_sources(4, MetaStage::MetaCreated)).await?;
     leader.wait_for_stage(Stage::Finished).await.map(drop)
 }
 

@@ -291,6 +291,37 @@ async fn a_rejected_transaction_is_skipped_completely() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_misspelt_column_in_a_given_definition_is_not_added_to_the_target() -> Result<()> {
+    const FROM_SOURCE: &str = "shop t --from-source -s s1`";
+    let (fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.pause(&leader).await?;
+    let misspelt = DefinitionRequest {
+        source_id: "s1".to_owned(),
+        task: TASK.to_owned(),
+        task_revision: 1,
+        op: DefinitionOp::DefinitionSet.into(),
+        schema: "shop".to_owned(),
+        table: "t".to_owned(),
+        create: "CREATE TABLE t (id INT PRIMARY KEY, vv VARCHAR(20))".to_owned(),
+        ..DefinitionRequest::default()
+    };
+    let set = leader.request_definition(&fixture.address, misspelt.clone()).await?;
+    assert!(set.text.contains("has column `vv`") && set.text.contains(FROM_SOURCE), "{set:?}");
+
+    fixture.resume(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
+    let stopped = leader.wait_for_subtask("the row is rejected", TIMEOUT, |s| !s.errors.is_empty()).await?;
+    let error = &stopped.errors[0];
+    assert!(error.code == 36027 && error.workaround.contains(FROM_SOURCE), "{error:?}");
+
+    let from_source = DefinitionRequest { from_source: true, ..misspelt };
+    assert_eq!(leader.request_definition(&fixture.address, from_source).await?.error, None);
+    fixture.resume(&leader).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, ALL_ROWS, ALL_ROWS).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Result<()> {
     let (fixture, leader) = start_with_tables(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let request = |op: DefinitionOp, create: &str| DefinitionRequest {

@@ -99,6 +99,8 @@ pub(super) fn render_next_commands(report: &DiffReport, is_shortened: bool) -> V
         }
         DiffStage::DiffStopped | DiffStage::DiffFailed => vec![("start again", scope.command(mode_flags))],
         DiffStage::DiffFinished if report.exit_code() == 0 || report.error().is_some() => Vec::new(),
+        // The same command would fail again, and the reason of each table says what to do first.
+        DiffStage::DiffFinished if report.has_only_rejected_repairs() => Vec::new(),
         DiffStage::DiffFinished if report.repairable_tables().next().is_some() => {
             vec![("repair the rows", scope.command("--repair"))]
         }

@@ -106,8 +106,28 @@ async fn sources_that_wait_for_each_other_conflict(merge: &Merge) -> Result<()> 
     merge.run(FIRST, &["ALTER TABLE $t CHANGE v w INT"]).await?;
     merge.run(SECOND, &["ALTER TABLE $t CHANGE v typo INT", "ALTER TABLE $t CHANGE typo w INT"]).await?;
     let advice = wait_for_conflict(merge, ["CHANGE v w INT", "CHANGE v typo INT"]).await?;
-    merge.follow(&advice.replace("SQL;", "ALTER TABLE shop.t_11 CHANGE v w INT;"), "binlog replace").await?;
+    merge.follow(&advice, "binlog replace").await?;
     merge.run(ALL, &["UPDATE $t SET w = w + 1"]).await?;
+    merge.check_equal(ALL).await
+}
+
+/// Without a source, a row on the target may be one of its own, so a repair must not overwrite it.
+#[tokio::test]
+async fn a_repair_advises_starting_the_source_that_it_lacks() -> Result<()> {
+    let merge = Merge::start([MariaDb; 3], "optimistic", &[ALL]).await?;
+    let cluster = &merge.f.cluster;
+    cluster.dmctl(&["stop-task", TASK, "-s", "s1"]).await?.success()?;
+    merge.f.target.run(&["UPDATE shop.t SET v = 9 WHERE id = 101"]).await?;
+
+    let repair = ["diff", TASK, "--repair", "--yes"];
+    let shown = cluster.dmctl(&[&repair[..], &["--output", "table"]].concat()).await?.stdout;
+    ensure!(shown.contains("start-task") && !shown.contains("repair the rows"), "{shown}");
+
+    let report = cluster.dmctl(&repair).await?.json()?;
+    let file = cluster.write("task.yaml", &merge.task.yaml())?.display().to_string();
+    merge.follow(&text(&report["tables"][0]["reason"]).replace("shop.yaml", &file), "start-task").await?;
+    merge.wait_synced().await?;
+    cluster.dmctl(&repair).await?.success()?;
     merge.check_equal(ALL).await
 }
 

@@ -1,6 +1,6 @@
 //! The pre-check compares the shards of all sources.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Server::{MariaDb, MySql57, MySql80},
     wait_until,
@@ -102,5 +102,24 @@ async fn colliding_counters_and_different_expressions_get_a_warning() -> Result<
     merge.f.cluster.dmctl(&["start-task", &file, "--remove-meta"]).await?.success()?;
     merge.wait_synced().await?;
     ensure!(rows(&merge.f.target, "SELECT shard FROM shop.t WHERE id = 1").await?.len() == 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_advised_statement_adds_the_column_of_a_route() -> Result<()> {
+    let merge = Merge::prepare([MariaDb; 3], "optimistic", &[("t", &[1, 11])]).await?;
+    let route = "target-table: t, extract-table: {table-regexp: 't_(.*)', target-column: shard}";
+    let yaml = merge.task.yaml().replace("target-table: t", route);
+    let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT, x VARCHAR(9)) CHARSET utf8mb4";
+    merge.f.target.run(&["CREATE DATABASE shop", create]).await?;
+
+    let output = submit(&merge, "check-task", &yaml).await?;
+    let start = output.find("ALTER TABLE").with_context(|| output.clone())?;
+    let (statement, _) = output[start..].split_once(';').with_context(|| output.clone())?;
+    merge.f.target.run(&[statement]).await?;
+
+    submit(&merge, "start-task", &yaml).await?;
+    merge.wait_synced().await?;
+    ensure!(rows(&merge.f.target, "SELECT DISTINCT shard FROM shop.t").await? == ["shard='1'", "shard='11'"]);
     Ok(())
 }

@@ -13,6 +13,8 @@ const SPLIT: Table = ("split", &[1, 11]);
 const DROP: &str = "ALTER TABLE $t DROP x";
 const ADD: &str = "ALTER TABLE $t ADD x INT";
 const BOTH: &str = "ALTER TABLE $t DROP x, ADD x INT";
+/// A column that returns with another type cannot share the old one, so it needs a staging column.
+const AS_BIGINT: &str = "ALTER TABLE $t DROP x, ADD x BIGINT NOT NULL DEFAULT 1";
 /// Adds a row with a value in the new column. The shard's other rows must have the default.
 const INSERT: &str = "INSERT INTO $t (id, x) SELECT MAX(id) + 1, MAX(id) FROM $t";
 
@@ -59,12 +61,12 @@ async fn scripts_finish_with_equal_data(merge: &Merge) -> Result<()> {
 async fn killed_workers_lose_nothing(merge: &mut Merge) -> Result<()> {
     for (table, between) in [(PAIR, &[][..]), (MANY, &[11, 3, 12])] {
         let (first, last): (Table, Table) = ((table.0, &[1]), (table.0, &[2]));
-        merge.run_and_kill(first, BOTH, "after_statement").await?;
+        merge.run_and_kill(first, AS_BIGINT, "after_statement").await?;
         merge.run(first, &[INSERT]).await?;
-        merge.run((table.0, between), &[BOTH, INSERT]).await?;
+        merge.run((table.0, between), &[AS_BIGINT, INSERT]).await?;
         merge.run(last, &["INSERT INTO $t (id, x) VALUES (250, 1)"]).await?;
         merge.wait_for_row(table.0, 250).await?;
-        merge.run_and_kill(last, BOTH, "after_statement").await?;
+        merge.run_and_kill(last, AS_BIGINT, "after_statement").await?;
         merge.run(table, &[INSERT]).await?;
         merge.check_equal(table).await.context("after the kills")?;
     }
@@ -72,7 +74,8 @@ async fn killed_workers_lose_nothing(merge: &mut Merge) -> Result<()> {
 }
 
 async fn a_shard_that_no_other_follows_is_not_synced(merge: &Merge) -> Result<()> {
-    merge.run((PAIR.0, &[1]), &[DROP, ADD, "INSERT INTO $t (id, x) VALUES (170, 1)"]).await?;
+    let add = "ALTER TABLE $t ADD x INT NOT NULL DEFAULT 2";
+    merge.run((PAIR.0, &[1]), &[DROP, add, "INSERT INTO $t (id, x) VALUES (170, 1)"]).await?;
     merge.wait_for_row(PAIR.0, 170).await?;
     let status = merge.wait_status("s0", |s| s["sync"]["syncerBinlog"] == s["sync"]["masterBinlog"]).await?;
     ensure!(status["sync"]["synced"] == false, "{status}");
@@ -89,8 +92,26 @@ async fn a_shard_that_no_other_follows_is_not_synced(merge: &Merge) -> Result<()
     merge.check_equal(PAIR).await
 }
 
+/// A reset of many rows takes several statements. The kill comes after the first, whose record then remains.
+#[tokio::test]
+async fn an_interrupted_reset_continues() -> Result<()> {
+    let mut merge = Merge::start([MariaDb; 3], "optimistic", &[PAIR]).await?;
+    let outcome = async {
+        let shard: Table = (PAIR.0, &[2]);
+        merge
+            .run(shard, &["INSERT INTO $t (id, x) SELECT seq, 'old' FROM shop.seq_1000_to_8000", DROP])
+            .await?;
+        merge.wait_synced().await?;
+
+        merge.run_and_kill(shard, "ALTER TABLE $t ADD x VARCHAR(9)", "after_done").await?;
+        merge.check_equal(PAIR).await
+    };
+    let outcome = Box::pin(outcome).await;
+    merge.f.cluster.attach_logs(outcome)
+}
+
 async fn unlock_cannot_restore_old_values(merge: &Merge) -> Result<()> {
-    merge.run((SPLIT.0, &[1]), &[DROP, "ALTER TABLE $t ADD x VARCHAR(9)", INSERT]).await?;
+    merge.run((SPLIT.0, &[1]), &[DROP, "ALTER TABLE $t ADD x VARCHAR(5)", INSERT]).await?;
     let status =
         merge.wait_status("s0", |status| text(&status["sync"]["conflictMsg"]).contains("old values")).await?;
     ensure!(status["stage"] == "Running" && status["sync"]["blockDDLOwner"] == "", "{status}");

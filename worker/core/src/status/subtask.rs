@@ -62,6 +62,8 @@ struct State {
     shards_held: u64,
     /// The shard DDL statement at which the running unit waits, with its error if only the operator can end the wait.
     shard_wait: Option<(Option<ProcessError>, Option<StopPoint>)>,
+    /// The tracked definitions while the running unit is at a shard DDL statement.
+    waiting_definitions: Option<shards::DefinitionLookup>,
     /// A position within the event at which the subtask had stopped when it was last resumed.
     resumed_at: Option<BinlogPosition>,
     validation: Option<ValidationReport>,

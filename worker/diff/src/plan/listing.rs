@@ -1,6 +1,7 @@
 //! Lists the target tables of a subtask, each with the source tables whose rows it receives.
 use std::collections::BTreeMap;
 
+use dm_proto::error::shell_word;
 use dm_schema::TableName;
 use dm_worker_core::{
     checkpoint::lookalikes::read_lookalikes,
@@ -90,6 +91,16 @@ pub fn target_of(rules: &Rules, source: &TableName) -> Result<Option<TableName>,
     rules.target_of(source)?.map_or_else(|| rules.load_target_of(source), |target| Ok(Some(target)))
 }
 
+/// Explains why the shards of a source are unknown, and how to make them comparable.
+fn stopped_source_reason(task: &str, source: &str) -> String {
+    let file = format!("{task}.yaml");
+    format!(
+        "the task does not run on source {source}; start it there with `dmctl start-task -s {} {}`, then repeat the diff",
+        shell_word(source),
+        shell_word(&file)
+    )
+}
+
 /// Lists the target tables that this subtask's source writes. Estimates, which are slow to read, are 0 unless
 /// `with_sizes` is set.
 pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<TableGroup>, Failure> {
@@ -107,7 +118,7 @@ pub async fn list_groups(servers: &Servers, with_sizes: bool) -> Result<Vec<Tabl
     let mut unreadable: Vec<(String, &Rules)> = servers
         .unknown_sources
         .iter()
-        .map(|(id, rules)| (format!("the task does not run on source {id}"), rules))
+        .map(|(id, rules)| (stopped_source_reason(&servers.context.task, id), rules))
         .collect();
     for (index, source) in servers.sources.iter().enumerate() {
         if index == servers.own || !groups.values().any(|group| source.rules.may_write_to(&group.target)) {

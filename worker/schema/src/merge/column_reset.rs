@@ -1,11 +1,12 @@
-//! Removes a shard's old values from a column that it has dropped and adds again, if another shard is ahead of it.
+//! Removes a shard's old values from a column that it has dropped and adds again, while other shards use the column.
 //!
-//! The target column then already holds the other shard's new values, so it cannot be replaced. A merged row does not
-//! name its shard, but the source knows its own keys. A row that the source has deleted since, or given another key,
-//! is corrected by that later event.
+//! Nothing tells whether the other shards will drop their column too, so their values must stay where they are. A merged
+//! row does not name its shard, but the source knows its own keys. A row that the source has deleted since, or given
+//! another key, is corrected by that later event.
 
 use super::{
     alter_statement::AlterStatement,
+    compatibility::has_same_type,
     shard_merge::{OtherShard, ShardMerge},
 };
 use crate::{
@@ -13,6 +14,20 @@ use crate::{
     name::TableName,
     quote::quote_identifier,
 };
+
+/// Marks the drop count of a shard that has reset the column. The counts then no longer show which shard is ahead, so
+/// the mark makes every shard, including this one, prefer a reset from then on.
+const HAS_RESET: u32 = 1 << 30;
+
+/// A column that must get its default in the shard's rows before the merged statements run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedReset {
+    /// The column's name.
+    pub column: String,
+    /// Whether the other shards may be about to add the column again too. A staging column is then an alternative,
+    /// whose cost does not depend on the number of rows.
+    pub may_be_first_shard: bool,
+}
 
 impl OtherShard {
     /// Returns whether the shard has a column again after it has dropped the column at least `drops` times.
@@ -32,34 +47,74 @@ impl ShardMerge {
     }
 
     /// Returns the columns that must get their default in the shard's rows before the merged statements run.
-    pub fn resets(&self) -> &[String] {
+    pub fn resets(&self) -> &[PlannedReset] {
         self.resets.as_deref().unwrap_or_default()
     }
 
-    /// Returns whether the shard shares the target's column `name` instead of replacing it.
-    pub(super) fn should_reset(&self, name: &str) -> bool {
-        let drops = self.state.drop_counts.get(&name.to_lowercase()).copied().unwrap_or(0);
-        self.resets.is_some() && self.others.iter().any(|other| other.has_added_again(name, drops))
-    }
-
-    /// Merges the ADD COLUMN of a column whose old values the caller removes.
-    pub(super) fn reset_column(
+    /// Merges the ADD COLUMN of a dropped column by sharing the target's column. Returns `None`, and changes nothing, if
+    /// the shard must replace that column instead.
+    pub(super) fn try_reset(
         &mut self,
         alter: &AlterStatement,
         text: &str,
         name: &str,
+    ) -> Option<Result<Option<String>, String>> {
+        let is_in_use = self.others.iter().any(|other| other.column(name).is_some());
+        if self.resets.is_none() || !is_in_use {
+            return None;
+        }
+
+        let drops = self.state.drop_counts.get(&name.to_lowercase()).copied().unwrap_or(0);
+        let is_overtaken = self.others.iter().any(|other| other.has_added_again(name, drops));
+        let may_be_first_shard = !is_overtaken && drops & HAS_RESET == 0;
+        if may_be_first_shard && !self.restores_column(name) {
+            return None;
+        }
+
+        let mut merged = self.clone();
+        let reset = PlannedReset { column: name.to_owned(), may_be_first_shard };
+        match merged.reset_column(alter, text, reset) {
+            Ok(clause) => {
+                *self = merged;
+                Some(Ok(clause))
+            }
+            // A shard that is ahead would never join a staging column.
+            Err(reason) if is_overtaken => Some(Err(reason)),
+            Err(_) => None,
+        }
+    }
+
+    /// Returns whether the statement adds the column as the other shards have it, so that they may never follow.
+    fn restores_column(&self, name: &str) -> bool {
+        let Some(added) = self.own.as_ref().and_then(|own| own.after.column(name)) else { return false };
+        let Some(existing) = self.target.column(name) else { return false };
+
+        let is_alike = |column: &Column| {
+            let collations = column.collation.as_ref().zip(added.collation.as_ref());
+            has_same_type(column, added) && collations.is_none_or(|(one, other)| one == other)
+        };
+        // A shape lacks these attributes, so they are taken from the target.
+        let has_same_attributes =
+            existing.on_update_now == added.on_update_now && existing.invisible == added.invisible;
+        has_same_attributes && self.others.iter().filter_map(|other| other.column(name)).all(is_alike)
+    }
+
+    /// Merges the ADD COLUMN of a column whose old values the caller removes.
+    fn reset_column(
+        &mut self,
+        alter: &AlterStatement,
+        text: &str,
+        reset: PlannedReset,
     ) -> Result<Option<String>, String> {
+        let name = &reset.column;
         let clause = self.add_column(alter, text, name)?;
-        let lower = name.to_lowercase();
-        // The other shard may have dropped the column long ago, and be about to repeat this shard's statements. It must
-        // then find this shard ahead.
-        let highest = self.others.iter().filter_map(|other| other.drop_counts.get(&lower)).max();
-        self.state.drop_counts.insert(lower, highest.map_or(1, |drops| drops.saturating_add(1)));
+        *self.state.drop_counts.entry(name.to_lowercase()).or_default() |= HAS_RESET;
         self.state.forget_dropped(name);
+
         if !self.target_column(name)?.is_generated() {
-            self.resets.get_or_insert_default().push(name.to_owned());
             // The source could have replaced the shard by another table since.
-            self.doubtful_columns.insert(name.to_owned());
+            self.doubtful_columns.insert(name.clone());
+            self.resets.get_or_insert_default().push(reset);
         }
         Ok(clause)
     }
@@ -69,7 +124,7 @@ impl ShardMerge {
 #[derive(Debug)]
 pub struct ColumnReset {
     table: String,
-    key_columns: String,
+    key_columns: Vec<String>,
     key_literals: String,
     has_value: String,
     assignments: String,
@@ -96,16 +151,42 @@ impl ColumnReset {
         }
         Some(Self {
             table: target.name.quoted(),
-            key_columns: Vec::from_iter(key.iter().map(|column| quote_identifier(&column.name))).join(", "),
+            key_columns: Vec::from_iter(key.iter().map(|column| quote_identifier(&column.name))),
             key_literals: format!("CONCAT('(', {}, ')')", literals.join(", ',', ")),
             has_value,
             assignments,
         })
     }
 
-    /// Returns the query for the keys of at most `limit` target rows in which the column is not at its default.
-    pub fn candidates_sql(&self, limit: usize) -> String {
-        format!("SELECT {} FROM {} WHERE {} LIMIT {limit}", self.key_literals, self.table, self.has_value)
+    /// Returns a query that has a row if the column is not at its default in more than `rows` target rows.
+    pub fn exceeds_sql(&self, rows: usize) -> String {
+        format!("SELECT 1 FROM {} WHERE {} LIMIT 1 OFFSET {rows}", self.table, self.has_value)
+    }
+
+    /// Returns the query for the keys of the next `limit` target rows in which the column is not at its default. `after`
+    /// is the last key of the previous result.
+    pub fn candidates_sql(&self, after: Option<&str>, limit: usize) -> String {
+        let start = after.map(|key| format!(" AND ({})", self.after_condition(key))).unwrap_or_default();
+        format!(
+            "SELECT {} FROM {} WHERE {}{start} ORDER BY {} LIMIT {limit}",
+            self.key_literals,
+            self.table,
+            self.has_value,
+            self.key_columns.join(", ")
+        )
+    }
+
+    /// Returns the condition for the rows after `key`. Servers do not use an index for a comparison of row constructors.
+    fn after_condition(&self, key: &str) -> String {
+        // The literals are numbers or hexadecimal strings, so none has a comma.
+        let literals = key.trim_matches(['(', ')']).split(',');
+        let mut equal_prefix = String::new();
+        let mut alternatives = Vec::new();
+        for (column, literal) in self.key_columns.iter().zip(literals) {
+            alternatives.push(format!("{equal_prefix}{column} > {literal}"));
+            equal_prefix += &format!("{column} = {literal} AND ");
+        }
+        alternatives.join(" OR ")
     }
 
     /// Returns the query for those of `keys` that the source table `shard` has.
@@ -119,7 +200,7 @@ impl ColumnReset {
     }
 
     fn key_condition(&self, keys: &[String]) -> String {
-        format!("({}) IN ({})", self.key_columns, keys.join(","))
+        format!("({}) IN ({})", self.key_columns.join(", "), keys.join(","))
     }
 }
 

@@ -194,18 +194,25 @@ impl ShardMerge {
             ));
         }
         if !can_be_omitted(&existing) {
-            let name = quote_identifier(name);
-            // Not every server accepts a default for TEXT, BLOB, JSON or spatial columns.
-            let text = match placeholder_default(&existing).filter(|_| !existing.ty.kind.is_text_or_blob()) {
-                Some(value) => format!("ALTER COLUMN {name} SET DEFAULT {value}"),
-                None => {
-                    format!("MODIFY COLUMN {name} {}", as_nullable(&self.printed_definition(&existing.name)?))
-                }
-            };
+            let text = self.omittable_clause(&existing)?;
             clauses.push(self.try_apply(alter, text).map_err(|_| reason)?);
         }
+        clauses.extend(self.shorten_unused_indexes(alter, name));
+        clauses.extend(self.restore_shortened_keys(alter, name));
         self.state.dropped_columns.insert(lower, self.turn.latest);
         Ok((!clauses.is_empty()).then(|| clauses.join(", ")))
+    }
+
+    /// Returns the clause after which an INSERT may omit a column of the target.
+    pub(super) fn omittable_clause(&self, existing: &Column) -> Result<String, String> {
+        let name = quote_identifier(&existing.name);
+        // Not every server accepts a default for TEXT, BLOB, JSON or spatial columns.
+        Ok(match placeholder_default(existing).filter(|_| !existing.ty.kind.is_text_or_blob()) {
+            Some(value) => format!("ALTER COLUMN {name} SET DEFAULT {value}"),
+            None => {
+                format!("MODIFY COLUMN {name} {}", as_nullable(&self.printed_definition(&existing.name)?))
+            }
+        })
     }
 
     /// Returns the clause to run now, if any, for a shard's MODIFY COLUMN. A narrower type is deferred while

@@ -3,10 +3,12 @@
 use super::{
     already_applied::is_clause_applied,
     alter_statement::{AlterStatement, Clause, ClauseKind},
+    compatibility::writer_conflict,
     renames::column_renames,
     shard_merge::ShardMerge,
     shard_state::clause_kinds,
 };
+use crate::model::TableModel;
 
 impl ShardMerge {
     /// Records that the shard's statement `sql` is not executed on the target.
@@ -19,6 +21,49 @@ impl ShardMerge {
         self.renames.extend(
             renames.filter(|(from, to)| target.column(from).is_none() && target.column(to).is_some()),
         );
+    }
+
+    /// Records that other statements have run in place of the shard's statement `sql`, which has given the shard the
+    /// definition `after`. The target may have other values in each column that `sql` has changed.
+    pub fn record_replaced(&mut self, sql: &str, after: &TableModel) {
+        let mut touched = Vec::new();
+        for kind in clause_kinds(sql) {
+            match kind {
+                ClauseKind::AddColumn(name) | ClauseKind::DropColumn(name) => touched.push(name),
+                ClauseKind::ChangeColumn(from, to) => touched.extend([from, to]),
+                _ => {}
+            }
+        }
+        // The statement that ends an online schema change names no column.
+        if let Some(before) = &self.definition {
+            let changed = after.columns.iter().filter(|column| before.column(&column.name) != Some(*column));
+            let removed = before.columns.iter().filter(|column| after.column(&column.name).is_none());
+            touched.extend(changed.chain(removed).map(|column| column.name.clone()));
+        }
+
+        for name in touched {
+            let target_name = self.target_name(&name);
+            if self.target.column(&target_name).is_none() {
+                continue;
+            }
+            if after.column(&name).is_some() {
+                self.stop_matching_by(&target_name);
+            } else {
+                self.state.dropped_columns.entry(target_name.to_lowercase()).or_insert(self.turn.latest);
+            }
+        }
+    }
+
+    /// Returns the name of the target column to which the shard writes its column `name`.
+    pub(super) fn target_name(&self, name: &str) -> String {
+        self.state.renamed.get(&name.to_lowercase()).map_or(name, String::as_str).to_owned()
+    }
+
+    /// Returns whether the merged statements have changed the target table `before` in a way that invalidates the SQL of
+    /// a source which is still writing.
+    pub fn disturbs_writers(&self, before: &TableModel) -> bool {
+        self.others.iter().any(|other| !other.is_waiting && !other.writer_is_informed)
+            && writer_conflict(before, &self.target).is_some()
     }
 
     /// Works like [`Self::merge_alter`] for a statement that the operator has supplied or forced. Returns the clauses
@@ -45,8 +90,9 @@ impl ShardMerge {
 
     /// Returns the clause to run in place of `clause`, if any. A change of a column is merged as usual if that needs no
     /// wait, so that the other shards can continue.
-    fn force_clause(&mut self, alter: &AlterStatement, clause: &Clause) -> Option<String> {
+    pub(super) fn force_clause(&mut self, alter: &AlterStatement, clause: &Clause) -> Option<String> {
         use ClauseKind::{AddColumn, AddKey, ChangeColumn, DropColumn};
+        self.is_forced = true;
         if matches!(clause.kind, AddColumn(_) | DropColumn(_) | ChangeColumn(..)) {
             let mut merged = self.clone();
             if let Ok(run) = merged.merge_clause(alter, clause) {
@@ -54,6 +100,18 @@ impl ShardMerge {
                 return run;
             }
         }
+        if let AddColumn(name) = &clause.kind
+            && self.allows_staging
+            && self.state.dropped_columns.contains_key(&name.to_lowercase())
+        {
+            // The shard would wait for other sources to drop the old column. A staging column needs no wait.
+            let mut staged = self.clone();
+            if let Ok(run) = staged.join_staging_column(alter, &clause.text, name) {
+                *self = staged;
+                return run;
+            }
+        }
+
         let clause = clause.with_target_names(&self.state.renamed);
         let has = |column: &str| self.target.column(column).is_some();
         let is_applied = match &clause.kind {

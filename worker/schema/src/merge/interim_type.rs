@@ -41,7 +41,7 @@ pub(super) fn keeps_identity(old: &Column, new: &Column) -> bool {
 }
 
 /// Returns `existing` with the narrowest usual type that also holds the values of `requested`.
-fn interim_column(existing: &Column, requested: &Column) -> Option<Column> {
+pub(super) fn interim_column(existing: &Column, requested: &Column) -> Option<Column> {
     let [old, new] = [existing, requested].map(|column| &column.ty);
     let length = old.length.max(new.length);
     let sized = |kind, length| ColumnType { length, ..ColumnType::plain(kind) };

@@ -102,6 +102,25 @@ impl ShardMerge {
         remaining.filter_map(|key| self.add_key(alter, &format!("ADD {}", format_key(key))).ok()?).collect()
     }
 
+    /// Returns the clauses that remove a dropped column from the shard's non-unique indexes. They apply if the column
+    /// stays only for shards that have added it again without those indexes.
+    pub(super) fn shorten_unused_indexes(&mut self, alter: &AlterStatement, column: &str) -> Vec<String> {
+        let Some(own) = self.own.clone() else { return Vec::new() };
+        let mut clauses = Vec::new();
+        for old in own.before.keys.iter().filter(|key| !key.unique && key.has_column(column)) {
+            let text = format!("DROP INDEX {}", quote_identifier(&old.name));
+            let Ok(Some(dropped)) = self.drop_key(alter, &text, &old.name) else { continue };
+            clauses.push(dropped);
+
+            if let Some(rest) = own.after.keys.iter().find(|key| key.name == old.name)
+                && let Ok(Some(added)) = self.add_key(alter, &format!("ADD {}", format_key(rest)))
+            {
+                clauses.push(added);
+            }
+        }
+        clauses
+    }
+
     /// Returns the ADD FOREIGN KEY clause if the key is new and no shard conflicts with it. Skipping it is
     /// safe, because the sources enforce the constraint.
     pub(super) fn add_foreign_key(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     alter_statement::{AlterStatement, Clause, ClauseKind},
+    column_reset::PlannedReset,
     compatibility::{Incompatibility, can_be_omitted, incompatibilities, lost_values, writer_conflict},
     result::OwnChange,
     shard_state::{MergeTurn, ShardMergeState, clause_kinds},
@@ -74,10 +75,12 @@ pub struct ShardMerge {
     pub(super) others: Vec<OtherShard>,
     /// The columns that a route's extract rules fill. If there are any, the operator has created the table
     /// and its keys.
-    extracted_columns: Vec<String>,
+    pub(super) extracted_columns: Vec<String>,
     pub(super) state: ShardMergeState,
     pub(super) turn: MergeTurn,
     pub(super) allows_staging: bool,
+    /// Whether the operator has decided on the statement, which makes the table outdated.
+    pub(super) is_forced: bool,
     pub(super) renames: Vec<(String, String)>,
     /// The shard's definition before its next statement, if known.
     pub(super) definition: Option<TableModel>,
@@ -85,9 +88,9 @@ pub struct ShardMerge {
     pub(super) own: Option<OwnChange>,
     pub(super) doubtful_columns: BTreeSet<String>,
     /// The columns to reset in the shard's rows, or `None` if the caller cannot do that.
-    pub(super) resets: Option<Vec<String>>,
+    pub(super) resets: Option<Vec<PlannedReset>>,
     /// Why the target has rows that belong to no current shard, if it does.
-    kept_rows: Option<String>,
+    pub(super) kept_rows: Option<String>,
 }
 
 impl ShardMerge {
@@ -109,6 +112,7 @@ impl ShardMerge {
             state,
             turn,
             allows_staging: false,
+            is_forced: false,
             renames: Vec::new(),
             definition: None,
             own: None,

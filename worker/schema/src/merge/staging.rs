@@ -136,8 +136,8 @@ impl ShardMerge {
         if !was_dropped || !exists {
             return self.add_column(alter, text, name);
         }
-        if self.should_reset(name) {
-            return self.reset_column(alter, text, name);
+        if let Some(shared) = self.try_reset(alter, text, name) {
+            return shared;
         }
         let is_behind = |other: &OtherShard| other.shape.is_none() || other.has_column(name);
         if self.allows_staging
@@ -164,32 +164,56 @@ impl ShardMerge {
         name: &str,
     ) -> Result<Option<String>, String> {
         let staging = self.state.next_staging_name(name);
-        let definition = added_definition(text).ok_or("cannot find the column that the clause defines")?;
         let is_latest = parse_generation(&staging) >= self.latest_generation(name);
         let completes_source = is_latest
             && self.others.iter().all(|other| !other.is_of_same_source() || other.has_column(&staging));
-        let added = self.add_column(
-            alter,
-            &format!("ADD COLUMN {} {definition}", quote_identifier(&staging)),
-            &staging,
-        )?;
-        if self.doubtful_columns.remove(&staging) {
-            self.doubtful_columns.insert(name.to_owned());
-        }
         if !completes_source {
-            self.state.created_columns.remove(&staging);
-            self.state.renamed.insert(name.to_lowercase(), staging);
-            return Ok(added);
+            return self.join_staging_column(alter, text, name);
         }
-        // Each source waits here, because a running source would not learn of the promotion.
-        let will_follow =
-            |other: &OtherShard| other.writer_is_informed && other.source != ShardSourceState::Paused;
+
+        let definition = added_definition(text).ok_or("cannot find the column that the clause defines")?;
+        self.add_staging_column(alter, definition, (&staging, name))?;
+        // Each source waits here, because a running source would not learn of the promotion. A paused source learns of it
+        // only by finding its staging column gone, which makes the table outdated.
+        let will_follow = |other: &OtherShard| {
+            other.writer_is_informed && (self.is_forced || other.source != ShardSourceState::Paused)
+        };
         if let Some(other) =
             self.others.iter().find(|other| !other.has_column(&staging) || !will_follow(other))
         {
             return Err(format!("{} has not dropped column {name} and added it again yet", other.name));
         }
         self.promote(alter, (&staging, name), &without_position(definition)).map(Some)
+    }
+
+    /// Makes the shard write to its next staging column for `name`, and returns the clause that creates it, if any.
+    pub(super) fn join_staging_column(
+        &mut self,
+        alter: &AlterStatement,
+        text: &str,
+        name: &str,
+    ) -> Result<Option<String>, String> {
+        let staging = self.state.next_staging_name(name);
+        let definition = added_definition(text).ok_or("cannot find the column that the clause defines")?;
+        let added = self.add_staging_column(alter, definition, (&staging, name))?;
+
+        self.state.created_columns.remove(&staging);
+        self.state.renamed.insert(name.to_lowercase(), staging);
+        Ok(added)
+    }
+
+    fn add_staging_column(
+        &mut self,
+        alter: &AlterStatement,
+        definition: &str,
+        (staging, name): (&str, &str),
+    ) -> Result<Option<String>, String> {
+        let text = format!("ADD COLUMN {} {definition}", quote_identifier(staging));
+        let added = self.add_column(alter, &text, staging)?;
+        if self.doubtful_columns.remove(staging) {
+            self.doubtful_columns.insert(name.to_owned());
+        }
+        Ok(added)
     }
 
     /// Returns the clauses that replace the column `name` by its staging column. The column gets the shard's

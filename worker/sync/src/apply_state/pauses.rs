@@ -1,11 +1,19 @@
 //! Suspends the writes to a merged table while another source alters it. The SQL of a row depends on the target's
 //! character sets, ENUM members and keys, so a writer must not outlive a change of those.
-use dm_proto::worker::ShardPause;
-use dm_schema::TableName;
-use dm_worker_core::{checkpoint::stored::PendingDdl, tables::names::table_number, transaction::Transaction};
+use std::collections::BTreeMap;
+
+use dm_proto::worker::{ShardDdl, ShardPause};
+use dm_schema::{TableName, is_staging_column};
+use dm_worker_core::{
+    checkpoint::stored::{PendingDdl, StoredTable},
+    tables::names::table_number,
+    transaction::Transaction,
+    verification::{self, TableEvent},
+};
 use dm_worker_db::failure::Failure;
 
 use super::ApplyState;
+use crate::shard_state::end_staging;
 
 impl ApplyState<'_> {
     /// Obeys the pauses that the leader requests, and ends the others. A pause is confirmed once the table's earlier
@@ -21,9 +29,54 @@ impl ApplyState<'_> {
         for table in &tables {
             self.drain_table(table_number(table)).await?;
         }
+
+        let open = self.context.status.shard_ddl();
+        if !self.shards.pauses.is_empty() {
+            // The user's statement may have replaced a column by its staging column during the pause.
+            Box::pin(self.follow_removed_staging_columns(open.as_ref())).await?;
+        }
         self.tables.apply_ddl_to_tables(&tables, PendingDdl::default());
         self.shards.pauses.clone_from(&order.pauses);
-        self.publish_shards(self.context.status.shard_ddl())
+        self.publish_shards(open)
+    }
+
+    /// Stops writing to the staging columns that the operator has dropped or renamed, and marks their tables as outdated.
+    /// The table of the `open` statement is left to that statement's turn, because it may have promoted the column.
+    pub async fn follow_removed_staging_columns(&mut self, open: Option<&ShardDdl>) -> Result<(), Failure> {
+        let open = open.map(|ddl| TableName::new(&ddl.target_schema, &ddl.target_table));
+        let catalog = self.catalog();
+        let mut staged: BTreeMap<TableName, Vec<StoredTable>> = BTreeMap::new();
+        for shard in catalog.names().filter_map(|name| catalog.get(name)) {
+            if shard.merge.renamed.values().any(|name| is_staging_column(name))
+                && let Some(target) = catalog.rules.target_of(&shard.name())?
+                && open.as_ref() != Some(&target)
+            {
+                staged.entry(target).or_default().push(shard.clone());
+            }
+        }
+
+        for (target, shards) in staged {
+            let Some(model) = self.tables.servers.target.read_model(&target).await? else { continue };
+            let mut risk = None;
+            for mut shard in shards {
+                for staging in shard.merge.renamed.clone().values() {
+                    if let Some(column) = model.successor_of_staging_column(staging) {
+                        end_staging(&mut shard, staging, column)?;
+                        risk = Some(TableEvent::Risk(
+                            target.clone(),
+                            format!("column {staging} was removed manually"),
+                        ));
+                    }
+                }
+                self.tables.tracker.insert(shard);
+            }
+            if let Some(risk) = risk {
+                let events = verification::begin_events(self.context, &[risk]).await?;
+                verification::finish_events(&self.context.status, events);
+                self.stage_changed_definitions().await;
+            }
+        }
+        Ok(())
     }
 
     /// Waits while a transaction has rows for a paused table. Returns false if the subtask stops first.

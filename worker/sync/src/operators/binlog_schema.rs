@@ -5,14 +5,10 @@ use dm_proto::{
     error::Code,
     worker::{DefinitionOp, DefinitionRequest},
 };
-use dm_schema::{
-    SqlMode, TableDefaults, TableModel, TableName,
-    ddl::{DdlKind, UnsupportedFeature, parse},
-    format_on_one_line,
-};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use dm_target::{Attachment, CheckpointUpdate, ResumeState};
 use dm_worker_core::{
-    checkpoint::stored::{StoredTable, StoredTables},
+    checkpoint::stored::{StoredMerge, StoredTable},
     context::SubtaskContext,
     rules::Rules,
     tables::persisted::PersistedDefinitions,
@@ -21,8 +17,11 @@ use dm_worker_core::{
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 use futures::future::BoxFuture;
 
-use super::given_definition::GivenDefinition;
-use crate::start::unfinished_ddl::resolve_pending_definitions;
+use super::given_definition::{GivenDefinition, unknown_columns_warning};
+use crate::{
+    definition_text::{check_single_create_table, format_stored_definition},
+    start::unfinished_ddl::resolve_pending_definitions,
+};
 
 /// Shows, sets or removes a table definition in the checkpoint, and returns the resulting definition. The
 /// subtask must not be running, and `attachment` must be newly opened.
@@ -50,17 +49,32 @@ pub fn edit_definition<'a>(
             DefinitionOp::DefinitionSet => {
                 let create = requested_definition(context, request, &name).await?;
                 let mut given = StoredTable::from_create(&name, create);
+                let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
                 if !request.from_source {
-                    let tracked = stored.tables.iter().find(|t| t.name() == name).map(Arc::as_ref);
                     let (executed, is_from_target) = (&resume.executed, request.from_target);
                     given = Box::pin(
                         GivenDefinition { context, executed, tracked, given, is_from_target }.check(),
                     )
                     .await?;
                 }
+                if let Some(tracked) = tracked {
+                    // A shard must keep writing to its renamed columns and staging columns.
+                    given.merge = StoredMerge { unchecked: false, ..tracked.merge.clone() };
+                }
+                let is_from_file = !request.from_source && !request.from_target;
+                let warning = if is_from_file {
+                    Box::pin(unknown_columns_warning(context, &given)).await?
+                } else {
+                    None
+                };
+
                 stored.tables.retain(|t| t.name() != name);
                 stored.tables.push(Arc::new(given));
-                format_stored_definition(&stored, &name)?
+                let definition = format_stored_definition(&stored, &name)?;
+                match warning {
+                    Some(warning) => format!("{definition}\n{warning}"),
+                    None => definition,
+                }
             }
             DefinitionOp::DefinitionRemove => {
                 // A missing definition is not an error: in both cases it is read from the source when the next
@@ -90,46 +104,6 @@ pub fn edit_definition<'a>(
             .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
         Ok(text)
     })
-}
-
-/// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used
-/// unless the table has changed since.
-fn format_stored_definition(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
-    let Some(table) = stored.tables.iter().find(|t| t.name() == *name) else {
-        return Err(Failure::new(
-            Code::TargetTableMissing,
-            format!("no definition of table {name} is stored in the checkpoint"),
-        )
-        .workaround(
-            "No action is needed: the definition is read from the source when the table's next row change \
-             arrives.",
-        ));
-    };
-    let model = table.model()?;
-    let mode = SqlMode::from_bits(table.mode);
-    let as_created = table.altered.is_empty()
-        && table.charset.is_empty()
-        && mode == SqlMode::default()
-        && check_single_create_table(&table.create, name).is_ok();
-    match format_on_one_line(&table.create, mode) {
-        Ok(line) if as_created => Ok(line),
-        _ => Ok(model.to_create()),
-    }
-}
-
-/// Checks that the user's text is exactly one CREATE TABLE statement for table `name`. Returns the reason if
-/// it is not.
-fn check_single_create_table(create: &str, name: &TableName) -> Result<(), String> {
-    let statements = parse(create, SqlMode::default(), &name.schema).map_err(|e| e.to_string())?;
-    let Some(statement) = statements.first() else { return Err("the text is empty".to_owned()) };
-    match (statement.kind, statement.subject()) {
-        (DdlKind::CreateTable, Some(subject)) if subject.folded() == name.folded() => Ok(()),
-        (DdlKind::CreateTable, Some(subject)) => Err(format!("the statement defines table {subject}")),
-        (DdlKind::Unsupported(UnsupportedFeature::MultipleStatements), _) => {
-            Err("the text contains more than one statement".to_owned())
-        }
-        _ => Err("the statement is not a CREATE TABLE with column definitions".to_owned()),
-    }
 }
 
 /// Returns the CREATE TABLE statement to store, taken from the source, the target or the request itself.

@@ -7,12 +7,15 @@ use dm_schema::{
     Column, SqlMode, TableModel, TableName,
     ddl::{DdlKind, DdlStatement},
     lex::{Token, tokenize},
+    quote_identifier,
 };
 use dm_target::ExecutedSet;
 use dm_worker_core::{
     added::objects_changed_by,
     checkpoint::{scan_unapplied_ddl, stored::StoredTable},
     context::SubtaskContext,
+    rules::Rules,
+    target_server::TargetCatalog,
 };
 use dm_worker_db::{failure::Failure, source::SourceCatalog};
 
@@ -154,6 +157,39 @@ impl GivenDefinition<'_> {
         )
         .workaround(advice)
     }
+}
+
+/// Returns a warning if `given` has columns that neither the target nor the source has. Row events usually lack column
+/// names, so nothing else reveals a misspelt one. It is no error, because the source may have dropped the column since.
+pub async fn unknown_columns_warning(
+    context: &SubtaskContext,
+    given: &StoredTable,
+) -> Result<Option<String>, Failure> {
+    let name = given.name();
+    let Some(target) = Rules::for_attempt(context)?.target_of(&name)? else { return Ok(None) };
+    let Some(on_target) = TargetCatalog::new(context).read_model(&target).await? else { return Ok(None) };
+    let mut unknown = given.model_with_target_names()?.columns;
+    unknown.retain(|column| on_target.column(&column.name).is_none());
+    if unknown.is_empty() {
+        return Ok(None);
+    }
+
+    let mut source = SourceCatalog::new(Arc::clone(&context.source));
+    let Some(definition) = source.read_definition(&name).await? else { return Ok(None) };
+    let on_source = StoredTable::from_create(&name, definition.create).model()?;
+    unknown.retain(|column| on_source.column(&column.name).is_none());
+    if unknown.is_empty() {
+        return Ok(None);
+    }
+
+    let columns = Vec::from_iter(unknown.iter().map(|column| quote_identifier(&column.name))).join(", ");
+    let [task, source, schema, table] =
+        [context.task.as_str(), &context.source_id, name.schema.as_str(), &name.table].map(shell_word);
+    Ok(Some(format!(
+        "Warning: neither {name} on the source nor {target} on the target has column {columns}. If the name is \
+         misspelt, correct the file and repeat the command, or run `dmctl binlog-schema update {task} {schema} {table} \
+         --from-source -s {source}`."
+    )))
 }
 
 /// Describes a difference with which `given` would accept the rows of `actual`, but decode wrong values.

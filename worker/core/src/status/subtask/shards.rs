@@ -1,8 +1,14 @@
 //! The state of a subtask's merged tables, and its wait at a shard's DDL.
+use std::sync::Arc;
+
 use dm_proto::worker::{ShardDdl, ShardReport, Stage, SubtaskReport};
+use dm_schema::TableName;
 use dm_worker_db::failure::Failure;
 
 use super::{STAGING_COLUMNS, State, SubtaskStatus};
+
+/// Returns the tracked definition of a table as a CREATE TABLE statement.
+pub type DefinitionLookup = Arc<dyn Fn(&TableName) -> Result<String, Failure> + Send + Sync>;
 
 impl State {
     /// Reports where the unit waits for other shards. A conflict is shown as the error of a paused subtask.
@@ -37,6 +43,21 @@ impl SubtaskStatus {
         if self.lock().shard_wait != wait {
             self.update_and_notify(|s| s.shard_wait = wait);
         }
+    }
+
+    /// Returns whether the subtask is reported as paused although its unit is running.
+    pub fn has_shard_conflict(&self) -> bool {
+        self.lock().shard_wait.as_ref().is_some_and(|(conflict, _)| conflict.is_some())
+    }
+
+    /// Sets or clears the tracked definitions of a unit that is at a shard DDL statement.
+    pub fn set_waiting_definitions(&self, definitions: Option<DefinitionLookup>) {
+        self.lock().waiting_definitions = definitions;
+    }
+
+    /// Returns the tracked definitions if the unit is at a shard DDL statement, where they do not change.
+    pub fn waiting_definitions(&self) -> Option<DefinitionLookup> {
+        self.lock().waiting_definitions.clone()
     }
 
     /// Replaces the findings about staging columns of merged tables. The subtask is not synced while it has any.

@@ -1,16 +1,22 @@
 //! Reports a shard's DDL statement that waits for other shards or for the operator.
+use std::sync::Arc;
+
 use dm_proto::{
     error::{Code, shell_word},
     worker::{ShardDdl, ShardTurn},
 };
-use dm_schema::TableName;
+use dm_schema::{ConflictRemedy, TableName};
 use dm_worker_core::{
+    checkpoint::stored::StoredTables,
     context::SubtaskContext,
     transaction::assembler::{Transaction, abbreviate_sql},
 };
 use dm_worker_db::failure::Failure;
 
-use crate::{failed_transaction::describe_blocked_ddl, stop_point::with_stop_point};
+use crate::{
+    definition_text::format_stored_definition, failed_transaction::describe_blocked_ddl,
+    stop_point::with_stop_point,
+};
 
 /// Builds the error for a blocked statement, with the statements of the other shards.
 pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
@@ -22,16 +28,51 @@ pub fn conflict_error(ddl: &ShardDdl, turn: &ShardTurn) -> Failure {
     Failure::new(Code::ShardConflict, message)
 }
 
-/// Returns the commands that end the wait at a statement.
-pub fn skip_advice(context: &SubtaskContext, transaction: &Transaction) -> String {
-    let at = transaction.position();
-    let position = format!("{}:{}", at.file, at.pos);
-    let [task, source, position] =
-        [&context.task, &context.source_id, &position].map(|word| shell_word(word));
-    format!(
-        "if the other shards will not follow, run `dmctl binlog skip {task} -s {source} -b {position}`, then \
-         `dmctl diff {task} --repair`"
-    )
+/// The commands that end the wait at a statement.
+pub struct WaitAdvice {
+    /// The end of a sentence, after the reason for the wait.
+    pub text: String,
+    /// Whether the shard's next rows would stop the task after a skip.
+    forbids_skip: bool,
+}
+
+impl WaitAdvice {
+    pub fn new(context: &SubtaskContext, transaction: &Transaction, remedy: &ConflictRemedy) -> Self {
+        let at = transaction.position();
+        let position = format!("{}:{}", at.file, at.pos);
+        let [task, source, position] =
+            [&context.task, &context.source_id, &position].map(|word| shell_word(word));
+        let event = format!("{task} -s {source} -b {position}");
+
+        let first_step = match remedy {
+            ConflictRemedy::Skip => format!("run `dmctl binlog skip {event}`"),
+            ConflictRemedy::Replace(sql) => format!(
+                "make the target accept the rows of all shards with `dmctl binlog replace {event} {}`",
+                shell_word(sql)
+            ),
+            ConflictRemedy::Unknown => format!(
+                "undo the change on this shard, because the target cannot hold the rows of both definitions, and run \
+                 `dmctl binlog skip {event}`"
+            ),
+        };
+        let mut text = format!(
+            "if the other shards will not follow, {first_step}, then run `dmctl diff {task} --repair`"
+        );
+        if matches!(remedy, ConflictRemedy::Replace(_)) {
+            text += ", which corrects a column once all shards have it";
+        }
+        Self { text, forbids_skip: *remedy != ConflictRemedy::Skip }
+    }
+
+    /// Replaces the general commands of a conflict's workaround, unless a skip is the remedy.
+    pub fn apply_to(&self, conflict: Failure) -> Failure {
+        if !self.forbids_skip {
+            return conflict;
+        }
+        conflict
+            .workaround(format!("Inspect the lock with `dmctl shard-ddl-lock`; {}.", self.text))
+            .without_skip()
+    }
 }
 
 /// Reports the position of a waiting statement until it is dropped, and shows a conflict as the subtask's error. The
@@ -42,15 +83,22 @@ pub struct WaitReport<'a> {
 }
 
 impl<'a> WaitReport<'a> {
-    pub fn new(context: &'a SubtaskContext, transaction: &'a Transaction) -> Self {
+    /// `definitions` are those before the statement, which `binlog-schema list` shows meanwhile.
+    pub fn new(context: &'a SubtaskContext, transaction: &'a Transaction, definitions: StoredTables) -> Self {
+        let lookup = move |name: &TableName| format_stored_definition(&definitions, name);
+        context.status.set_waiting_definitions(Some(Arc::new(lookup)));
         Self { context, transaction }
     }
 
-    pub fn show(&self, ddl: &ShardDdl, turn: &ShardTurn, is_conflict: bool) {
+    pub fn show(&self, ddl: &ShardDdl, turn: &ShardTurn, advice: Option<&WaitAdvice>, is_conflict: bool) {
         let Self { context, transaction } = self;
-        let failure = conflict_error(ddl, turn).context(transaction.location()).workaround(
+        let mut failure = conflict_error(ddl, turn).context(transaction.location()).workaround(
             "Alter the target table to accept the rows of all shards, or inspect the lock with `dmctl shard-ddl-lock`.",
         );
+        if let Some(advice) = advice {
+            failure = advice.apply_to(failure);
+        }
+
         let failure = with_stop_point(failure, context, transaction.position(), transaction.gtid.as_ref());
         context
             .status
@@ -61,5 +109,6 @@ impl<'a> WaitReport<'a> {
 impl Drop for WaitReport<'_> {
     fn drop(&mut self) {
         self.context.status.set_shard_wait(None, false);
+        self.context.status.set_waiting_definitions(None);
     }
 }

@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, shell_word},
     worker::{ErrorOperator, ShardTurn, ShardVerdict},
 };
-use dm_schema::{TableName, added_columns, ddl::DdlStatement};
+use dm_schema::{TableName, ddl::DdlStatement};
 use dm_target::{DdlStep, TxnId, strip_auto_increment};
 use dm_worker_core::{
     context::SubtaskContext,
@@ -26,8 +26,8 @@ use crate::{
         rule_runner::RuleRunner,
         shards::{
             column_reset::reset_columns,
-            conflict::{WaitReport, conflict_error, skip_advice},
-            decision::{ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl},
+            conflict::{WaitAdvice, WaitReport, conflict_error},
+            decision::{BlockedDdl, ShardDdlRequest, TurnOutcome, creates_table, decide_shard_ddl},
             request::{altered_shard, build_request},
         },
     },
@@ -43,6 +43,8 @@ struct Blocked {
     target_definition: Option<String>,
     /// Whether the decision has found that waiting cannot help.
     is_conflict: bool,
+    /// There is none while the statement only waits for other sources to suspend their writes.
+    advice: Option<WaitAdvice>,
 }
 
 /// The outcome of coordinating a DDL statement with the other shards.
@@ -131,7 +133,9 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             (None, _) => return Ok(Coordination::Ready),
         };
         let mut request = build_request(self.context, self.state, tables, (plan, ddl), txn).await?;
-        request.replaced_columns = own.iter().flat_map(|part| added_columns(part.canonical())).collect();
+        if !plan.steps.is_empty() {
+            request.replaced_sql = Some(Vec::from_iter(own.iter().map(DdlStatement::canonical)).join("; "));
+        }
         request.verdict =
             Some(if plan.steps.is_empty() { ShardVerdict::ShardSkip } else { ShardVerdict::ShardExec });
         self.coordinate(request, plan, txn, transaction).await
@@ -169,7 +173,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         let mut desired = self.context.desired.clone();
-        let wait = WaitReport::new(self.context, transaction);
+        let wait = WaitReport::new(self.context, transaction, self.state.catalog().to_stored(None));
         let (mut blocked, mut resume_serial): (Option<Blocked>, _) = (None, None);
         self.state.publish_shards(Some(request.report.clone()))?;
         loop {
@@ -199,7 +203,9 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     blocked = self.take_turn(request, plan, turn, transaction).await?;
                     match &blocked {
                         None => return Ok(Coordination::Ready),
-                        Some(blocked) => wait.show(&request.report, turn, blocked.is_conflict),
+                        Some(blocked) => {
+                            wait.show(&request.report, turn, blocked.advice.as_ref(), blocked.is_conflict)
+                        }
                     }
                 }
             }
@@ -213,7 +219,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     match (unchanged, &turn) {
                         (None, _) => self.request_new_turn(request)?,
                         (Some(blocked), Some(turn)) => {
-                            wait.show(&request.report, turn, blocked.is_conflict || turn.deadlocked);
+                            let is_conflict = blocked.is_conflict || turn.deadlocked;
+                            wait.show(&request.report, turn, blocked.advice.as_ref(), is_conflict);
                         }
                         (Some(_), None) => {}
                     }
@@ -303,8 +310,7 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                 .await?;
         }
         let outcome = Box::pin(self.decide(request, plan, turn, transaction)).await?;
-        let is_conflict = matches!(outcome, TurnOutcome::Conflict(_));
-        match outcome {
+        let (is_conflict, advice) = match outcome {
             TurnOutcome::Execute(decision) => {
                 if !decision.doubtful_columns.is_empty() {
                     let risk =
@@ -328,21 +334,25 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
                     shell_word(&self.context.task)
                 );
                 info!(shard = %request.shard, %ddl, "shard DDL needs the other sources to suspend their writes");
+                (false, None)
             }
-            TurnOutcome::Wait(reason) | TurnOutcome::Conflict(reason) => {
+            TurnOutcome::Blocked(BlockedDdl { reason, is_conflict, remedy }) => {
+                let advice = WaitAdvice::new(self.context, transaction, &remedy);
                 request.report.pause_round = 0;
-                request.report.reason = format!("{reason}; {}", skip_advice(self.context, transaction));
+                request.report.reason = format!("{reason}; {}", advice.text);
                 let error = conflict_error(&request.report, turn);
                 if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
-                    return Err(error);
+                    return Err(advice.apply_to(error));
                 }
                 warn!(message = %error.error.message, is_conflict, "shard DDL is waiting for other shards");
+                (is_conflict, Some(advice))
             }
-        }
+        };
+
         // The definition is read during the turn, so that the change of the next source is noticed.
         let target_definition = self.read_target_definition(request).await?;
         request.report.waits = true;
         self.state.publish_shards(Some(request.report.clone()))?;
-        Ok(Some(Blocked { turn: turn.clone(), target_definition, is_conflict }))
+        Ok(Some(Blocked { turn: turn.clone(), target_definition, is_conflict, advice }))
     }
 }

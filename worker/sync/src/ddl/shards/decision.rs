@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 
 use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
 use dm_schema::{
-    MergeTurn, OtherShard, ShardMerge, ShardMergeState, ShardSourceState, SqlMode, TableDefaults, TableModel,
-    TableName, added_columns,
+    ConflictRemedy, MergeTurn, OtherShard, PlannedReset, ShardMerge, ShardMergeState, ShardSourceState,
+    SqlMode, TableDefaults, TableModel, TableName, added_columns,
     ddl::{DdlKind, parse},
     is_staging_column, recreated_column,
 };
@@ -19,6 +19,7 @@ use crate::{
         planning::target_only_rows::{may_lose_values, obstacle_to_losing_values},
     },
     pending_operators::is_operator_step,
+    shard_state::{end_staging, store_merge_state, stored_merge_state},
 };
 
 /// A shard's DDL statement that awaits a decision.
@@ -37,8 +38,8 @@ pub struct ShardDdlRequest {
     pub verdict: Option<ShardVerdict>,
     /// Whether a binlog operator has supplied statements.
     pub has_user_steps: bool,
-    /// The columns that a replaced event adds. The replacement may give existing rows other values.
-    pub replaced_columns: Vec<String>,
+    /// The statements of an event that a binlog operator replaces. The replacement may give existing rows other values.
+    pub replaced_sql: Option<String>,
     /// Cleared once the old values of a column that is added again have proved impossible to reset.
     pub allows_resets: bool,
 }
@@ -48,10 +49,15 @@ pub enum TurnOutcome {
     Execute(Box<ShardDecision>),
     /// The statement can run once these sources have paused their writes to the table.
     Pause(BTreeSet<String>),
-    /// The statement must wait for other shards, for this reason.
-    Wait(String),
-    /// The statement cannot run for this reason, and the other shards cannot change that by reaching it.
-    Conflict(String),
+    Blocked(BlockedDdl),
+}
+
+/// Why a statement cannot run, and what the operator can do.
+pub struct BlockedDdl {
+    pub reason: String,
+    /// Whether the statement stays blocked even if the other shards reach it.
+    pub is_conflict: bool,
+    pub remedy: ConflictRemedy,
 }
 
 /// The SQL to execute on the target, and the merge state to store.
@@ -66,7 +72,9 @@ pub struct ShardDecision {
     /// The columns whose values may differ between the shard and the target afterwards.
     pub doubtful_columns: BTreeSet<String>,
     /// The columns that must first get their default in the shard's rows.
-    pub resets: Vec<String>,
+    pub resets: Vec<PlannedReset>,
+    /// Whether the user's statements would invalidate the SQL of a source that is still writing.
+    disturbs_writers: bool,
 }
 
 /// Decides whether a shard's DDL can run, and in which form, from the other shards and any request of the
@@ -122,9 +130,6 @@ fn merge_with_other_shards(
     let extracted = catalog.rules.extracted_columns(&request.shard)?;
     let extracted: Vec<String> = extracted.into_iter().map(|e| e.column).collect();
     let mut notes = stored_merge_state(catalog.get(&request.shard));
-    if target.identity_key().is_some() {
-        notes.unreliable_columns.extend(request.replaced_columns.iter().map(|name| name.to_lowercase()));
-    }
     let mut after = request.after.clone();
     if let Some(new_shard) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
         // A new shard may still use the old names of columns that were renamed on the target.
@@ -135,30 +140,39 @@ fn merge_with_other_shards(
         }
         notes.renamed.clone_from(&new_shard.merge.renamed);
     }
+    let own_after = after.as_ref().map(StoredTable::model).transpose()?;
     let after = after.as_ref().map(StoredTable::model_with_target_names).transpose()?;
     let before = request.before.as_ref().map(StoredTable::model).transpose()?;
+
     let numbers = MergeTurn { arrival: turn.since, latest: turn.seen, created_columns: turn.made.clone() };
-    let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
-        let merge = ShardMerge::new(target.clone(), create, others, extracted.clone(), notes.clone());
-        let mut merge = merge
+    let start_merge = |others: Vec<OtherShard>| {
+        ShardMerge::new(target.clone(), create, others, extracted.clone(), notes.clone())
             .with_turn(numbers.clone())
             .with_staging(turn.allows_staging)
             .with_resets(request.allows_resets && verdict == ShardVerdict::ShardOpen)
             .with_kept_rows(kept_rows.clone())
-            .with_definition(before.clone());
+            .with_definition(before.clone())
+    };
+    let try_merge = |others: Vec<OtherShard>| -> Result<ShardDecision, String> {
+        let mut merge = start_merge(others);
         if steps.is_empty() {
             merge.skip_alter(&request.report.ddl);
         }
         let run = steps.iter().map(|step| merge_step(&mut merge, step, verdict, after.as_ref()));
         let step_sql = Some(run.collect::<Result<_, _>>()?);
+        if let Some((sql, after)) = request.replaced_sql.as_ref().zip(own_after.as_ref()) {
+            merge.record_replaced(sql, after);
+        }
         Ok(ShardDecision {
             step_sql,
+            disturbs_writers: request.has_user_steps && merge.disturbs_writers(&target),
             renames: merge.renames().to_vec(),
             doubtful_columns: merge.doubtful_columns().clone(),
             resets: merge.resets().to_vec(),
             notes: merge.into_state(),
         })
     };
+
     let own = &catalog.rules.source_id;
     let others = |paused: &BTreeSet<String>| {
         let convert = |group: &ShardGroup| {
@@ -171,29 +185,47 @@ fn merge_with_other_shards(
         };
         Vec::from_iter(turn.others.iter().map(convert))
     };
-    let pausable = sources_to_pause(turn, request, own)?;
+    let writing = writing_sources(turn, own);
+    let mut pausable = writing.clone();
+    if !request.has_user_steps {
+        let awaited = sources_behind(turn, request)?;
+        pausable.retain(|id| !awaited.contains(id));
+    }
+
     let reason = match (try_merge(others(&BTreeSet::new())), try_merge(others(&pausable))) {
-        (Ok(now), Ok(paused)) if now.step_sql != paused.step_sql => return Ok(TurnOutcome::Pause(pausable)),
+        (Ok(now), Ok(paused))
+            if now.step_sql != paused.step_sql || now.disturbs_writers != paused.disturbs_writers =>
+        {
+            return Ok(TurnOutcome::Pause(pausable));
+        }
         (Ok(now), _) => return Ok(TurnOutcome::Execute(Box::new(now))),
         (Err(_), Ok(_)) => return Ok(TurnOutcome::Pause(pausable)),
         (Err(_), Err(reason)) => reason,
     };
+
+    let statements = Vec::from_iter(steps.iter().map(|step| String::from_utf8_lossy(&step.sql).into_owned()));
+    let remedy = match &own_after {
+        Some(after) => start_merge(others(&writing)).find_remedy(&statements, &request.shard, after),
+        None => ConflictRemedy::Skip,
+    };
     let mut remaining = others(&pausable);
     remaining.retain(|other| !may_catch_up(other, &request.report, &notes));
-    Ok(match try_merge(remaining) {
-        Ok(_) => TurnOutcome::Wait(reason),
-        Err(reason) => TurnOutcome::Conflict(reason),
-    })
+    Ok(TurnOutcome::Blocked(match try_merge(remaining) {
+        Ok(_) => BlockedDdl { reason, is_conflict: false, remedy },
+        Err(reason) => BlockedDdl { reason, is_conflict: true, remedy },
+    }))
 }
 
-/// Returns the sources that write to the table, and are not about to stop at the same statement. A source with a shard
-/// that still has this shard's previous definition is awaited instead, so that the target converts its rows at the
-/// same point as the source does.
-fn sources_to_pause(
-    turn: &ShardTurn,
-    request: &ShardDdlRequest,
-    own: &str,
-) -> Result<BTreeSet<String>, Failure> {
+/// Returns the other sources that write to the table.
+fn writing_sources(turn: &ShardTurn, own: &str) -> BTreeSet<String> {
+    let writing =
+        turn.others.iter().filter(|group| !group.stopped && !group.paused && group.source_id != own);
+    writing.map(|group| group.source_id.clone()).collect()
+}
+
+/// Returns the sources with a shard that still has this shard's previous definition. They are awaited instead of paused,
+/// so that the target converts their rows at the same point as they do.
+fn sources_behind(turn: &ShardTurn, request: &ShardDdlRequest) -> Result<BTreeSet<String>, Failure> {
     let before = request.before.as_ref().map(StoredTable::model_with_target_names).transpose()?;
     let after = parse_shape(&request.report.shape);
     let is_behind = |group: &&ShardGroup| match parse_shape(&group.shape) {
@@ -203,10 +235,7 @@ fn sources_to_pause(
         }
         None => true,
     };
-    let awaited = BTreeSet::from_iter(turn.others.iter().filter(is_behind).map(|group| &group.source_id));
-    let writing =
-        turn.others.iter().filter(|group| !group.stopped && !group.paused).map(|group| &group.source_id);
-    Ok(writing.filter(|id| *id != own && !awaited.contains(id)).cloned().collect())
+    Ok(turn.others.iter().filter(is_behind).map(|group| group.source_id.clone()).collect())
 }
 
 fn parse_shape(shape: &str) -> Option<TableModel> {
@@ -289,37 +318,6 @@ fn other_shard_from_group(
             None => ShardSourceState::Running,
         },
     }
-}
-
-/// Returns the merge state that is stored with a shard's definition, or an empty state.
-pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
-    let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
-    // An unknown time counts as the most recent one.
-    let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
-    let dropped_columns = merge.left.iter().map(|column| (column.clone(), when(column))).collect();
-    ShardMergeState {
-        unreliable_columns: merge.loose,
-        dropped_columns,
-        drop_counts: merge.drops,
-        created_columns: merge.made,
-        renamed: merge.renamed,
-    }
-}
-
-fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
-    let merge = &mut table.merge;
-    merge.left = state.dropped_columns.keys().cloned().collect();
-    (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
-    merge.drops = state.drop_counts;
-    (merge.made, merge.renamed) = (state.created_columns, state.renamed);
-}
-
-/// Makes a shard that writes to the staging column `staging` write to `column`.
-pub fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
-    let mut state = stored_merge_state(Some(shard));
-    state.end_staging(staging, column, &shard.model()?);
-    store_merge_state(shard, state);
-    Ok(())
 }
 
 impl ShardDecision {

@@ -8,12 +8,13 @@ use dm_target::{DdlStep, TxnId};
 use dm_worker_core::{context::SubtaskContext, tables::schema_tracker::SchemaTracker};
 use dm_worker_db::failure::Failure;
 
-use super::decision::{ShardDdlRequest, creates_table, stored_merge_state};
+use super::decision::{ShardDdlRequest, creates_table};
 use crate::{
     apply_state::ApplyState,
     ddl::{plan::Plan, session::source::SessionVariable},
     pending_operators::is_operator_step,
     shard_report::is_ahead_of_stream,
+    shard_state::stored_merge_state,
 };
 
 /// Returns the shard and its target table, or `None` unless the `steps` of the statements `parts` create or alter
@@ -102,7 +103,7 @@ pub async fn build_request(
         set_time_zone: zone.map(str::to_owned),
         report,
         verdict: None,
-        replaced_columns: Vec::new(),
+        replaced_sql: None,
         has_user_steps,
     })
 }

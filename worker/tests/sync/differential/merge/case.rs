@@ -11,11 +11,13 @@
 //! | `on N SQL`, `on all SQL` | runs statements, separated by `;;`. `{t}` is the shard's name, and `{n}` its number |
 //! | `on-target SQL` | changes the target behind the task's back |
 //! | `settle` | waits until each source has caught up, or has named why it cannot |
-//! | `compare` | waits likewise, and compares. A column that a finding names may differ until the advised repair |
+//! | `compare` | waits likewise, follows the advice for each conflict, and compares. A column that a finding names may differ until the advised repair |
+//! | `resolve` | follows the advice for each conflict, and leaves its repair to the next `compare` |
 //! | `kill` | kills and restarts the worker |
 //! | `dmctl ARGUMENTS => TEXT` | runs a command whose output must contain the text. `{file}` is the task file |
 //! | `status TEXT` | waits until the status contains the text |
 //! | `follow VERB` | runs the first `dmctl VERB` command in the status |
+//! | `follow-sql` | runs the statement that the first error advises on the target |
 //! | `target-has QUERY` | waits until the query has a row on the target |
 use std::time::Duration;
 
@@ -25,8 +27,9 @@ use dm_tests::wait_until;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
+    advice::{Advice, find_command, quoted_statement, run_command},
     cluster::{FINAL_WAIT, MergeCluster, Subtask, TASK, TIMEOUT},
-    oracle::{definition_differences, row_differences},
+    oracle::{column_differences, definition_differences, have_same_definition, row_differences},
 };
 use crate::differential::{
     outcome::Outcome,
@@ -36,6 +39,8 @@ use crate::differential::{
 
 const CREATE_DATABASES: &str = "CREATE DATABASE d1 CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci; \
     CREATE DATABASE d2 CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci";
+/// A case that needs more advice than this goes in circles.
+const MAX_ADVICE_STEPS: usize = 40;
 
 #[derive(Default)]
 struct Settings {
@@ -58,6 +63,10 @@ pub struct MergeCase<'a> {
     pub outcome: Option<Outcome>,
     sessions: Vec<Conn>,
     settings: Settings,
+    /// Whether advice was followed. The target may then have wider types, other defaults and fewer keys than the shards.
+    is_advised: bool,
+    /// The advised repair, until it has run.
+    pending_repair: Option<String>,
 }
 
 impl<'a> MergeCase<'a> {
@@ -79,6 +88,8 @@ impl<'a> MergeCase<'a> {
             outcome: None,
             sessions,
             settings: Settings::default(),
+            is_advised: false,
+            pending_repair: None,
         })
     }
 
@@ -116,6 +127,7 @@ impl<'a> MergeCase<'a> {
             "on" => self.execute(argument).await?,
             "on-target" => self.cluster.target.run(argument).await?,
             "settle" => drop(self.cluster.settle(Duration::ZERO).await?),
+            "resolve" => self.resolve_conflicts().await?,
             "compare" => self.compare().await?,
             "kill" => {
                 self.cluster.fixture.cluster.kill9("w1")?;
@@ -135,7 +147,14 @@ impl<'a> MergeCase<'a> {
                 };
                 wait_until(TIMEOUT, line, has_text).await?;
             }
-            "follow" => self.follow(&self.status().await?, argument).await?,
+            "follow" => run_command(self.cluster, &self.status().await?, argument).await?,
+            "follow-sql" => {
+                let subtasks = self.cluster.subtasks().await?;
+                let error = subtasks.iter().find_map(Subtask::error).context("no error")?;
+                let sql = error["Workaround"].as_str().and_then(quoted_statement);
+                self.cluster.target.run(&sql.with_context(|| error.to_string())?).await?;
+                self.is_advised = true;
+            }
             "target-has" => {
                 let target = &self.cluster.fixture.target;
                 let has_row = async || Ok(!target.rows(argument).await?.is_empty());
@@ -152,16 +171,6 @@ impl<'a> MergeCase<'a> {
             Vec::from_iter(self.cluster.subtasks().await?.iter().map(|subtask| subtask.0.to_string()));
         ensure!(texts.iter().all(|text| text.matches("startLocation").count() <= 1), "{texts:?}");
         Ok(texts.concat())
-    }
-
-    async fn follow(&self, advice: &str, verb: &str) -> Result<()> {
-        let mut commands = advice.split('`').filter_map(|part| part.strip_prefix("dmctl "));
-        let command = commands
-            .find(|command| command.starts_with(verb))
-            .with_context(|| format!("no {verb}: {advice}"))?;
-        let output = self.cluster.dmctl(command).await?;
-        ensure!(output.contains("\"result\": true") && !output.contains("\"result\": false"), "{output}");
-        Ok(())
     }
 
     async fn execute(&mut self, argument: &str) -> Result<()> {
@@ -238,11 +247,17 @@ impl<'a> MergeCase<'a> {
     }
 
     async fn compare(&mut self) -> Result<()> {
-        let subtasks = self.cluster.settle(FINAL_WAIT).await?;
-        if !subtasks.iter().all(Subtask::is_synced) {
-            self.outcome = Some(Outcome::Stopped(self.explain_stop(&subtasks).await?));
+        self.resolve_conflicts().await?;
+        if self.outcome.is_none()
+            && let Some(command) = self.pending_repair.take()
+        {
+            self.repair(command).await?;
+        }
+        if self.outcome.is_some() {
             return Ok(());
         }
+
+        let subtasks = self.cluster.subtasks().await?;
         let findings: String = subtasks.iter().map(Subtask::findings).collect();
         let (mut unnamed, named) = self.differences(&findings).await?;
         if unnamed.is_empty() && !named.is_empty() {
@@ -265,26 +280,60 @@ impl<'a> MergeCase<'a> {
         Ok(())
     }
 
-    /// Returns the first error, or else the first wait. A wait at a statement must end with the command that it names.
-    async fn explain_stop(&self, subtasks: &[Subtask]) -> Result<ProcessError> {
-        if let Some(error) = subtasks.iter().find_map(Subtask::error) {
-            let message = format!("{} {}", error["Message"], error["RawCause"]);
-            let code = error["ErrCode"].as_i64().context("no code")?.try_into()?;
-            return Ok(ProcessError { code, message, ..ProcessError::default() });
+    /// Follows the task's advice until it is synced. Sets the outcome if that does not succeed.
+    async fn resolve_conflicts(&mut self) -> Result<()> {
+        for _ in 0..MAX_ADVICE_STEPS {
+            let subtasks = self.cluster.settle(FINAL_WAIT).await?;
+            if subtasks.iter().all(Subtask::is_synced) {
+                return Ok(());
+            }
+
+            let advice = Advice::find(&subtasks, self.pending_repair.is_some())?;
+            // Only the shards can end a disagreement for which no type exists.
+            let is_final =
+                !matches!(advice, Some(Advice::Wait(_))) && !have_same_definition(&self.snapshots().await?.0);
+            let Some(advice) = advice.filter(|_| !is_final) else {
+                self.outcome = Some(Outcome::Stopped(describe_stop(&subtasks)?));
+                return Ok(());
+            };
+
+            self.script.push(format!("-- advised: {}", advice.text()));
+            self.is_advised = true;
+            if self.pending_repair.is_none() {
+                self.pending_repair = Some(find_command(advice.text(), "diff")?);
+            }
+            advice.follow(self.cluster).await?;
         }
-        let wait = subtasks.iter().find_map(Subtask::wait).context("no wait")?;
-        ensure!(wait.contains("`dmctl "), "the wait names no command: {wait}");
-        if !wait.contains("51140") {
-            self.follow(&wait, "binlog skip").await?;
-            let has_ended =
-                async || Ok(self.cluster.subtasks().await?.iter().all(|s| s.wait().as_ref() != Some(&wait)));
-            wait_until(TIMEOUT, "the end of the wait", has_ended).await?;
-        }
-        Ok(ProcessError { message: format!("waits: {wait}"), ..ProcessError::default() })
+        bail!("the advice has not ended the conflicts")
     }
 
-    /// Returns the differences that `findings` do not name, and those that they name.
-    async fn differences(&mut self, findings: &str) -> Result<(Vec<String>, Vec<String>)> {
+    /// Runs the advised repair, which must leave no row different if the shards agree.
+    async fn repair(&mut self, command: String) -> Result<()> {
+        let output = self
+            .cluster
+            .fixture
+            .cluster
+            .dmctl(&shlex::split(&format!("{command} --yes")).context("no command")?)
+            .await?;
+        let report = output.json()?;
+        let has_equal_rows =
+            ["missing", "extra", "different", "notCompared"].iter().all(|count| report[count] == 0)
+                && report["tables"].as_array().into_iter().flatten().all(|table| table["reason"] == "");
+        if has_equal_rows {
+            return Ok(());
+        }
+
+        let message = format!("after the advised repair: {report}");
+        self.outcome = Some(if have_same_definition(&self.snapshots().await?.0) {
+            Outcome::Different(vec![message])
+        } else {
+            Outcome::Stopped(ProcessError { message, ..ProcessError::default() })
+        });
+        Ok(())
+    }
+
+    /// Returns the shards, and the sources' other tables.
+    async fn snapshots(&mut self) -> Result<(Vec<Table>, Snapshot)> {
         let mut shards = Vec::new();
         let mut plain = Snapshot::default();
         for source in &mut self.cluster.sources {
@@ -298,6 +347,12 @@ impl<'a> MergeCase<'a> {
                 }
             }
         }
+        Ok((shards, plain))
+    }
+
+    /// Returns the differences that `findings` do not name, and those that they name.
+    async fn differences(&mut self, findings: &str) -> Result<(Vec<String>, Vec<String>)> {
+        let (shards, plain) = self.snapshots().await?;
         let mut target = self.cluster.target.snapshot("d1").await?;
         target.databases.clear();
         let merged = target.tables.remove(&("d2".to_owned(), "t".to_owned()));
@@ -310,7 +365,9 @@ impl<'a> MergeCase<'a> {
         let is_prepared = self.script.iter().any(|line| line.starts_with("on-target CREATE"));
         let differences_except = |findings| {
             let mut found = row_differences(&shards, &merged, findings);
-            if !is_prepared {
+            if self.is_advised {
+                found.extend(column_differences(&shards, &merged, &self.script.concat()));
+            } else if !is_prepared {
                 found.extend(definition_differences(&self.cluster.oracle, &shards, &merged, findings));
             }
             found
@@ -318,4 +375,15 @@ impl<'a> MergeCase<'a> {
         unnamed.extend(differences_except(findings));
         Ok((unnamed, differences_except("")))
     }
+}
+
+/// Returns the first error, or else the first wait.
+fn describe_stop(subtasks: &[Subtask]) -> Result<ProcessError> {
+    if let Some(error) = subtasks.iter().find_map(Subtask::error) {
+        let message = format!("{} {}", error["Message"], error["RawCause"]);
+        let code = error["ErrCode"].as_i64().context("no code")?.try_into()?;
+        return Ok(ProcessError { code, message, ..ProcessError::default() });
+    }
+    let wait = subtasks.iter().find_map(Subtask::wait).context("no wait")?;
+    Ok(ProcessError { message: format!("waits: {wait}"), ..ProcessError::default() })
 }

@@ -37,11 +37,14 @@ impl Subtask {
         self.0["findings"].to_string()
     }
 
+    /// Returns why the subtask waits at a shard's statement, with its advice.
+    pub fn wait_at_statement(&self) -> Option<String> {
+        self.0["sync"]["conflictMsg"].as_str().filter(|text| !text.is_empty()).map(str::to_owned)
+    }
+
     /// Returns what the subtask waits for, with its advice.
     pub fn wait(&self) -> Option<String> {
-        let sync = &self.0["sync"];
-        let conflict = sync["conflictMsg"].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        conflict.or_else(|| self.findings().contains("51140").then(|| self.findings()))
+        self.wait_at_statement().or_else(|| self.findings().contains("51140").then(|| self.findings()))
     }
 }
 

@@ -1,6 +1,8 @@
 //! Two to four shards on one or two sources run random DDL in random interleavings, under a real master. Once they have
 //! the same definition, the target has that definition and the union of their rows, or the task has stopped or named
-//! the columns that differ. The variables for seeds, grammar and scripts apply as in the parent module.
+//! the columns that differ. At a conflict, the test follows the printed advice, and the rows must end equal.
+//! The variables for seeds, grammar and scripts apply as in the parent module.
+mod advice;
 mod case;
 mod cluster;
 mod oracle;
@@ -22,6 +24,7 @@ use super::{
 
 const DDL_SEEDS: [u64; 6] = [70, 71, 73, 74, 77, 78];
 const SETTINGS_SEEDS: [u64; 5] = [70, 73, 75, 77, 78];
+const CONFLICT_SEEDS: [u64; 2] = [70, 74];
 const ROUNDS: usize = 4;
 /// An empty table outside the task, on which statements are drawn before the shards run them.
 const MODEL: (&str, &str) = ("d2", "shard");
@@ -30,6 +33,8 @@ const EXCLUDED: [&str; 5] = ["RENAME TO", "TO TABLE", "REFERENCES", "VERSIONING"
 
 enum Input {
     Ddl(u64),
+    /// Works like `Ddl` with the statements of `conflicts.txt`.
+    Conflicts(u64),
     Settings(u64),
     Script(String),
 }
@@ -98,7 +103,7 @@ async fn change_rows(
     Ok(())
 }
 
-async fn run_random_ddl(case: &mut MergeCase<'_>, generator: &mut Generator<'_>) -> Result<()> {
+async fn run_random_ddl(case: &mut MergeCase<'_>, generator: &mut Generator<'_>, rule: &str) -> Result<()> {
     case.run_steps(&generator.lines("merge_setup", &Snapshot::default())?.join("\n")).await?;
     let (before, after) = if case.is_incremental() { ("start", "compare") } else { ("", "start") };
     let create = draw_ddl(case, generator, "shard_table").await?.concat();
@@ -109,18 +114,18 @@ async fn run_random_ddl(case: &mut MergeCase<'_>, generator: &mut Generator<'_>)
     case.run_steps(after).await?;
     for _ in 0..ROUNDS {
         if case.outcome.is_none() {
-            run_round(case, generator).await?;
+            run_round(case, generator, rule).await?;
         }
     }
     Ok(())
 }
 
 /// Runs a few statements on every shard, each shard at its own pace, and compares.
-async fn run_round(case: &mut MergeCase<'_>, generator: &mut Generator<'_>) -> Result<()> {
+async fn run_round(case: &mut MergeCase<'_>, generator: &mut Generator<'_>, rule: &str) -> Result<()> {
     let count = case.shards.len();
     let mut pending = vec![VecDeque::new(); count];
     for _ in 0..generator.random.random_range(1..=2) {
-        for line in draw_ddl(case, generator, "shard_ddl").await? {
+        for line in draw_ddl(case, generator, rule).await? {
             let (usual, other) = line.split_once(" <or> ").unwrap_or((&line, &line));
             let dissenter = generator.random.random_range(0..count);
             for (shard, statements) in pending.iter_mut().enumerate() {
@@ -147,10 +152,16 @@ async fn run_round(case: &mut MergeCase<'_>, generator: &mut Generator<'_>) -> R
 
 /// Runs one case. Returns the executed steps and the outcome, even if the case could not be completed.
 async fn run_case(cluster: &mut MergeCluster, input: &Input) -> Result<(Vec<String>, Result<Outcome>)> {
-    let grammar = Grammar::parse(&read_grammar()?, cluster.oracle.pair.0)?;
+    let rules = format!("{}\n{}", read_grammar()?, include_str!("conflicts.txt"));
+    let grammar = Grammar::parse(&rules, cluster.oracle.pair.0)?;
     let mut case = MergeCase::new(cluster).await?;
     let result = match input {
-        Input::Ddl(seed) => run_random_ddl(&mut case, &mut Generator::new(&grammar, *seed)).await,
+        Input::Ddl(seed) => {
+            run_random_ddl(&mut case, &mut Generator::new(&grammar, *seed), "shard_ddl").await
+        }
+        Input::Conflicts(seed) => {
+            run_random_ddl(&mut case, &mut Generator::new(&grammar, *seed), "shard_conflict").await
+        }
         Input::Settings(seed) => {
             let lines = Generator::new(&grammar, *seed).lines("any_settings", &Snapshot::default())?;
             case.run_steps(&lines.join("\n")).await
@@ -177,7 +188,7 @@ async fn run_cases(fixed: &[u64], input: fn(u64) -> Input) -> Result<Vec<CaseRes
         };
         let (script, outcome) = Box::pin(run_case(&mut cluster, &input)).await?;
         let name = match input {
-            Input::Ddl(seed) | Input::Settings(seed) => format!("seed {seed}"),
+            Input::Ddl(seed) | Input::Conflicts(seed) | Input::Settings(seed) => format!("seed {seed}"),
             Input::Script(_) => format!("script {}", number + 1),
         };
         results.push(CaseResult::print(name, setup, &script, &outcome, false));
@@ -195,8 +206,16 @@ async fn random_merges_end_equal_or_name_the_difference() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn random_conflicts_end_equal_after_the_advice() -> Result<()> {
+    require_equal(&run_cases(&CONFLICT_SEEDS, Input::Conflicts).await?)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_setting_stops_an_ordinary_task() -> Result<()> {
-    let results = run_cases(&SETTINGS_SEEDS, Input::Settings).await?;
+    require_equal(&run_cases(&SETTINGS_SEEDS, Input::Settings).await?)
+}
+
+fn require_equal(results: &[CaseResult]) -> Result<()> {
     let failed = Vec::from_iter(
         results.iter().filter(|result| result.label != Outcome::Equal.label()).map(|r| &r.name),
     );

@@ -6,6 +6,29 @@ use crate::differential::{
     snapshot::{Column, Definition, Property, Table, quote},
 };
 
+/// Returns whether all shards have the same definition.
+pub fn have_same_definition(shards: &[Table]) -> bool {
+    let expressions = |shard: &Table| {
+        let generated = shard.definition.create.lines().filter(|line| line.contains(" GENERATED ALWAYS AS "));
+        BTreeSet::from_iter(generated.map(|line| line.trim_end_matches(',').to_owned()))
+    };
+    shards.windows(2).all(|pair| {
+        pair[0].definition.properties == pair[1].definition.properties
+            && expressions(&pair[0]) == expressions(&pair[1])
+    })
+}
+
+/// Describes how the target's column names differ from those of the shards, if they all have the same definition. The
+/// target may keep old values in a column that the followed `advice` has named.
+pub fn column_differences(shards: &[Table], merged: &Table, advice: &str) -> Option<String> {
+    let [expected, mut actual] = [shards.first()?, merged].map(|table| {
+        BTreeSet::from_iter(table.definition.columns.iter().map(|column| column.name.to_lowercase()))
+    });
+    actual.retain(|name| !(name.ends_with("_old") && advice.contains(name)));
+    (have_same_definition(shards) && expected != actual)
+        .then(|| format!("columns: {expected:?} on the shards, {actual:?} on the target"))
+}
+
 /// Describes how the target's definition differs from that of the shards, if they all have the same. It leaves out
 /// the columns that `findings` name.
 pub fn definition_differences(

@@ -20,8 +20,9 @@ async fn run_group(group: &str, pair: Pair) -> Result<()> {
         let input = Input::Script(script.replace("\nusual\n", &format!("\n{USUAL}\n")));
         let (steps, outcome) = Box::pin(run_case(&mut cluster, &input)).await?;
         let steps = steps.join("\n");
-        let is_as_written =
-            ["-- named", "-- rejected"].iter().all(|note| steps.contains(note) == script.contains(note));
+        let is_as_written = ["-- named", "-- rejected", "-- advised"]
+            .iter()
+            .all(|note| steps.contains(note) == script.contains(note));
         if !is_as_written || !matches!(outcome, Ok(Outcome::Equal)) {
             println!(
                 "## {name}\n{steps}\n-- {}\n",
@@ -47,6 +48,21 @@ async fn ordinary_shard_ddl_needs_no_operator() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_binlog_commands_end_a_wait() -> Result<()> {
     run_group("Commands", pairs::MARIADB_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shards_that_agree_converge_whatever_their_histories() -> Result<()> {
+    run_group("Histories", pairs::MARIADB_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_a_conflict_ends_equal() -> Result<()> {
+    run_group("Advice", pairs::MYSQL_57_TO_80).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_after_a_skip_keeps_the_other_shards_working() -> Result<()> {
+    run_group("Skips", pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

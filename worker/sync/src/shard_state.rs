@@ -1,0 +1,36 @@
+//! Converts between a shard's merge state and the form in which the checkpoint stores it.
+use dm_schema::ShardMergeState;
+use dm_worker_core::checkpoint::stored::StoredTable;
+use dm_worker_db::failure::Failure;
+
+/// Returns the merge state that is stored with a shard's definition, or an empty state.
+pub fn stored_merge_state(stored: Option<&StoredTable>) -> ShardMergeState {
+    let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
+    // An unknown time counts as the most recent one.
+    let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
+    let dropped_columns = merge.left.iter().map(|column| (column.clone(), when(column))).collect();
+    ShardMergeState {
+        unreliable_columns: merge.loose,
+        dropped_columns,
+        drop_counts: merge.drops,
+        created_columns: merge.made,
+        renamed: merge.renamed,
+    }
+}
+
+/// Replaces the merge state that is stored with a shard's definition.
+pub fn store_merge_state(table: &mut StoredTable, state: ShardMergeState) {
+    let merge = &mut table.merge;
+    merge.left = state.dropped_columns.keys().cloned().collect();
+    (merge.loose, merge.left_when) = (state.unreliable_columns, state.dropped_columns);
+    merge.drops = state.drop_counts;
+    (merge.made, merge.renamed) = (state.created_columns, state.renamed);
+}
+
+/// Makes a shard that writes to the staging column `staging` write to `column`.
+pub fn end_staging(shard: &mut StoredTable, staging: &str, column: &str) -> Result<(), Failure> {
+    let mut state = stored_merge_state(Some(shard));
+    state.end_staging(staging, column, &shard.model()?);
+    store_merge_state(shard, state);
+    Ok(())
+}
