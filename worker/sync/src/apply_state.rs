@@ -31,7 +31,7 @@ pub struct ApplyState<'a> {
     tables: TableRegistry,
     batcher: Batcher<'a>,
     shards: ShardReporter<'a>,
-    /// What the running DDL statement does to target tables, and its effects on their verification state.
+    /// The running DDL statement's changes to target tables, and its effects on their verification state.
     table_events: Option<(Vec<TableEvent>, PendingEvents)>,
     /// The target tables whose definitions are recorded after the running DDL statement.
     alteration: Alteration,

@@ -1,4 +1,4 @@
-//! What happens to the servers of a task that runs for months. The task must get through each procedure by itself.
+//! Performs the maintenance that servers undergo while a task runs for months. The task must get through each procedure by itself.
 mod late_replica;
 mod relay;
 mod restarts;

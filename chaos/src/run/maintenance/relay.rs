@@ -17,7 +17,7 @@ use crate::run::{
 const BACKLOG_FILES: usize = 3;
 const ROWS_PER_FILE: u64 = 20;
 
-/// What happens to one closed file of the relay log.
+/// The damage to one closed file of the relay log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RelayDamage {
     Removed,

@@ -5,7 +5,7 @@ use rand::{RngExt as _, rngs::StdRng};
 
 use super::Maintenance;
 
-/// What differs after a restart.
+/// The setting that a restart changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Change {
     /// The address of the workers leads to the new port, as the mapped port of a container does.

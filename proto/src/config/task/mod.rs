@@ -32,7 +32,7 @@ pub struct TaskConfig {
     /// The task name. It is unique in the cluster and prefixes the task's tables in the meta schema.
     pub name: String,
     pub mode: TaskMode,
-    /// The pre-checks whose failures are ignored. `all` stands for every check except `added_tables`.
+    /// The pre-checks whose failures are ignored. `all` means every check except `added_tables`.
     pub ignore_checks: BTreeSet<String>,
     /// One subtask per source, in file order.
     pub subtasks: Vec<SubtaskConfig>,

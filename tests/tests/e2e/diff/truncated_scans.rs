@@ -94,7 +94,7 @@ async fn diff_with_invisible_rows(partitions: &str) -> Result<()> {
     .await
 }
 
-/// A row that appears without a binlog event, after the source's snapshot, stands for one that any fault hides from a scan.
+/// A row that appears without a binlog event, after the source's snapshot, imitates one that any fault hides from a scan.
 #[tokio::test]
 async fn a_repair_does_not_delete_a_row_that_a_lookup_finds_on_the_source() -> Result<()> {
     let mut options = between(pairs::MYSQL_80_TO_84);

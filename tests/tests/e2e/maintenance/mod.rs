@@ -1,4 +1,4 @@
-//! What happens to a task that runs for months: restarts of its source, failovers, purges and idle times.
+//! Tests a task that runs for months, through restarts of its source, failovers, purges and idle times.
 
 mod failovers;
 mod identities;

@@ -3,7 +3,7 @@ use dm_binlog::Flavor;
 
 use super::ServerInfo;
 
-/// What a task has learnt about a server's identity beyond its variables.
+/// The facts about a server's identity that its variables do not show.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct BinlogIdentity {
     /// The identities that the server has had with the same binlog files, oldest first.
