@@ -15,16 +15,20 @@ pub fn file_of(position: &Json) -> Option<&str> {
     Some(file)
 }
 
+/// Returns the tasks that read a source.
+pub fn tasks_of(source: usize) -> &'static [&'static str] {
+    if source == 0 { &[TASK, SIDE_TASK] } else { &[TASK] }
+}
+
 /// Returns the source's files from the oldest one in which a task has its applied position, according to `query-status`.
 /// Their names do not show their order, because the base name may have changed.
 pub async fn needed_files(system: &System, source: usize) -> Result<Vec<String>> {
     let server = &system.sources[source];
-    let tasks: &[&str] = if source == 0 { &[TASK, SIDE_TASK] } else { &[TASK] };
 
     wait_until_value(HEALTHY_TIMEOUT, format!("the applied position of {}", server.id), async || {
         let mut files = server.database.binlog_files().await?;
         let mut oldest = files.len();
-        for task in tasks {
+        for task in tasks_of(source) {
             let status =
                 system.cluster.subtask(task, &server.id).await?.context("no worker runs the task")?;
             let applied = file_of(&status["sync"]["syncerBinlog"]);

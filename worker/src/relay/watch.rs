@@ -29,9 +29,10 @@ pub async fn watch_source(
             metrics.set_positions(&end, &written);
             status.set_source(end.clone(), gtids);
             let idle = std::mem::replace(&mut beats, status.heartbeats()) != beats;
-            stalled_polls = if end > written && written == previous && idle { stalled_polls + 1 } else { 0 };
-            // The source's end was read after `written`, so it can be lower only after a reset.
-            if end < written || stalled_polls >= MAX_STALLED_POLLS {
+            let is_behind = !written.has_reached(&end);
+            stalled_polls = if is_behind && written == previous && idle { stalled_polls + 1 } else { 0 };
+            // The source's end was read after `written`, so under the same name it can be lower only after a reset.
+            if written.is_after(&end) || stalled_polls >= MAX_STALLED_POLLS {
                 let message = format!(
                     "the relay log has stalled or the source's binlog was reset: the binlog ends at {}, \
                      the relay log at {}",

@@ -1,9 +1,10 @@
 //! Restarts servers with their own data, but with another port, binlog name or identity.
 use anyhow::Result;
-use dm_tests::{Database, Proxy};
+use dm_tests::{Database, Flavor, Proxy};
 use rand::{RngExt as _, rngs::StdRng};
 
 use super::Maintenance;
+use crate::run::binlogs::tasks_of;
 
 /// The setting that a restart changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,13 +19,32 @@ pub enum Change {
 impl Maintenance<'_> {
     /// Restarts one source after the other.
     pub(super) async fn restart_sources(&mut self, change: Change) -> Result<()> {
-        for source in &mut self.system.sources {
-            // Without GTIDs, nothing tells such a server from a replica with other positions, so the task has to stop.
-            if change == Change::Identity && !source.has_gtids {
-                continue;
+        for index in 0..self.system.sources.len() {
+            let source = &self.system.sources[index];
+            if !source.has_gtids && change != Change::BinlogName {
+                // With another `server_id`, nothing tells MariaDB from a replica with other positions.
+                if change == Change::Identity && source.database.flavor() == Flavor::MariaDb {
+                    continue;
+                }
+                self.wait_for_applied_events(index).await?;
             }
+
+            let source = &mut self.system.sources[index];
             let setting = restart(&mut source.database, &source.proxy, change, self.random).await?;
             self.timeline.record(format!("{} has restarted with {setting}", source.id));
+        }
+        Ok(())
+    }
+
+    /// Waits until each task's checkpoint has an event of a source. Without GTIDs, only that event proves that the restarted
+    /// server has the same binlog.
+    async fn wait_for_applied_events(&self, source: usize) -> Result<()> {
+        let id = &self.system.sources[source].id;
+        for task in tasks_of(source) {
+            let query = format!(
+                r#"SELECT 1 FROM dm_meta.{task}_checkpoint WHERE source_id = '{id}' AND position_proof LIKE '%"hash"%'"#
+            );
+            self.system.target.wait_for_row(&query).await?;
         }
         Ok(())
     }

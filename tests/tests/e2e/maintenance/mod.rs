@@ -5,6 +5,7 @@ mod identities;
 mod idle;
 mod lost_binlog;
 mod prepared_xa;
+mod relay_backlog;
 mod validation_start;
 
 use std::time::Duration;

@@ -122,7 +122,7 @@ impl RelayStatus {
             relay_binlog: position.text(),
             relay_binlog_gtid: state.gtids.clone(),
             // The source's position is unknown before the first poll.
-            caught_up: !state.source.file.is_empty() && position >= state.source,
+            caught_up: !state.source.file.is_empty() && position.has_reached(&state.source),
             resume_serial: state.resume_serial,
         })
     }
