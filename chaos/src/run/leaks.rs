@@ -64,7 +64,13 @@ pub async fn find_after_stop_task(system: &mut System) -> Result<Vec<String>> {
         system.cluster.stop(new).await?;
         system.cluster.restart(new)?;
         within(HEALTHY_TIMEOUT, "every member to be ready", system.cluster.wait_ready()).await?;
-        let fresh = Held::for_pid(system.cluster.member(new)?.pid()?)?;
+        // The leader may still list the previous process, while the new one has yet to open its files.
+        let restarted = system.cluster.member(new)?;
+        wait_until(HEALTHY_TIMEOUT, &format!("{new} to serve"), async || {
+            Ok(restarted.http_status("/health").await? == 200)
+        })
+        .await?;
+        let fresh = Held::for_pid(restarted.pid()?)?;
         for name in others {
             let pid = system.cluster.member(name)?.pid()?;
             found.extend(
