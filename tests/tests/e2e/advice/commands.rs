@@ -101,7 +101,7 @@ pub impl Migration {
     /// Runs the SQL and the commands of `advice` in their order, except for alternatives.
     async fn follow(&self, advice: &str) -> Result<()> {
         let steps = Regex::new(
-            r#""([A-Z]{3}.*?;)"( on the source)?|`(dmctl [^`]*)`|To skip it|If you have verified"#,
+            r#""([A-Z]{3}.*?;)"( on the source)?|`(dmctl [^`]*)`|To skip it|If you have verified|A repair is cheaper"#,
         )?;
         ensure!(steps.is_match(advice), "nothing to run in: {advice}");
         for step in steps.captures_iter(advice) {

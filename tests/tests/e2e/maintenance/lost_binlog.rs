@@ -1,6 +1,6 @@
 //! The source has purged changes that a paused task still needs.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{FixtureOptions, pairs};
 
 use super::{TASK, prepare, purge_binlog, wait_for_error};
@@ -30,13 +30,13 @@ async fn the_advised_repair_replaces_a_reload() -> Result<()> {
             m.cluster.dmctl(&["resume-task", TASK]).await?;
             let error = wait_for_error(m, 51009).await?;
             let advice = error["Workaround"].as_str().unwrap_or_default();
-            ensure!(advice.contains("A repair is cheaper than that reload"), "{advice}");
+            let start_time = advice.split([' ', '`']).find(|word| word.starts_with("--start-time="));
+            let start_time = start_time.with_context(|| format!("no repair is offered: {advice}"))?;
 
             m.command(&["stop-task", TASK]).await?;
             "incremental".clone_into(&mut m.task.mode);
             let file = m.cluster.write("task.yaml", &m.task.yaml())?.display().to_string();
-            let now: String = m.source.value("SELECT CAST(NOW() AS CHAR)").await?;
-            m.command(&["start-task", &file, "--remove-meta", &format!("--start-time={now}")]).await?;
+            m.command(&["start-task", &file, "--remove-meta", start_time]).await?;
             m.source.run(&["UPDATE shop.keyed SET v = v + 1"]).await?;
             m.wait_replicated().await?;
             let repair = m.cluster.dmctl(&["diff", TASK, "--repair", "--yes"]).await?;

@@ -1,12 +1,18 @@
 //! Workarounds for a task that cannot resume from its checkpoint, so that its tables have to be reloaded.
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use dm_proto::{
     config::TaskMode,
     error::{Code, shell_word},
 };
 use dm_schema::TableName;
-use dm_worker_db::{failure::Failure, source::SourceCatalog};
+use dm_worker_db::{
+    failure::Failure,
+    source::{SourceCatalog, format_start_time},
+};
 use tracing::warn;
 
 use crate::{context::SubtaskContext, rules::Rules};
@@ -19,10 +25,18 @@ const LIST_TABLES_TIMEOUT: Duration = Duration::from_secs(5);
 /// The failures after which the target is intact, but the task cannot read the changes since its checkpoint.
 const LOST_BINLOG_CODES: [Code; 4] =
     [Code::SourceLacksTransactions, Code::SourceIdentityChanged, Code::BinlogCorrupt, Code::EventUnsupported];
-/// `dmctl migrate` recognises this sentence by its first words, and omits it.
-const REPAIR_INSTEAD_OF_RELOAD: &str = "A repair is cheaper than that reload, unless table definitions have changed since \
-    the checkpoint: run `dmctl stop-task`, set `task-mode: incremental` in the task file, run \
-    `dmctl start-task --remove-meta --start-time=TIME` with the current time, then run `dmctl diff --repair`.";
+
+/// Returns the instructions for starting at the present and repairing the rows. `dmctl migrate` recognises this sentence
+/// by its first words, and omits it.
+fn repair_instructions() -> String {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    format!(
+        "A repair is cheaper than that reload, unless table definitions have changed since the checkpoint: run \
+         `dmctl stop-task`, set `task-mode: incremental` in the task file, run \
+         `dmctl start-task --remove-meta --start-time={}`, then run `dmctl diff --repair`.",
+        format_start_time(now.as_secs())
+    )
+}
 
 /// Returns the instructions for reloading a task's tables.
 pub fn reload_instructions() -> &'static str {
@@ -49,7 +63,7 @@ pub async fn complete_reload_advice(failure: Failure, context: &SubtaskContext, 
     let lacks_binlog = LOST_BINLOG_CODES.iter().any(|code| failure.error.is(*code));
     let failure =
         if lacks_binlog && is_loaded && context.subtask.task_mode.syncs() && copies_rows_unchanged(context) {
-            failure.edit_workaround(|advice| format!("{advice} {REPAIR_INSTEAD_OF_RELOAD}"))
+            failure.edit_workaround(|advice| format!("{advice} {}", repair_instructions()))
         } else {
             failure
         };

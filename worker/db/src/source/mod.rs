@@ -30,6 +30,6 @@ pub use source_fingerprint::{AppliedEvent, BinlogStart, ReachedFile, SourceFinge
 pub use source_gtids::{SourceGtids, gtid_domain};
 pub use start_position::{check_binlog_available, effective_start};
 pub use start_time::{
-    binlog_file_create_time, check_start_time_allowed, oldest_position, position_at_start_time,
-    resolve_start_time,
+    binlog_file_create_time, check_start_time_allowed, format_start_time, oldest_position,
+    position_at_start_time, resolve_start_time,
 };

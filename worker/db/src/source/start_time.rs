@@ -112,7 +112,7 @@ pub async fn resolve_start_time(
 }
 
 /// Formats a Unix time in a form that `--start-time` accepts.
-fn format_start_time(seconds: u64) -> String {
+pub fn format_start_time(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true)
 }
