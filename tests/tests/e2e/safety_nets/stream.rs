@@ -92,6 +92,16 @@ async fn restore_target_under_task(m: &Migration, lost: u32, first_id: u32) -> R
         m.target.wait_for_row(&format!("SELECT 1 FROM shop.t WHERE id = {id}")).await?;
     }
 
+    // The longer loss includes a checkpoint. The restore leaves its row for DM alone, which must not pass for progress.
+    if lost > 1 {
+        let end: String = m.source.value("SELECT @@GLOBAL.gtid_executed").await?;
+        m.target
+            .wait_for_row(&format!(
+                "SELECT 1 FROM dm_meta.shop_syncer_checkpoint WHERE binlog_gtid = '{end}'"
+            ))
+            .await?;
+    }
+
     let restore = |table: &str, copy: &str| {
         format!("DELETE FROM {table}; INSERT INTO {table} SELECT * FROM dump.{copy}")
     };

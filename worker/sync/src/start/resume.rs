@@ -45,7 +45,10 @@ pub async fn prepare_stream_start(
              `meta` in the task file, then run `start-task --remove-meta`.",
         ));
     }
-    if let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed)) {
+    // After a partial restore of the target, DM's row can be this task's own, and cover the commits that are lost.
+    if !resume.has_lost_commits
+        && let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed))
+    {
         warn!(ours = %resume.executed, "DM has replicated beyond this task's checkpoint, so the task starts at DM's checkpoint");
         return start_from_dm_checkpoint(context, attachment, &dm, ahead).await;
     }
