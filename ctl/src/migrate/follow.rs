@@ -7,11 +7,11 @@ use crate::cutover::{CutoverClient, switch_command};
 use crate::diff::DiffReport;
 use crate::failure::Failure;
 use crate::terminal::Tone;
-use crate::view::cutover::{render_checklist, summarise};
+use crate::view::cutover::{describe_switch, render_checklist, summarise};
 use dm_proto::error::Code;
 use dm_proto::pb::{
-    CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, DiffProgress, DiffStage, Severity,
-    SubtaskState,
+    Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverStage, DiffProgress, DiffStage,
+    Severity, SubtaskState,
 };
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -30,24 +30,30 @@ struct CheckedSwitch {
 impl Migration {
     /// Keeps running until the cutover is finished.
     pub async fn follow(&mut self, readiness: Readiness) -> Result<(), Failure> {
-        let Err(failure) = self.phase("Following", async |m| m.report_changes(readiness).await).await;
+        let mut shown_switch = self.fetch_cutover().await?.id;
+        let report_changes = async |m: &mut Self| m.report_changes(readiness, &mut shown_switch).await;
+        let Err(failure) = self.phase("Following", report_changes).await;
+
         // The poll fails when `cutover --finish` has removed the task.
-        match self.fetch_cutover().await? {
-            cutover
-                if matches!(
-                    cutover.stage(),
-                    CutoverStage::CutoverFinishing | CutoverStage::CutoverFinished
-                ) =>
-            {
-                self.follow_switch(&cutover).await.map(drop)
-            }
-            _ => Err(failure),
+        let cutover = self.fetch_cutover().await?;
+        if !is_ending(&cutover) {
+            return Err(failure);
         }
+
+        // A script can switch and finish between two polls.
+        if cutover.id > shown_switch {
+            self.console.entry(Tone::Strong, "Cutover", &describe_switch(&cutover));
+        }
+        self.follow_switch(&cutover).await.map(drop)
     }
 
-    /// Reports each change of the readiness, and the outcome of each switch.
-    async fn report_changes(&mut self, mut readiness: Readiness) -> Result<Infallible, Failure> {
-        let (mut shown_switch, mut shown_obstacle) = (self.fetch_cutover().await?.id, None);
+    /// Reports each change of the readiness, and the outcome of each switch whose ID is above `shown_switch`.
+    async fn report_changes(
+        &mut self,
+        mut readiness: Readiness,
+        shown_switch: &mut u64,
+    ) -> Result<Infallible, Failure> {
+        let mut shown_obstacle = None;
         let mut checked: Option<CheckedSwitch> = None;
         loop {
             let status = self.next_status().await?;
@@ -56,8 +62,9 @@ impl Migration {
                 self.console.update(None, &format!("the cutover is {}", cutover.stage().label()));
                 continue;
             }
-            if cutover.id > shown_switch {
-                (shown_switch, shown_obstacle) = (cutover.id, None);
+            if cutover.id > *shown_switch && !is_ending(cutover) {
+                *shown_switch = cutover.id;
+                shown_obstacle = None;
                 self.console.entry(Tone::Strong, "Cutover", &summarise(&self.plan.task, cutover));
             }
             // Each switch starts a task, which is no news.
@@ -82,7 +89,7 @@ impl Migration {
                 && shown_obstacle == Some(None)
                 && checked.as_ref().is_none_or(|checked| checked.due <= Instant::now())
             {
-                checked = self.check_switch(checked, shown_switch).await?;
+                checked = self.check_switch(checked, *shown_switch).await?;
             }
             self.console
                 .update(None, &format!("task {}, {}", status.subtask.task, status.describe_replication()));
@@ -151,6 +158,10 @@ impl Migration {
         ));
         self.console.command(&format!("dmctl diff {task}"));
     }
+}
+
+fn is_ending(cutover: &Cutover) -> bool {
+    matches!(cutover.stage(), CutoverStage::CutoverFinishing | CutoverStage::CutoverFinished)
 }
 
 /// Combines the results of successive diffs. The stored states of the tables are not enough, because they cover neither

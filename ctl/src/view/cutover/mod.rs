@@ -5,7 +5,9 @@ mod plan;
 mod status;
 
 pub use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
-pub use status::{render_foreign_writes, render_outcome, render_status, render_update, summarise};
+pub use status::{
+    describe_switch, render_foreign_writes, render_outcome, render_status, render_update, summarise,
+};
 
 use super::pages::paragraph;
 use crate::terminal::{Line, Screen, Tone, wrap};

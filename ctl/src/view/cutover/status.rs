@@ -90,13 +90,23 @@ fn render_manual_sql(cutover: &Cutover, screen: &Screen) -> Vec<Line> {
     join_blocks([reopening, render_open_sql(&cutover.servers, false, &heading, screen)])
 }
 
+/// Returns how a switch has ended, also if the cutover has been finished since.
+pub fn describe_switch(cutover: &Cutover) -> String {
+    let task = &cutover.task;
+    if !cutover.has_switched() {
+        format!("The switch of task {task} was undone.")
+    } else if cutover.is_back() {
+        format!("Task {task} has switched back.")
+    } else {
+        format!("Task {task} has switched.")
+    }
+}
+
 /// Returns the stage and the side in charge as sentences.
 pub fn summarise(task: &str, cutover: &Cutover) -> String {
     let stage = match cutover.stage() {
         CutoverNone => format!("Task {task} has had no cutover."),
-        CutoverSwitched if cutover.is_back() => format!("Task {} has switched back.", cutover.task),
-        CutoverSwitched => format!("Task {} has switched.", cutover.task),
-        CutoverUndone => format!("The switch of task {} was undone.", cutover.task),
+        CutoverSwitched | CutoverUndone => describe_switch(cutover),
         CutoverFinished => format!("The cutover of task {} is finished.", cutover.task),
         stage => format!("The cutover of task {} is in stage {}.", cutover.task, stage.label()),
     };

@@ -135,6 +135,21 @@ async fn a_running_migration_is_switched_from_another_terminal_and_keeps_the_way
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_switch_that_is_finished_between_two_polls_is_reported() -> Result<()> {
+    let user = with_application().await?;
+    let mut run = user.migrate(&[&CUTOVER[..], &["--reverse"]].concat())?;
+    run.wait_for(&["task shop_reverse, 0 s behind"]).await?;
+
+    // The signal stops only dmctl, so its private cluster keeps serving.
+    run.process.signal(Signal::STOP)?;
+    user.beside(&run, "cutover shop --back --yes")?.expect(0, &[]).await?;
+    user.beside(&run, "cutover shop --finish")?.expect(0, &[]).await?;
+    run.process.signal(Signal::CONT)?;
+
+    run.expect(0, &["switched back", "is finished"]).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_switch_leaves_one_side_writable() -> Result<()> {
     let user = with_application().await?;
     let hold = user.home.path().join("private/cutover_drained");
