@@ -62,8 +62,11 @@ pub fn check_dump_lock(identity: &ServerInfo, subtask: &SubtaskConfig, items: &m
     };
     let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
     if allows_no_lock && identity.enforces_gtids() {
-        let prefix =
-            if kind == Consistency::Auto { format!("{lacks} and LOCK TABLES: ") } else { String::new() };
+        let prefix = match kind {
+            Consistency::Auto if identity.forbids_explicit_locks() => format!("{lacks}: "),
+            Consistency::Auto => format!("{lacks} and LOCK TABLES: "),
+            _ => String::new(),
+        };
         let message = format!(
             "{prefix}the snapshot is opened without a lock, so tables without a key cannot be copied while \
              the source is written to continuously"
@@ -106,23 +109,39 @@ mod tests {
 
     use super::*;
 
+    /// Returns the state, the message and the advice for a source with these variables and further privileges.
+    fn run_check(variables: &str, grant: &str, arguments: &str) -> (String, String, String) {
+        let file = format!(
+            "{{name: t, task-mode: full, target-database: {{host: h, port: 1, user: u}}, \
+             mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
+        );
+        let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();
+        let source =
+            ServerInfo::example(&format!("version=8.0.36 {variables}"), &[&format!("SELECT{grant} ON *.*")]);
+
+        let mut items = CheckItems::default();
+        check_dump_lock(&source, &subtask, &mut items);
+        let item = items.into_response().items.remove(0);
+        (item.state, item.message, item.instruction)
+    }
+
+    #[test]
+    fn a_strict_percona_node_cannot_use_table_locks() {
+        for (gtids, grant, arguments, state, advice) in [
+            ("OFF", ", RELOAD", "", "success", ""),
+            ("OFF", ", LOCK TABLES", "", "failure", "pxc_strict_mode = MASTER"),
+            ("ON", ", RELOAD, LOCK TABLES", "--consistency lock", "failure", "pxc_strict_mode = MASTER"),
+            ("ON", ", LOCK TABLES", "", "warning", "RELOAD"),
+        ] {
+            let variables = format!("gtid_mode={gtids} pxc_strict_mode=ENFORCING");
+            let (found, message, remedy) = run_check(&variables, grant, arguments);
+            assert_eq!(found, state, "{gtids} {grant} {arguments}: {message}");
+            assert!(remedy.contains(advice), "{remedy}");
+        }
+    }
+
     #[test]
     fn reports_the_snapshot_method() {
-        let run_check = |gtids: &str, grant: &str, arguments: &str| {
-            let file = format!(
-                "{{name: t, task-mode: full, target-database: {{host: h, port: 1, user: u}}, \
-                 mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
-            );
-            let subtask = TaskConfig::parse(&file).unwrap().subtask("s").unwrap();
-            let source = ServerInfo::example(
-                &format!("version=8.0.36 gtid_mode={gtids}"),
-                &[&format!("SELECT{grant} ON *.*")],
-            );
-            let mut items = CheckItems::default();
-            check_dump_lock(&source, &subtask, &mut items);
-            let item = items.into_response().items.remove(0);
-            (item.state, item.message, item.instruction)
-        };
         for (gtids, grant, arguments, state, expected) in [
             ("ON", ", RELOAD", "", "success", ""),
             ("OFF", ", LOCK TABLES", "", "success", "LOCK TABLES"),
@@ -133,7 +152,7 @@ mod tests {
             ("ON", ", RELOAD", "--consistency none", "success", "without a lock"),
             ("OFF", ", RELOAD", "--consistency none", "failure", "needs GTIDs"),
         ] {
-            let (found, message, remedy) = run_check(gtids, grant, arguments);
+            let (found, message, remedy) = run_check(&format!("gtid_mode={gtids}"), grant, arguments);
             assert_eq!(found, state, "{gtids} {grant} {arguments}: {message}");
             assert!(message.contains(expected), "{message}");
             assert_eq!(state == "success", remedy.is_empty(), "{remedy}");

@@ -257,6 +257,30 @@ async fn a_restart_of_mysql_57_empties_its_memory_tables_on_the_target() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restart_of_mysql_57_does_not_empty_an_archive_of_a_memory_table() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, false).await?;
+    let filter = "filters:\n  f: {schema-pattern: d, table-pattern: t, events: [delete], action: Ignore}\n";
+    fixture.set_rules("    filter-rules: [f]\n", filter);
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    let changes = [
+        "CREATE DATABASE d",
+        "CREATE TABLE d.t (id INT PRIMARY KEY) ENGINE=MEMORY",
+        "INSERT INTO d.t VALUES (1), (2)",
+        "DELETE FROM d.t WHERE id = 1",
+    ];
+    fixture.source.run(&changes).await?;
+    fixture.wait_caught_up().await?;
+
+    fixture.source.stop().await?;
+    fixture.source.restart().await?;
+    fixture.source.run(&["INSERT INTO d.t VALUES (3)"]).await?;
+
+    wait_for_stop_point(&leader, 51163).await?;
+    assert_eq!(fixture.target.rows("SELECT id FROM d.t").await?, ["'1'", "'2'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_non_transactional_tables() -> Result<()> {
     let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     fixture

@@ -5,6 +5,7 @@ use dm_proto::{
     worker::{DrainRequest, LoadLimit, MetaStage, OperatorKind, Stage, SubtaskReport},
 };
 use dm_tests::{
+    Server, StandIn, Switch, TARGET_USER,
     pairs::{self, Pair},
     wait_until,
 };
@@ -39,7 +40,10 @@ pub struct HealingTask {
 impl HealingTask {
     /// Loads [`SCHEMA`], after running further statements on the source and on the target.
     pub async fn start(pair: Pair, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
-        let mut fixture = WorkerFixture::start(pair.0, pair.1, true).await?;
+        Self::start_in(WorkerFixture::start(pair.0, pair.1, true).await?, on_source, on_target).await
+    }
+
+    async fn start_in(mut fixture: WorkerFixture, on_source: &[&str], on_target: &[&str]) -> Result<Self> {
         fixture.worker().kill9()?;
         fixture.enable_failpoints = true;
         fixture.start_worker()?;
@@ -298,6 +302,22 @@ async fn a_table_that_the_target_cannot_create_is_not_dropped() -> Result<()> {
     task.source(&["ALTER TABLE shop.t MODIFY address CHAR(39)"]).await?;
     task.fixture.resume(&task.leader).await?;
     task.assert_healed().await
+}
+
+/// TiDB reports a syntax error before it runs the first statement of a request.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_definition_that_tidb_cannot_parse_is_named() -> Result<()> {
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MySql80, true).await?;
+    fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+    let tidb = StandIn::start(fixture.target.port(), &Switch::tidb_8()).await?;
+    fixture.target_port = Some(tidb.port());
+    let task = HealingTask::start_in(fixture, &[], &[]).await?;
+
+    let dynamic_column = "ALTER TABLE shop.t ADD a INT AS (COLUMN_GET(COLUMN_CREATE('a', v), 'a' AS INT))";
+    task.source(&[dynamic_column]).await?;
+    task.assert_stops("the target cannot create `shop`.`t`").await?;
+    assert_eq!(task.target_count("shop.t").await?, 3);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

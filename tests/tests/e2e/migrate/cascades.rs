@@ -82,3 +82,20 @@ async fn a_task_that_resumes_only_warns_and_the_server_has_the_faults() -> Resul
     ensure!(user.target.value::<u32>("SELECT COUNT(*) FROM shop.t3").await? > 0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_and_a_rejected_cascade_name_the_option() -> Result<()> {
+    let mut user = user_with_mysql_97_target().await?;
+    // Healing would avoid the stop by copying the table again.
+    let run = user.migrate(&["--no-auto-repair"])?;
+    run.wait_for(&["all equal"]).await?;
+    user.source.run(&DEEP).await?;
+    user.wait_until_equal(&["shop"]).await?;
+    user.beside(&run, "doctor")?.wait_for(&[CHAINS[1], OPTION]).await?;
+
+    user.source.run(&["DELETE FROM shop.tree WHERE id = 0"]).await?;
+    run.wait_for(&["6575", OPTION, "resume-task"]).await?;
+    user.target.restart_with(&format!("{OPTION} = ON")).await?;
+    user.beside(&run, "resume-task shop")?.expect(0, &[]).await?;
+    user.wait_until_equal(&["shop"]).await
+}

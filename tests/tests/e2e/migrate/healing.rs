@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use dm_tests::wait_until;
+use mysql_async::prelude::Queryable as _;
 
 use super::user::{TIMEOUT, User};
 
@@ -77,4 +78,22 @@ async fn a_run_ends_with_exit_code_1_if_healing_leaves_a_table_to_the_user() -> 
     user.beside(&run, "diff shop --repair --yes")?.expect(0, &[]).await?;
     user.migrate(&["--once"])?.expect(0, &["all equal", "Done"]).await?;
     user.assert_equal(&["shop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_left_to_the_user_after_its_comparison_is_compared_again() -> Result<()> {
+    let user = User::new().await?;
+    user.source.run(&["CREATE TABLE shop.slow (id INT PRIMARY KEY) SELECT 1 AS id"]).await?;
+    user.migrate(&["--once"])?.expect(0, &["Done"]).await?;
+
+    // The lock keeps the verification running after it has found `orders` equal.
+    let mut locker = user.source.conn().await?;
+    locker.query_drop("LOCK TABLES shop.slow WRITE").await?;
+    let mut run = user.migrate(&["--once"])?;
+    run.wait_for(&["Verifying", "1/2 tables"]).await?;
+    user.target.run(&["INSERT INTO shop.orders VALUES (100, 'foreign')"]).await?;
+    user.source.run(&[RANDOM_COLUMN]).await?;
+    locker.disconnect().await?;
+
+    run.expect(1, &["all equal", "shop.orders", "--repair"]).await.map(drop)
 }
