@@ -383,9 +383,12 @@ impl RelayWriter {
     /// # Errors
     /// Fails on an I/O error.
     pub fn write_meta(&mut self) -> Result<(), RelayError> {
-        let Some(tail) = self.tail.as_ref().filter(|_| !self.subdir.is_empty() && self.verified) else {
+        // Until the source has repeated the last event, the files may belong to another server.
+        if self.subdir.is_empty() || !self.verified {
             return Ok(());
-        };
+        }
+        let Some(tail) = &self.tail else { return Ok(()) };
+
         self.meta_written = Instant::now();
         let meta = RelayMeta {
             binlog_name: tail.file.clone(),

@@ -10,10 +10,10 @@ use super::verify_source::read_from_relay_log;
 use crate::context::SubtaskContext;
 
 /// The checkpoint keeps this many identities. A stream has long passed the positions of older ones.
-const MAX_FORMER_IDS: usize = 100;
+const MAX_PREVIOUS_IDS: usize = 100;
 
 /// Returns the identities under which the checkpoint has recorded positions of the current source server's binlog.
-pub async fn find_former_ids(
+pub async fn find_previous_ids(
     context: &SubtaskContext,
     checkpoint: &CheckpointRow,
 ) -> Result<Vec<String>, Failure> {
@@ -22,17 +22,17 @@ pub async fn find_former_ids(
     };
     let current = context.identity.unique_id();
     if fingerprint.server.is_empty() || fingerprint.server == current {
-        return Ok(fingerprint.former_servers);
+        return Ok(fingerprint.previous_ids);
     }
     if !has_applied_event(context, &fingerprint).await? {
         return Ok(Vec::new());
     }
 
     info!(before = %fingerprint.server, now = %current, "the source has a new identity, and the same binlog");
-    let mut ids = fingerprint.former_servers;
+    let mut ids = fingerprint.previous_ids;
     ids.retain(|id| *id != current);
     ids.push(fingerprint.server);
-    Ok(ids.split_off(ids.len().saturating_sub(MAX_FORMER_IDS)))
+    Ok(ids.split_off(ids.len().saturating_sub(MAX_PREVIOUS_IDS)))
 }
 
 async fn has_applied_event(

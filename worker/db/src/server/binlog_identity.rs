@@ -7,7 +7,7 @@ use super::ServerInfo;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct BinlogIdentity {
     /// The identities that the server has had with the same binlog files, oldest first.
-    former_ids: Vec<String>,
+    previous_ids: Vec<String>,
     /// The identity of a previous source server, while a task reads that server's events from the relay log.
     relayed_id: Option<String>,
 }
@@ -29,22 +29,22 @@ impl ServerInfo {
 
     /// Returns whether the positions that were recorded for the server `id` are valid in this server's binlog.
     pub fn has_binlog_of(&self, id: &str) -> bool {
-        self.unique_id() == id || self.former_ids().iter().any(|former| former == id)
+        self.unique_id() == id || self.previous_ids().iter().any(|previous| previous == id)
     }
 
     /// Returns the identities that the server is known to have had with the same binlog files, oldest first.
-    pub fn former_ids(&self) -> &[String] {
-        &self.binlog_identity.former_ids
+    pub fn previous_ids(&self) -> &[String] {
+        &self.binlog_identity.previous_ids
     }
 
-    pub fn set_former_ids(&mut self, ids: Vec<String>) {
-        self.binlog_identity.former_ids = ids;
+    pub fn set_previous_ids(&mut self, ids: Vec<String>) {
+        self.binlog_identity.previous_ids = ids;
     }
 
     /// Returns a description under which positions belong to the previous source server `id`, although connections
     /// reach this server.
     pub fn reading_relay_log_of(&self, id: String) -> Self {
-        let binlog_identity = BinlogIdentity { former_ids: Vec::new(), relayed_id: Some(id) };
+        let binlog_identity = BinlogIdentity { previous_ids: Vec::new(), relayed_id: Some(id) };
         Self { binlog_identity, ..self.clone() }
     }
 

@@ -39,7 +39,7 @@ pub struct SourceFingerprint {
     pub resume_at: Option<BinlogLocation>,
     /// The identities that `server` has had with the same binlog files. Release 0.4.0 drops them.
     #[serde(default)]
-    pub former_servers: Vec<String>,
+    pub previous_ids: Vec<String>,
 }
 
 /// A binlog file that the stream has reached.
@@ -110,8 +110,8 @@ impl SourceFingerprint {
         if let Some(resume_at) = &self.resume_at {
             text["resume_at"] = json!(resume_at);
         }
-        if !self.former_servers.is_empty() {
-            text["former_servers"] = json!(self.former_servers);
+        if !self.previous_ids.is_empty() {
+            text["previous_ids"] = json!(self.previous_ids);
         }
         text.to_string()
     }

@@ -207,12 +207,12 @@ impl ShardMerge {
     pub(super) fn omittable_clause(&self, existing: &Column) -> Result<String, String> {
         let name = quote_identifier(&existing.name);
         // Not every server accepts a default for TEXT, BLOB, JSON or spatial columns.
-        Ok(match placeholder_default(existing).filter(|_| !existing.ty.kind.is_text_or_blob()) {
-            Some(value) => format!("ALTER COLUMN {name} SET DEFAULT {value}"),
-            None => {
-                format!("MODIFY COLUMN {name} {}", as_nullable(&self.printed_definition(&existing.name)?))
-            }
-        })
+        if !existing.ty.kind.is_text_or_blob()
+            && let Some(value) = placeholder_default(existing)
+        {
+            return Ok(format!("ALTER COLUMN {name} SET DEFAULT {value}"));
+        }
+        Ok(format!("MODIFY COLUMN {name} {}", as_nullable(&self.printed_definition(&existing.name)?)))
     }
 
     /// Returns the clause to run now, if any, for a shard's MODIFY COLUMN. A narrower type is deferred while

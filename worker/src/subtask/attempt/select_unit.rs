@@ -7,7 +7,7 @@ use dm_target::{
 };
 use dm_worker_core::{
     added::check_added_tables,
-    checkpoint::{DmTables, find_former_ids},
+    checkpoint::{DmTables, find_previous_ids},
     context::{SubtaskContext, target_spec},
     guards::switched_tables::keep_removed_seal,
     unit::Unit,
@@ -128,9 +128,11 @@ impl Attempt {
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return Err(sealed_failure(&context.subtask));
         }
-        if let Some(checkpoint) = resume.checkpoint.as_ref().filter(|_| context.subtask.task_mode.syncs()) {
-            let former_ids = Box::pin(find_former_ids(context, checkpoint)).await?;
-            context.identity.set_former_ids(former_ids);
+        if context.subtask.task_mode.syncs()
+            && let Some(checkpoint) = &resume.checkpoint
+        {
+            let previous_ids = Box::pin(find_previous_ids(context, checkpoint)).await?;
+            context.identity.set_previous_ids(previous_ids);
         }
         let context = &*context;
         if let Some(load) = &resume.load {

@@ -44,7 +44,7 @@ pub struct CheckpointWriter<'a> {
     pub validation: Arc<SyncLink>,
     pub echoes: parking_lot::Mutex<EchoTracker>,
     /// The source's earlier identities, which each fingerprint passes on.
-    former_servers: Vec<String>,
+    previous_ids: Vec<String>,
 }
 
 impl<'a> CheckpointWriter<'a> {
@@ -56,7 +56,7 @@ impl<'a> CheckpointWriter<'a> {
             positions: AppliedPositions::default(),
             validation: Arc::default(),
             echoes: parking_lot::Mutex::default(),
-            former_servers: source.former_ids().to_vec(),
+            previous_ids: source.previous_ids().to_vec(),
         }
     }
 
@@ -115,7 +115,7 @@ impl<'a> CheckpointWriter<'a> {
 
     /// Serialises a fingerprint of the current source server.
     pub fn fingerprint_text(&self, fingerprint: SourceFingerprint) -> String {
-        SourceFingerprint { former_servers: self.former_servers.clone(), ..fingerprint }.to_text()
+        SourceFingerprint { previous_ids: self.previous_ids.clone(), ..fingerprint }.to_text()
     }
 
     /// Returns whether a checkpoint would only record the earlier checkpoints that the binlog has returned.

@@ -410,7 +410,9 @@ impl ValidatedTables {
 
     /// Counts `changes` changes of a table as not compared, for `reason`.
     pub fn record_skipped(&mut self, number: u32, changes: u64, reason: &str) {
-        if let Some(state) = self.states.get_mut(&number).filter(|_| changes > 0) {
+        if changes > 0
+            && let Some(state) = self.states.get_mut(&number)
+        {
             state.skipped.0 += changes;
             if state.skipped.1 != reason {
                 state.skipped.1 = reason.to_owned();

@@ -233,7 +233,7 @@ pub struct Verification {
     pub all_equal_at_ms: u64,
     /// The tables, in any state, whose last comparison was skipped or incomplete.
     pub not_compared: u64,
-    /// At most 50 of the tables that `not_compared` counts.
+    /// The tables that `not_compared` counts. The list has at most 50.
     pub not_compared_tables: Vec<UnverifiedTable>,
     /// The tables whose difference a user has accepted.
     pub acknowledged: u64,

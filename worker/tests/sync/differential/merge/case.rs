@@ -292,9 +292,12 @@ impl<'a> MergeCase<'a> {
             // Only the shards can end a disagreement for which no type exists.
             let is_final =
                 !matches!(advice, Some(Advice::Wait(_))) && !have_same_definition(&self.snapshots().await?.0);
-            let Some(advice) = advice.filter(|_| !is_final) else {
-                self.outcome = Some(Outcome::Stopped(describe_stop(&subtasks)?));
-                return Ok(());
+            let advice = match advice {
+                Some(advice) if !is_final => advice,
+                _ => {
+                    self.outcome = Some(Outcome::Stopped(describe_stop(&subtasks)?));
+                    return Ok(());
+                }
             };
 
             self.script.push(format!("-- advised: {}", advice.text()));
