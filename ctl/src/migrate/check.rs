@@ -110,7 +110,10 @@ fn find_problems(
             || (lacks_grants
                 && plan.args.ignore_checks.is_empty()
                 && line.code == Code::DatabaseQuery.number());
-        if !is_side_effect {
+        // The checklist of the switch reports the same setting as a blocker.
+        let is_repeated =
+            line.name == "source_locks" && (plan.args.switch.cutover || plan.args.switch.reverse);
+        if !is_side_effect && !is_repeated {
             problems.push(adapt_line(plan, line.clone(), is_new));
         }
     }

@@ -1,4 +1,4 @@
-//! Pre-checks of the tables and sequences that a cluster accepts at first, or rejects in the middle of the load.
+//! Pre-checks of the tables, sequences and locks that a cluster would reject only in the middle of a migration.
 
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
@@ -15,6 +15,18 @@ use super::CheckItems;
 
 const KEYS_ITEM: &str = "group_keys";
 const SEQUENCES_ITEM: &str = "galera_sequences";
+const LOCKS_ITEM: &str = "source_locks";
+
+/// Warns if the source could be copied, but not switched.
+pub fn check_source_locks(source: &ServerInfo, items: &mut CheckItems) {
+    if !source.forbids_explicit_locks() {
+        return;
+    }
+    let message =
+        "pxc_strict_mode = ENFORCING on the source forbids GET_LOCK and LOCK TABLES, which a switch needs";
+    let advice = format!("Before a switch, run `{};` on the source.", source.permit_explicit_locks_sql());
+    items.warn(LOCKS_ITEM, message, advice);
+}
 
 /// Fails an item if the target is a cluster that needs primary keys, and would have `keyless` tables.
 pub fn check_group_keys(target: &ServerInfo, keyless: &[String], items: &mut CheckItems) {

@@ -253,6 +253,9 @@ async fn run_all_checks(
         if depth == Depth::SampleRows {
             Box::pin(json_types::check_json_types(&subtask, (&mut conn, &cache), both, items)).await;
         }
+        if is_new && subtask.task_mode.syncs() {
+            clusters::check_source_locks(&source_info, items);
+        }
         items.list_mut().extend(server_uuid::check_server_uuid(
             &source,
             &subtask,

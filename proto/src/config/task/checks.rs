@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// The valid entries of `ignore-checking-items`.
-pub(super) const CHECK_ITEMS: [&str; 45] = [
+pub(super) const CHECK_ITEMS: [&str; 46] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -55,6 +55,7 @@ pub(super) const CHECK_ITEMS: [&str; 45] = [
     "deep_cascades",
     "json_types",
     "server_uuid",
+    "source_locks",
 ];
 
 /// Returns the task name. Fails if it is missing, empty, too long or contains control characters.

@@ -139,7 +139,8 @@ async fn a_strict_source_is_copied_and_blocks_only_the_switch() -> Result<()> {
     let target = url(&user.target, "");
 
     let mut refused = migrate(&user, &source, &target, &SWITCH)?;
-    refused.expect(2, &["pxc_strict_mode = ENFORCING", "1 blocker"]).await?;
+    let output = refused.expect(2, &["pxc_strict_mode = ENFORCING", "1 blocker"]).await?;
+    assert_eq!(output.matches("pxc_strict_mode = ENFORCING").count(), 1, "{output}");
     assert_eq!(refused.script("source")?, [PERMIT_LOCKS]);
     assert_eq!(user.target.rows("SHOW DATABASES LIKE 'shop'").await?.len(), 0);
 
@@ -148,7 +149,14 @@ async fn a_strict_source_is_copied_and_blocks_only_the_switch() -> Result<()> {
     migrate(&user, &source, &url(&user.target, "copy"), &copy)?.expect(0, &["all equal"]).await?;
 
     let run = migrate(&user, &source, &target, &SWITCH[..2])?;
-    run.wait_for(&["all equal", "the switch needs more", "pxc_strict_mode = ENFORCING"]).await?;
+    run.wait_for(&[
+        PERMIT_LOCKS,
+        "Copied",
+        "all equal",
+        "the switch needs more",
+        "pxc_strict_mode = ENFORCING",
+    ])
+    .await?;
     *node.mode.lock() = "MASTER";
     user.beside(&run, "cutover shop --reverse --yes --admin root")?.expect(0, &[]).await?;
     user.assert_equal(&["shop"]).await
