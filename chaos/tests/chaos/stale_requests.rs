@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_chaos::deployment::TASK;
-use dm_tests::{Database, Flavor, Pair, compare_databases, pairs};
+use dm_chaos::deployment::{SOURCE, TASK};
+use dm_tests::{Database, Flavor, Pair, compare_databases, pairs, wait_until};
 
-use crate::fixture::{ChaosFixture, SCHEMA, Setup, with_test_timeout};
+use crate::fixture::{ChaosFixture, SCHEMA, Setup, WAIT_TIMEOUT, with_test_timeout};
 use crate::pause::{FENCED_LOG_LINE, REJECTED_LOG_LINE};
 
 /// Switches that leave the previous owner's connections open, as when the privilege to kill them is missing.
@@ -61,7 +61,7 @@ impl ChaosFixture {
     async fn send_stale_request(&mut self) -> Result<Thawed> {
         // Stop the writers, so that the failpoint catches this request and no other.
         self.stop_writers().await?;
-        self.write_and_catch_up(0).await?;
+        self.wait_until_synced().await?;
         let (worker, owner) = (self.deployment.worker().await?, self.owner().await?);
         self.arm(&worker, "before_send")?;
         self.insert_marker_rows(3).await?;
@@ -75,6 +75,15 @@ impl ChaosFixture {
         self.wait_takeover(owner).await?;
         self.wait_marker_rows(3).await?;
         self.release_and_thaw(worker, owner.1, "before_send", since)
+    }
+
+    /// Waits until no lane has a request left. A writer's last row can reach the target before its earlier ones.
+    async fn wait_until_synced(&self) -> Result<()> {
+        wait_until(WAIT_TIMEOUT, "the task to be synced", async || {
+            let status = self.deployment.cluster.subtask(TASK, SOURCE).await?;
+            Ok(status.is_some_and(|status| status["sync"]["synced"] == true))
+        })
+        .await
     }
 
     /// Releases the worker from `failpoint` and thaws it. `since` is when it was frozen.
@@ -91,11 +100,12 @@ impl ChaosFixture {
         Ok(Thawed { worker, log_from, attempt, held: since.elapsed() })
     }
 
-    /// Counts the thawed worker's requests in the target's general log.
+    /// Counts the thawed worker's requests in the target's general log, except those of the control lane. The request of
+    /// another lane may name that lane too, when it checks for lost commits.
     async fn count_stale_requests(&self, thawed: &Thawed) -> Result<u64> {
         let sql = format!(
             "SELECT COUNT(*) FROM mysql.general_log WHERE argument LIKE '%{TASK}_lane%`attempt` = {}%' \
-             AND argument NOT LIKE '%`lane` = -1 %' AND argument NOT LIKE '%general_log%'{}",
+             AND argument NOT LIKE '%`lane` = -1 AND `epoch`%' AND argument NOT LIKE '%general_log%'{}",
             thawed.attempt,
             // MySQL logs each statement of a request, while MariaDB logs the whole request.
             if self.deployment.target.flavor() == Flavor::MariaDb {
