@@ -15,6 +15,7 @@ mod key_look_ahead;
 mod load_stream;
 mod mariadb_gtids;
 mod renamed_binlog;
+mod rotation;
 mod source_restarts;
 
 use std::{sync::Arc, time::Duration};
@@ -107,6 +108,8 @@ pub struct Pipeline<'a> {
     source_runs: SourceRuns,
     /// The beginning of the current binlog file.
     file_start: BinlogPosition,
+    /// The file of the previous transaction, or else of the stream's start. It is empty after a start by GTID.
+    transaction_file: String,
     /// Whether the load has needed the source for the keys of the last transaction.
     should_look_ahead: bool,
     /// Set for the relay log of a previous source server, to the transactions that the current server has.
@@ -149,6 +152,7 @@ impl<'a> Pipeline<'a> {
             recent,
             decoder: Decoder::new(context.identity.flavor),
             assembler,
+            transaction_file: begin.file.clone(),
             begin,
             fingerprint_candidates: FingerprintCandidates::new(&context.identity, &start.executed),
             executed_at_start: start.executed,
@@ -441,6 +445,9 @@ impl<'a> Pipeline<'a> {
             // The start position is after this transaction's GTID event, so the start GTIDs include it.
             self.context.status.sync.end_transaction();
             return Ok(());
+        }
+        if transaction.start.file != self.transaction_file {
+            Box::pin(self.enter_file(&transaction.start)).await?;
         }
         let txn = transaction.txn_id(&self.executed_at_start)?;
         if let (Some(order), Some(gtid)) = (&mut self.gtid_order, &transaction.gtid)

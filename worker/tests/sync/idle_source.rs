@@ -1,4 +1,4 @@
-//! The checkpoint advances even if the source has no changes, so old binlog files can be purged.
+//! The checkpoint follows each rotation, even if the source has no changes, so old binlog files can be purged.
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -97,6 +97,44 @@ async fn purged_binlogs_of_a_mariadb_source_by_position() -> Result<()> {
 async fn purged_binlogs_of_a_mysql_source_by_gtid() -> Result<()> {
     resume_after_idle_purge(Flavor::MySql, true, true).await?;
     resume_after_idle_purge(Flavor::MySql, true, false).await
+}
+
+/// Kills the worker as soon as the first transaction of a new file is committed on the target, and purges the previous file.
+async fn resume_after_purge_at_rotation(flavor: Flavor, gtid: bool) -> Result<()> {
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+    fixture.worker().kill9()?;
+    fixture.enable_failpoints = true;
+    fixture.start_worker()?;
+    let leader = fixture.start_sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    fixture.wait_caught_up().await?;
+
+    // The backlog keeps a heartbeat from moving the checkpoint into the new file.
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.t VALUES (1)"]).await?;
+    let (file, _) = fixture.binlog_end().await?;
+    fixture.hold_all("after_send")?;
+    fixture.resume(&leader).await?;
+    fixture.target.wait_for_row("SELECT 1 FROM shop.t").await?;
+    fixture.kill_at("after_send").await?;
+    drop(leader);
+
+    purge_to(&fixture, &file).await?;
+    let _leader = fixture.start_sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+    fixture.wait_caught_up().await?;
+    assert_same_rows(&fixture, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_may_be_purged_as_soon_as_a_later_transaction_is_applied() -> Result<()> {
+    for (flavor, gtid) in [(Flavor::MariaDb, false), (Flavor::MariaDb, true), (Flavor::MySql, false)] {
+        let mode = if gtid { "GTID" } else { "position" };
+        resume_after_purge_at_rotation(flavor, gtid)
+            .await
+            .with_context(|| format!("{flavor:?} by {mode}"))?;
+    }
+    Ok(())
 }
 
 /// Checks that the checkpoint does not advance past a prepared XA transaction when the binlog rotates.

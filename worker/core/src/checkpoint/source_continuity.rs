@@ -73,7 +73,8 @@ fn other_server_error(
     let ResumePoint::Position(Some(BinlogPosition { file, pos })) = executed.resume_point() else {
         return Ok(failure);
     };
-    if !was_idle {
+    // A start at the position would repeat the transactions that are applied after a gap.
+    if !was_idle || *executed != executed.without_explicit() {
         return Ok(failure);
     }
     Ok(failure.edit_workaround(|reload| {

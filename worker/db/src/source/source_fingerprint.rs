@@ -31,7 +31,7 @@ pub struct SourceFingerprint {
     /// A transaction that has been applied on the target.
     #[serde(default)]
     pub applied: Option<AppliedEvent>,
-    /// A later file to which an idle source has rotated. It is checked after `file` has been purged.
+    /// A later file that the stream has reached. It is checked after `file` has been purged.
     #[serde(default)]
     pub reached: Option<ReachedFile>,
     /// On MariaDB, a file position up to which everything is applied, with its GTID position.

@@ -1,6 +1,6 @@
 //! Chooses the source fingerprint for the next checkpoint: that of a recently applied transaction.
 
-use dm_binlog::{BinlogLocation, Gtid};
+use dm_binlog::{BinlogLocation, BinlogPosition, Gtid};
 use dm_target::{ExecutedSet, TxnId};
 use dm_worker_core::checkpoint::resume_location::ResumeLocation;
 use dm_worker_db::source::{AppliedEvent, ReachedFile, SourceFingerprint};
@@ -91,13 +91,13 @@ impl LatestFingerprint {
         }
     }
 
-    /// Adds to the fingerprint that an idle source has rotated to `file`, which has the creation time
-    /// `created`.
+    /// Adds to the fingerprint that the stream has reached `file`, which has the creation time `created`.
     pub fn record_rotation(&self, file: &str, created: u32) {
         let mut slots = self.lock();
         let Some(last) = &mut slots.last else { return };
         let known = last.reached.as_ref().map_or(&last.file, |reached| &reached.file);
-        if known != file && created > 0 {
+        // A resumed stream may read earlier files again.
+        if known != file && !is_later_file(known, file) && created > 0 {
             last.reached = Some(ReachedFile { file: file.to_owned(), created });
             slots.changed = true;
         }
@@ -130,8 +130,9 @@ impl LatestFingerprint {
     pub fn take_update(&self, executed: &ExecutedSet) -> Option<SourceFingerprint> {
         let mut slots = self.lock();
         while let Some(waiting) = slots.waiting.take_if(|c| executed.contains(&c.txn)) {
-            let resume_at = slots.last.take().and_then(|last| last.resume_at);
-            slots.last = Some(SourceFingerprint { resume_at, ..waiting.into_fingerprint() });
+            let SourceFingerprint { resume_at, reached, .. } = slots.last.take().unwrap_or_default();
+            let reached = reached.filter(|reached| is_later_file(&reached.file, &waiting.file));
+            slots.last = Some(SourceFingerprint { resume_at, reached, ..waiting.into_fingerprint() });
             slots.changed = true;
             slots.waiting = slots.newest.take();
         }
@@ -143,6 +144,10 @@ impl LatestFingerprint {
     fn lock(&self) -> MutexGuard<'_, Slots> {
         self.slots.lock()
     }
+}
+
+fn is_later_file(file: &str, other: &str) -> bool {
+    BinlogPosition::new(file, 4).is_after(&BinlogPosition::new(other, 4))
 }
 
 #[cfg(test)]
@@ -200,5 +205,24 @@ mod tests {
         let fingerprint = latest.take_update(&set).unwrap();
         assert_eq!((fingerprint.applied.unwrap().end, fingerprint.reached.unwrap().created), (11, 7));
         assert_eq!(latest.take_update(&set), None, "written once");
+    }
+
+    #[test]
+    fn the_reached_file_stays_until_one_of_its_transactions_is_applied() {
+        let latest = LatestFingerprint::default();
+        latest.initialise(Some(candidate(10).into_fingerprint()));
+        let reached_at = |file, pos| {
+            let executed = ExecutedSet::up_to_position(1, BinlogPosition::new(file, pos));
+            latest.take_update(&executed).unwrap().reached.map(|reached| reached.file)
+        };
+
+        latest.offer(candidate(11));
+        latest.record_rotation("b.000003", 7);
+        latest.record_rotation("b.000002", 5);
+        assert_eq!(reached_at("b.000001", 11).as_deref(), Some("b.000003"));
+
+        let txn = TxnId::Position { generation: 1, end: BinlogPosition::new("b.000003", 20) };
+        latest.offer(FingerprintCandidate { txn, file: "b.000003".to_owned(), ..candidate(20) });
+        assert_eq!(reached_at("b.000003", 20), None);
     }
 }
