@@ -10,7 +10,7 @@ use dm_proto::{
     etcd::kv_server::KvServer,
     pb::master_server::MasterServer,
 };
-use tokio::{net::TcpListener, sync::watch, task::JoinHandle, time::timeout};
+use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -121,7 +121,7 @@ fn with_default_host(address: &str) -> String {
 impl Server {
     /// Opens the client port, starts Raft, and starts serving.
     pub async fn start(settings: Settings) -> Result<Self, ServerError> {
-        let listener = TcpListener::bind(&settings.listen)
+        let listener = dm_net::bind(&settings.listen)
             .await
             .map_err(|source| ServerError::Listen { address: settings.listen.clone(), source })?;
         let consensus = Consensus::start(settings.consensus.clone(), ClusterMachine::default()).await?;

@@ -44,6 +44,8 @@ pub enum ClusterFilesCommand {
         #[arg(required = true, value_delimiter = ',')]
         hosts: Vec<String>,
         #[command(flatten)]
+        names: CertificateNamesArgs,
+        #[command(flatten)]
         files: ClusterFilesArgs,
     },
     /// Write the files for a further host, and add its master to the other files
@@ -67,7 +69,19 @@ pub enum ClusterFilesCommand {
         files: ClusterFilesArgs,
     },
     /// Renew the certificates of all hosts and users; their keys stay the same
-    RenewCerts(ClusterFilesArgs),
+    RenewCerts {
+        #[command(flatten)]
+        names: CertificateNamesArgs,
+        #[command(flatten)]
+        files: ClusterFilesArgs,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct CertificateNamesArgs {
+    /// Further name or IP address for the certificates of all hosts, such as a load balancer's; later commands keep it
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub tls_san: Vec<String>,
 }
 
 #[derive(Args, Debug)]

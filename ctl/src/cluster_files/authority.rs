@@ -8,6 +8,7 @@ use rcgen::{
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use super::alternative_names;
 use super::directory::Directory;
 
 /// The common name of all masters and workers. With one name, a new host needs no restart of the others.
@@ -94,7 +95,9 @@ impl Authority {
         let mut params = match holder {
             // Browsers reach a master as localhost through a tunnel.
             Holder::Host(host) => {
-                new_params(NODE_COMMON_NAME, vec![host.into(), "localhost".into()], self.days)?
+                let mut names = vec![host.into(), "localhost".into()];
+                names.extend(alternative_names::read(directory)?);
+                new_params(NODE_COMMON_NAME, names, self.days)?
             }
             Holder::User(user) => new_params(user, Vec::new(), self.days)?,
         };

@@ -26,7 +26,6 @@ pub fn add_host_file(
     let file = Holder::Host(host).file(name);
     let is_ipv6 = host.contains(':');
     let advertised = if is_ipv6 { format!("[{host}]") } else { host.to_owned() };
-    let wildcard = if is_ipv6 { "[::]" } else { "0.0.0.0" };
     let addresses: &[_] = match name {
         MASTER_FILE => &[
             ("master-addr", "advertise-addr", "", "8261"),
@@ -41,7 +40,8 @@ pub fn add_host_file(
             let listen = config.get(listen_key).and_then(|address| address.as_str()?.rsplit_once(':'));
             let port = listen.map_or(*default_port, |(_, port)| port).to_owned();
             // Debian resolves a host's own name to a loopback address, so a member cannot listen on that name.
-            config[listen_key] = value(format!("{scheme}{wildcard}:{port}"));
+            // The name may have addresses of IPv4 or IPv6, and `[::]` covers both.
+            config[listen_key] = value(format!("{scheme}[::]:{port}"));
             config[advertise_key] = value(format!("{scheme}{advertised}:{port}"));
         }
     })

@@ -2,6 +2,7 @@
 //!
 //! The directory is the only record of the cluster: `hosts/NAME` has a host's `/etc/raft-dm`, and `users/NAME` has a profile.
 
+mod alternative_names;
 mod authority;
 mod configs;
 mod directory;
@@ -23,15 +24,16 @@ const MAX_HOST_CHARS: usize = 253;
 /// Runs a command, and returns the next steps for the operator.
 pub fn run(command: &ClusterFilesCommand) -> Result<String, Error> {
     match command {
-        ClusterFilesCommand::Init { hosts, files } => init(files, hosts),
+        ClusterFilesCommand::Init { hosts, names, files } => init(files, hosts, &names.tls_san),
         ClusterFilesCommand::AddHost { host, worker_only, files } => add_host(files, host, *worker_only),
         ClusterFilesCommand::AddUser { user, role, files } => add_user(files, user, role),
-        ClusterFilesCommand::RenewCerts(files) => renew_certificates(files),
+        ClusterFilesCommand::RenewCerts { names, files } => renew_certificates(files, &names.tls_san),
     }
 }
 
-fn init(args: &ClusterFilesArgs, hosts: &[String]) -> Result<String, Error> {
+fn init(args: &ClusterFilesArgs, hosts: &[String], further_names: &[String]) -> Result<String, Error> {
     let mut directory = Directory::create(&args.dir)?;
+    alternative_names::add(&mut directory, further_names)?;
     let authority = Authority::create(&mut directory, args.days)?;
     let secret_key = hex::encode(rand::random::<[u8; 32]>()) + "\n";
     for (index, host) in hosts.iter().enumerate() {
@@ -102,8 +104,9 @@ fn add_user(args: &ClusterFilesArgs, user: &str, role: &str) -> Result<String, E
     ))
 }
 
-fn renew_certificates(args: &ClusterFilesArgs) -> Result<String, Error> {
+fn renew_certificates(args: &ClusterFilesArgs, further_names: &[String]) -> Result<String, Error> {
     let mut directory = Directory::open(&args.dir);
+    alternative_names::add(&mut directory, further_names)?;
     let authority = Authority::open(&directory, args.days)?;
     let hosts = directory.list("hosts")?;
     let users = directory.list("users")?;
@@ -155,12 +158,16 @@ fn install_command(directory: &Directory, hosts: &[String], services: Option<&st
     )
 }
 
-fn check_new_host(host: &str, existing: &[String]) -> Result<(), Error> {
-    let is_valid = match host.parse::<IpAddr>() {
+/// Returns whether `host` is a host name, or the IP address of one host.
+fn is_host(host: &str) -> bool {
+    match host.parse::<IpAddr>() {
         Ok(address) => !address.is_unspecified(),
         Err(_) => host.len() <= MAX_HOST_CHARS && host.split('.').all(|label| is_plain_name(label, "-_")),
-    };
-    if !is_valid {
+    }
+}
+
+fn check_new_host(host: &str, existing: &[String]) -> Result<(), Error> {
+    if !is_host(host) {
         return Err(Code::ClusterFiles
             .error(format!("`{host}` is not a host name or an IP address, without a user or a port")));
     }

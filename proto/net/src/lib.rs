@@ -6,6 +6,7 @@
 
 mod activity;
 mod authentication;
+mod bind;
 mod caller;
 mod certificate;
 mod connection;
@@ -34,6 +35,7 @@ mod unknown_path;
 mod verifier;
 
 pub use authentication::Authentication;
+pub use bind::bind;
 pub use caller::{Caller, Peer, PeerIdentity};
 pub use connection::Connection;
 pub use error_chain::{format_error_chain, is_connection_refused, is_handshake_failure};

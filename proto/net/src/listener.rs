@@ -14,6 +14,7 @@ use tracing::{debug, info, warn};
 use crate::{
     Connection, Peer, PeerIdentity, Security,
     activity::FIRST_REQUEST_TIMEOUT,
+    bind::BACKLOG,
     certificate::common_name,
     expiry::Expiry,
     log_throttle::should_log,
@@ -28,8 +29,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNIDENTIFIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of every TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// The length of the kernel's accept queue. A client that finds it full retries only after a second.
-const BACKLOG: i32 = 1024;
 /// Detects a dead host after one minute.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
@@ -50,7 +49,7 @@ pub struct Listener {
 impl Listener {
     /// Wraps a bound socket and raises its backlog.
     pub fn new(tcp: TcpListener, security: Security) -> Self {
-        if let Err(error) = SockRef::from(&tcp).listen(BACKLOG) {
+        if let Err(error) = SockRef::from(&tcp).listen(BACKLOG.into()) {
             debug!(%error, "cannot raise the listen backlog");
         }
         Self { tcp, security, slots: Slots::by_descriptor_limit(), pending: None, handshakes: JoinSet::new() }
@@ -105,7 +104,11 @@ impl axum::serve::Listener for Listener {
 async fn accept_with_retry(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
     loop {
         match tcp.accept().await {
-            Ok(accepted) => return accepted,
+            Ok((stream, mut from)) => {
+                // On `[::]`, an IPv4 client appears as `::ffff:10.0.0.1`. Logs and audit entries show its own address.
+                from.set_ip(from.ip().to_canonical());
+                return (stream, from);
+            }
             Err(error) if is_disconnect_or_timeout(&error) => {
                 debug!(%error, "a client disconnected before it was accepted")
             }

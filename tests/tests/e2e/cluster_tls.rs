@@ -14,6 +14,8 @@ use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
 use tonic::{Code, Request, Status, codegen::http::uri::PathAndQuery, transport::Endpoint};
 
+use crate::install::command::run_shell;
+
 const SOURCE: &str = "source-01";
 const TASK: &str = "sealed";
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -198,6 +200,10 @@ async fn the_manuals_certificates_work() -> Result<()> {
     let scratch = Scratch::new("manual")?;
     let output = Command::new("bash").args(["-euc", &script]).current_dir(scratch.path()).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    // Python verifies with this flag from version 3.13 on.
+    let verify = "openssl verify -x509_strict -CAfile ca.pem node.pem ada.pem";
+    run_shell(scratch.path(), verify).await?;
+
     let text =
         manual.split("```toml\n").nth(1).and_then(|rest| rest.split("```").next()).context("no example")?;
     let roles = text.lines().filter(|line| !line.starts_with("ssl-")).collect::<Vec<_>>().join("\n");

@@ -22,6 +22,7 @@ mod http_api;
 mod idle_connections;
 mod input_limits;
 mod install;
+mod ip_versions;
 mod join_token;
 mod large_databases;
 mod library;

@@ -6,7 +6,7 @@ use dm_worker_core::{
     context::{AuthorityStore, Process},
     metrics::Metrics,
 };
-use tokio::{net::TcpListener, time::timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -43,14 +43,15 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         .to_socket_addrs()
         .ok()
         .and_then(|mut found| found.next())
-        .with_context(|| format!("cannot resolve worker-addr {listen:?}"))?;
-    let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+        .with_context(|| format!("cannot resolve worker-addr {listen:?}"))?
+        .to_string();
+    let listener = dm_net::bind(&address).await.with_context(|| format!("cannot listen on {address}"))?;
     log_data_dir(&settings.data_dir);
     let port = Port {
         key: "worker-addr",
         serves: "masters and HTTP",
         risk: "can act as a master, and have this worker read and write databases",
-        address: &address.to_string(),
+        address: &address,
         advertised: &settings.advertise_addr,
     };
     port.announce(Protection { tls: settings.tls.is_some(), join_token: settings.join_token.as_ref() }).await;

@@ -12,7 +12,6 @@ use openraft::{Config, ConfigError, Raft, SnapshotPolicy, errors::RaftError};
 use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
     sync::{Notify, Semaphore, watch},
 };
 use tokio_util::sync::CancellationToken;
@@ -49,7 +48,7 @@ impl<M: Machine> Consensus<M> {
     /// directory then turns out to be unusable, [`Self::fatal`] reports it.
     pub async fn start(config: ConsensusConfig, machine: M) -> Result<Self, StartError> {
         let config = config.validated()?;
-        let listener = TcpListener::bind(&config.peer_listen)
+        let listener = dm_net::bind(&config.peer_listen)
             .await
             .map_err(|error| StartError::io(format!("cannot listen on {}", config.peer_listen), error))?;
         let incoming = Listener::new(listener, config.security.clone()).incoming();

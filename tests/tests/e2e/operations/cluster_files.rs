@@ -29,7 +29,7 @@ fn start(dir: &Path, host: &str, program: &str) -> Result<ChildProcess> {
     let text = fs::read_to_string(files.join(format!("{program}.toml")))?
         .replace("/etc/raft-dm", &files.to_string_lossy())
         .replace("/var/lib/raft-dm", &dir.join(host).to_string_lossy())
-        .replace("0.0.0.0", host);
+        .replace("[::]", host);
     let config = dir.join(format!("{host}-{program}.toml"));
     fs::write(&config, text)?;
     Program::new(bin_dir()?.join(program))
@@ -129,6 +129,30 @@ async fn assert_overrides(dir: &Path, master: &str) -> Result<()> {
 }
 
 #[tokio::test]
+async fn further_names_reach_the_certificates_of_later_hosts_and_renewals() -> Result<()> {
+    let scratch = Scratch::new("init")?;
+    let dir = scratch.path();
+    // Python verifies with -x509_strict from version 3.13 on.
+    let verify = |check: &str| {
+        format!("openssl verify -x509_strict -CAfile cluster/ca.pem -verify_{check} cluster/hosts/*/node.pem")
+    };
+
+    shell(dir, "dmctl cluster init --tls-san lb.example,fd00::9 dm1 dm2; dmctl cluster add-host dm3").await?;
+    assert_eq!(shell(dir, &verify("hostname lb.example")).await?.matches(": OK").count(), 3);
+    assert_fails(dir, &verify("hostname dm.apps.example"), "hostname mismatch").await?;
+
+    shell(dir, "dmctl cluster renew-certs --tls-san '*.apps.example'; dmctl cluster add-host dm4").await?;
+    for check in ["hostname lb.example", "ip fd00::9", "hostname dm.apps.example"] {
+        assert_eq!(shell(dir, &verify(check)).await?.matches(": OK").count(), 4, "{check}");
+    }
+
+    shell(dir, "sed -i /lb.example/d cluster/tls-san.txt; dmctl cluster renew-certs").await?;
+    assert_fails(dir, &verify("hostname lb.example"), "hostname mismatch").await?;
+    shell(dir, "echo lb:443 >> cluster/tls-san.txt").await?;
+    assert_fails(dir, "dmctl cluster add-host dm5", "tls-san.txt").await
+}
+
+#[tokio::test]
 async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
     let scratch = Scratch::new("init")?;
     let dir = scratch.path();
@@ -156,6 +180,8 @@ async fn nothing_is_contacted_and_bad_input_changes_nothing() -> Result<()> {
         ("init a ../b --dir new", "is not a host name"),
         ("init a:8261 --dir new", "without a user or a port"),
         ("init 'a;reboot' --dir new", "is not a host name"),
+        ("init a --tls-san lb:443 --dir new", "`lb:443` cannot be a name in a certificate"),
+        ("renew-certs --tls-san lb,https://lb", "`https://lb` cannot be a name"),
         ("add-host DM1", "already has"),
         ("add-host dm4 --dir new", "Set --dir"),
         ("add-user admin --role viewer", "already has"),
