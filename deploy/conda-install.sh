@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs programs from conda-forge into ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/NAME. Needs no root.
-#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4 (the default), nextest, helm, kubernetes
+#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4 (the default), nextest, helm (version 3), helm-4,
+#                                          kubernetes
 # Uses micromamba or conda if one is on PATH, otherwise py-rattler from PyPI. Safe to run again, and concurrently.
 set -eu
 
@@ -47,10 +48,11 @@ for name; do
         mysql-8.4) install_packages "$name" 'mysqld --version' mysql-server=8.4.2 mysql-client=8.4.2 ;;
         nextest) install_packages "$name" 'cargo-nextest --version' 'cargo-nextest>=0.9.132' ;;
         helm) install_packages "$name" 'helm version' kubernetes-helm=3 ;;
+        helm-4) install_packages "$name" 'helm version' kubernetes-helm=4 ;;
         kubernetes)
             install_packages "$name" 'kubelet --version' kubernetes-server=1.34 kubernetes-node=1.34 kubernetes-client=1.34 \
                 etcd coredns
             ;;
-        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4, nextest, helm or kubernetes" >&2; exit 2 ;;
+        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4, nextest, helm, helm-4 or kubernetes" >&2; exit 2 ;;
     esac
 done

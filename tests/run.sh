@@ -194,7 +194,7 @@ if [ -n "$install" ]; then
         ./deploy/earlier-build.sh 9d37e4f 91dfd19 f0aa9b84 9848eaf5
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
-        ./deploy/conda-install.sh helm kubernetes
+        ./deploy/conda-install.sh helm helm-4 kubernetes
         # Installing containerd would enable its service.
         ./deploy/unpack-packages.sh "$RAFT_DM_CACHE/containerd-root" containerd runc containernetworking-plugins
     fi

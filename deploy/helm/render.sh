@@ -6,8 +6,9 @@ cd "$(dirname "$0")"
 PATH=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/helm/bin:$PATH
 
 helm lint --quiet --strict --kube-version 1.34.0 raft-dm
+# The manifests must have only fields that the oldest supported Kubernetes knows.
 for name in masters workers network-policy; do
-    objects=$(helm template raft-dm raft-dm --kube-version 1.34.0 --show-only "templates/$name.yaml")
+    objects=$(helm template raft-dm raft-dm --kube-version 1.25.0 --show-only "templates/$name.yaml")
     text=$(
         echo '# deploy/helm/render.sh generates this file from the chart. See docs/guides/kubernetes.md.'
         printf '%s\n' "$objects" | sed '1d; /^# Source: /d'

@@ -39,7 +39,8 @@ metadata:
 spec:
   serviceName: dm-master
   replicas: 3
-  # No pod is ready until the cluster has a leader, so the pods cannot start in order.
+  # No pod is ready until the cluster has a leader, so the pods cannot start in order. With this policy, a rollout
+  # replaces a healthy pod even while one with a lower number is down. Run `dmctl cluster status --wait` before it.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
@@ -84,9 +85,9 @@ spec:
           command:
             - dm-master
             - --name=$(POD)
-            - --master-addr=0.0.0.0:8261
+            - --master-addr=[::]:8261
             - --advertise-addr=$(POD).dm-master:8261
-            - --peer-urls=http://0.0.0.0:8291
+            - --peer-urls=http://[::]:8291
             - --advertise-peer-urls=http://$(POD).dm-master:8291
             - --initial-cluster=dm-master-0=http://dm-master-0.dm-master:8291,dm-master-1=http://dm-master-1.dm-master:8291,dm-master-2=http://dm-master-2.dm-master:8291
             - --wait-for-name
@@ -96,7 +97,7 @@ spec:
           ports:
             - {name: client, containerPort: 8261}
             - {name: peer, containerPort: 8291}
-          # Rollouts and evictions wait for this probe, so they never take the last pod that works.
+          # The disruption budget counts the pods that pass this probe. A rollout waits only for the pod that it has replaced.
           readinessProbe:
             httpGet: {path: /readyz, port: client, scheme: HTTP}
             periodSeconds: 2

@@ -28,7 +28,8 @@ metadata:
 spec:
   serviceName: dm-worker
   replicas: 2
-  # No pod is ready until the cluster has a leader, so the pods cannot start in order.
+  # No pod is ready until the cluster has a leader, so the pods cannot start in order. With this policy, a rollout
+  # replaces a healthy pod even while one with a lower number is down. Run `dmctl cluster status --wait` before it.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: worker}
@@ -70,7 +71,7 @@ spec:
           command:
             - dm-worker
             - --name=$(POD)
-            - --worker-addr=0.0.0.0:8262
+            - --worker-addr=[::]:8262
             - --advertise-addr=$(POD).dm-worker:8262
             - --join=dm-master-0.dm-master:8261,dm-master-1.dm-master:8261,dm-master-2.dm-master:8261
             - --spool-limit-mb=16384
@@ -78,7 +79,7 @@ spec:
             - --join-token-path=/etc/raft-dm-token/join.token
           ports:
             - {name: worker, containerPort: 8262}
-          # Rollouts and evictions wait for this probe, so they never take the last pod that works.
+          # The disruption budget counts the pods that pass this probe. A rollout waits only for the pod that it has replaced.
           readinessProbe:
             httpGet: {path: /readyz, port: worker, scheme: HTTP}
             periodSeconds: 2

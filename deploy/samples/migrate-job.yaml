@@ -22,6 +22,7 @@ spec:
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
+        # On OpenShift, which assigns the user and the groups, delete the next three lines.
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532

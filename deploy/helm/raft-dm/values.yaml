@@ -17,6 +17,12 @@ tls:
   # The common name of that certificate.
   commonName: dm
 
+# Replaces the pods' security context. By default, they run as user and group 65532, with that fsGroup and the runtime's
+# seccomp profile. Any user works if fsGroup is set. OpenShift assigns both itself, and needs {runAsNonRoot: true}.
+podSecurityContext: {}
+# Replaces the containers' security context. By default, they have a read-only root, and no capabilities or privileges.
+containerSecurityContext: {}
+
 master:
   replicas: 3
   resources:

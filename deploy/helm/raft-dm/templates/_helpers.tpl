@@ -28,12 +28,17 @@ enableServiceLinks: false
 imagePullSecrets: {{ toJson . }}
 {{- end }}
 securityContext:
+  {{- /* The defaults are not in values.yaml, which an upgrade with --reuse-values ignores. */}}
+  {{- with .root.Values.podSecurityContext }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   runAsNonRoot: true
   runAsUser: 65532
   runAsGroup: 65532
   fsGroup: 65532
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
+  {{- end }}
 {{- with .values.nodeSelector }}
 nodeSelector: {{ toJson . }}
 {{- end }}
@@ -45,9 +50,13 @@ tolerations: {{ toJson . }}
 {{- define "raft-dm.containerDefaults" -}}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext:
+  {{- with .Values.containerSecurityContext }}
+  {{- toYaml . | nindent 2 }}
+  {{- else }}
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
+  {{- end }}
 {{- end }}
 
 {{- define "raft-dm.credentialVariables" -}}

@@ -28,7 +28,8 @@ metadata:
 spec:
   serviceName: {{ $name }}
   replicas: {{ $values.replicas }}
-  # No pod is ready until the cluster has a leader, so the pods cannot start in order.
+  # No pod is ready until the cluster has a leader, so the pods cannot start in order. With this policy, a rollout
+  # replaces a healthy pod even while one with a lower number is down. Run `dmctl cluster status --wait` before it.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{ $selector }}
@@ -96,7 +97,7 @@ spec:
             {{- end }}
           {{- $probed := $isMaster | ternary "client" "worker" }}
           {{- $scheme := empty $root.Values.tls.secret | ternary "HTTP" "HTTPS" }}
-          # Rollouts and evictions wait for this probe, so they never take the last pod that works.
+          # The disruption budget counts the pods that pass this probe. A rollout waits only for the pod that it has replaced.
           readinessProbe:
             httpGet: {path: /readyz, port: {{ $probed }}, scheme: {{ $scheme }}}
             periodSeconds: 2
@@ -150,6 +151,10 @@ metadata:
   name: {{ $name }}
 spec:
   maxUnavailable: 1
+  {{- if semverCompare ">=1.27.0-0" $root.Capabilities.KubeVersion.Version }}
+  # Pods that are not ready must not block the drain of their nodes.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  {{- end }}
   selector:
     matchLabels: {{ $selector }}
 {{- if $hasFiles }}

@@ -3,9 +3,9 @@
 {{- end }}
 
 {{- define "raft-dm.masterFlags" -}}
-- --master-addr=0.0.0.0:8261
+- --master-addr=[::]:8261
 - --advertise-addr=$(POD).dm-master:8261
-- --peer-urls=http://0.0.0.0:8291
+- --peer-urls=http://[::]:8291
 - --advertise-peer-urls=http://$(POD).dm-master:8291
 - --initial-cluster={{ include "raft-dm.founders" (dict "root" . "format" "POD=http://POD.dm-master:8291") }}
 - --wait-for-name

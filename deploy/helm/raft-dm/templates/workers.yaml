@@ -1,5 +1,5 @@
 {{- define "raft-dm.workerFlags" -}}
-- --worker-addr=0.0.0.0:8262
+- --worker-addr=[::]:8262
 - --advertise-addr=$(POD).dm-worker:8262
 - --join={{ include "raft-dm.masterAddresses" . }}
 - --spool-limit-mb={{ int .Values.worker.spoolLimitMb }}

@@ -18,7 +18,7 @@ use crate::{extended::packages::page::commands_under, install::TIMEOUT};
 pub const WAIT_FOR_DELETIONS: &str =
     "while kubectl get pods,pvc -o yaml | grep deletionTimestamp; do sleep 0.5; done";
 /// Waits for every pod and every member.
-const CONVERGE: &str = "kubectl rollout status --timeout 4m statefulset/dm-master statefulset/dm-worker \
+pub const CONVERGE: &str = "kubectl rollout status --timeout 4m statefulset/dm-master statefulset/dm-worker \
     && kubectl exec service/raft-dm -- dmctl cluster status --wait";
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 

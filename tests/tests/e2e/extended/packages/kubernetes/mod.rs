@@ -1,7 +1,9 @@
 //! Runs docs/guides/kubernetes.md on a real Kubernetes, under writes.
 
+mod helm_versions;
 mod installation;
 mod node;
+mod pods;
 
 use anyhow::{Result, ensure};
 use dm_tests::{Scratch, cache_dir, compare_databases};
@@ -45,8 +47,9 @@ async fn the_manifests_of_0_3_0_are_upgraded_restarted_and_evicted() -> Result<(
         workspace_dir().display()
     );
     let cluster = Installation::start(&install).await?;
-    cluster.operate("upgrade from 0.3.0", &guide("Without Helm", 0)).await?;
-    cluster.operate("adoption by Helm", &guide("Without Helm", 1)).await?;
+    let upgrade = guide("Upgrade", 1).replace("cluster status --wait", "list-member");
+    cluster.operate("upgrade from 0.3.0", &upgrade).await?;
+    cluster.operate("adoption by Helm", &guide("Without Helm", 2)).await?;
     cluster.operate("rolling restart", &guide("Restart", 0)).await?;
     cluster.operate("eviction of each pod", EVICT_ALL).await?;
 
@@ -63,7 +66,7 @@ async fn the_manifests_of_0_3_0_are_upgraded_restarted_and_evicted() -> Result<(
            kubectl get pod dm-worker-0 -o yaml | grep 'secretName: raft-dm-token'
            {}"#,
         wait_for_log("dm-worker-1", "cannot register.*token"),
-        guide("Restart", 1)
+        guide("Undo a rollout", 1)
     );
     cluster.operate("wrong token on the workers", &wrong_token).await?;
     cluster.assert_members(3, 2).await?;
@@ -162,7 +165,7 @@ END"#;
 async fn the_values_reach_valid_objects() -> Result<()> {
     let scratch = Scratch::new("chart")?;
     let script = format!(
-        r#"render() {{ '{helm}' template raft-dm '{deploy}/helm/raft-dm' --kube-version 1.34.0 --namespace 7 --set tls.secret=node "$@"; }}
+        r#"render() {{ '{helm}' template raft-dm '{deploy}/helm/raft-dm' --kube-version 1.25.0 --namespace 7 --set tls.secret=node "$@"; }}
            render --set image.repository=mine/dm,image.tag=9,master.replicas=1,worker.resources.limits.cpu=4 \
                --set worker.storage.size=1Ti,worker.storage.className=fast,worker.spoolLimitMb=1000000,master.nodeSelector.a=b > chart.yaml
            "$('{deploy}/python-tool.sh' kubernetes-validate)" --strict -k 1.25 -k 1.37 \
@@ -180,6 +183,15 @@ async fn the_values_reach_valid_objects() -> Result<()> {
         &output,
         &["image: mine/dm:9", single_master, "cpu: 4", "1Ti", "\"fast\"", "-mb=1000000"],
     );
+
+    // No user is left for OpenShift to reject. An upgrade with --reuse-values from 0.4.0 lacks the value altogether.
+    let contexts = format!(
+        r#"count() {{ '{helm}' template raft-dm '{chart}' --kube-version 1.34.0 "$@" | awk '/65532/ {{ n++ }} END {{ print n + 0 }}'; }}
+           count --set podSecurityContext.runAsNonRoot=true; count --set podSecurityContext=null"#,
+        helm = cache_dir().join("conda/helm/bin/helm").display(),
+        chart = workspace_dir().join("deploy/helm/raft-dm").display(),
+    );
+    assert_eq!(run_shell(scratch.path(), &contexts).await?, "0\n6\n");
 
     let monitor: Value =
         serde_saphyr::from_str(&std::fs::read_to_string(scratch.path().join("monitor.yaml"))?)?;

@@ -1,5 +1,5 @@
 //! A Kubernetes cluster with one node, in namespaces that end with the test.
-use std::{env, fs, path::PathBuf, time::Duration};
+use std::{env, fs, os::unix::fs::symlink, path::PathBuf, time::Duration};
 
 use anyhow::{Result, bail, ensure};
 use dm_tests::{ChildProcess, Database, Program, Release, Scratch, cache_dir, wait_until};
@@ -31,6 +31,20 @@ pub struct Node {
 impl Node {
     /// Starts Kubernetes with the release's images. Pods reach the servers as `source-db` and `target-db`.
     pub async fn start(source: &Database, target: &Database) -> Result<Self> {
+        Self::start_with(&[
+            format!("SOURCE_SOCKET={}", source.socket().display()),
+            format!("TARGET_SOCKET={}", target.socket().display()),
+            format!("DNS_CACHE_SECONDS={}", DNS_CACHE.as_secs()),
+        ])
+        .await
+    }
+
+    /// Starts Kubernetes for a test that measures no pauses: it has no databases, and its rollouts hardly wait for DNS.
+    pub async fn start_idle() -> Result<Self> {
+        Self::start_with(&["DNS_CACHE_SECONDS=1".to_owned()]).await
+    }
+
+    async fn start_with(variables: &[String]) -> Result<Self> {
         let containerd = cache_dir().join("containerd-root");
         ensure!(containerd.exists(), "{} is missing: run tests/run.sh --extended", containerd.display());
         let scratch = Scratch::new("kubernetes")?;
@@ -39,10 +53,8 @@ impl Node {
         let log = scratch.path().join("node.log");
         let mut running = Program::new("env")
             .args(environment(&scratch)?)
-            .arg(format!("SOURCE_SOCKET={}", source.socket().display()))
-            .arg(format!("TARGET_SOCKET={}", target.socket().display()))
+            .args(variables)
             .arg(format!("CNI_DIR={}/usr/lib/cni", containerd.display()))
-            .arg(format!("DNS_CACHE_SECONDS={}", DNS_CACHE.as_secs()))
             .arg(workspace_dir().join("tests/tests/e2e/extended/packages/kubernetes/isolate.sh"))
             .arg(scratch.path())
             .arg(&cgroups.name)
@@ -63,6 +75,13 @@ impl Node {
     /// Returns the release's `share/raft-dm`, in which the commands run.
     pub fn work_dir(&self) -> PathBuf {
         self.scratch.path().join("release/share/raft-dm")
+    }
+
+    /// Replaces Helm 3 with Helm 4 in all later commands.
+    pub fn use_helm_4(&self) -> Result<()> {
+        let helm = cache_dir().join("conda/helm-4/bin/helm");
+        ensure!(helm.exists(), "{} is missing: run tests/run.sh --extended", helm.display());
+        Ok(symlink(helm, self.scratch.path().join("release/bin/helm"))?)
     }
 
     /// Runs a bash script on the node, and returns its output. An error includes the state and the logs of the pods.

@@ -51,8 +51,11 @@ create_network() {
     echo 1 | tee /proc/sys/net/{ipv4/ip_forward,bridge/bridge-nf-call-iptables} >/dev/null
     cat >cni/pods.conf <<END
 {"cniVersion": "0.4.0", "name": "pods", "type": "bridge", "bridge": "cni0", "isDefaultGateway": true, "hairpinMode": true,
- "ipam": {"type": "host-local", "subnet": "10.244.0.0/24"}}
+ "ipam": {"type": "host-local", "ranges": [[{"subnet": "10.244.0.0/24"}], [{"subnet": "fd00:244::/64"}]]}}
 END
+}
+
+forward_databases() {
     # A socket file reaches the databases from any network namespace.
     ip address add 10.245.0.1/32 dev lo
     ip address add 10.245.0.2/32 dev lo
@@ -157,6 +160,7 @@ END
 
 mount_file_systems
 create_network
+[ -z "${SOURCE_SOCKET:-}" ] || forward_databases
 start_control_plane
 start_node
 create_volumes
