@@ -89,10 +89,8 @@ impl Leader {
                         },
                         _ = pings.tick() => {
                             id += 1;
-                            let authority = state.lock().authority.clone();
-                            let body = Some(down::Body::Ping(Ping { id, masters: Vec::new() }));
-                            let ping = Down { authority: Some(authority), body };
-                            if down.send(ping).await.is_err() { return }
+                            let ping = down::Body::Ping(Ping { id, masters: Vec::new() });
+                            if send(&state, &down, |_| Some(ping)).await.is_err() { return }
                         }
                     }
                 }
@@ -103,22 +101,20 @@ impl Leader {
 
     /// Replaces the worker's assignment and sends it with the next revision.
     pub async fn assign(&self, sources: Vec<BoundSource>) -> Result<()> {
-        let message = {
-            let mut state = self.state.lock();
-            state.assignment.sources = sources;
-            state.next_assignment_message()
-        };
-        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
+        self.change_assignment(|assignment| assignment.sources = sources).await
     }
 
     /// Changes the only subtask's desired state.
     pub async fn update_subtask(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
-        let message = {
-            let mut state = self.state.lock();
-            with(&mut state.assignment.sources[0].subtasks[0]);
-            state.next_assignment_message()
-        };
-        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
+        self.change_assignment(|assignment| with(&mut assignment.sources[0].subtasks[0])).await
+    }
+
+    async fn change_assignment(&self, change: impl FnOnce(&mut Assignment)) -> Result<()> {
+        let sent = send(&self.state, &self.down, |state| {
+            change(&mut state.assignment);
+            Some(state.next_assignment())
+        });
+        tokio::time::timeout(SESSION_TIMEOUT, sent).await?
     }
 
     /// Waits until the only subtask's report satisfies `wanted`.
@@ -140,7 +136,10 @@ impl Leader {
                 if let Some(found) = found {
                     return Ok::<_, anyhow::Error>(found);
                 }
-                reports.changed().await.context("the session has ended")?;
+                reports
+                    .changed()
+                    .await
+                    .with_context(|| format!("the session has ended: {:?}", self.end_reason()))?;
             }
         })
         .await;
@@ -178,14 +177,12 @@ impl Leader {
 
     /// Sets the desired stage of the only source's relay log.
     pub async fn set_relay_stage(&self, stage: Stage) -> Result<()> {
-        let message = {
-            let mut state = self.state.lock();
-            let source = &mut state.assignment.sources[0];
+        self.change_assignment(|assignment| {
+            let source = &mut assignment.sources[0];
             let resume_serial = source.relay.unwrap_or_default().resume_serial + 1;
             source.relay = Some(DesiredRelay { desired: stage.into(), resume_serial });
-            state.next_assignment_message()
-        };
-        Ok(self.down.send_timeout(message, SESSION_TIMEOUT).await?)
+        })
+        .await
     }
 
     /// Waits until the only source's relay report satisfies `wanted`.
@@ -243,25 +240,19 @@ impl Drop for Leader {
 }
 
 impl LeaderState {
-    /// Increments the revision and returns a message with the current assignment.
-    fn next_assignment_message(&mut self) -> Down {
+    /// Increments the revision and returns the current assignment.
+    fn next_assignment(&mut self) -> down::Body {
         self.authority.revision += 1;
-        Down {
-            authority: Some(self.authority.clone()),
-            body: Some(down::Body::Assignment(self.assignment.clone())),
-        }
+        down::Body::Assignment(self.assignment.clone())
     }
-}
 
-/// Commits the meta stages that the subtasks request, and resends the assignment if it has changed.
-async fn commit_meta(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::Sender<Down>) {
-    let message = {
-        let mut state = state.lock();
+    /// Commits the meta stages that the subtasks request, and returns whether any has changed.
+    fn commit_meta_stages(&mut self, report: &Report) -> bool {
         let mut changed = false;
         for source in &report.sources {
             for subtask in &source.subtasks {
                 let wanted = subtask.meta_wanted();
-                let ours = state
+                let ours = self
                     .assignment
                     .sources
                     .iter_mut()
@@ -277,13 +268,30 @@ async fn commit_meta(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::S
                 }
             }
         }
-        if !changed {
-            return;
-        }
-        state.next_assignment_message()
-    };
+        changed
+    }
+}
+
+/// Sends the message that `build` returns, if any. It is stamped and queued under one lock, because the worker ends the
+/// session if a message arrives after one with a later revision.
+async fn send(
+    state: &Mutex<LeaderState>,
+    down: &mpsc::Sender<Down>,
+    build: impl FnOnce(&mut LeaderState) -> Option<down::Body>,
+) -> Result<()> {
+    let slot = down.reserve().await?;
+    let mut state = state.lock();
+    if let Some(body) = build(&mut state) {
+        slot.send(Down { authority: Some(state.authority.clone()), body: Some(body) });
+    }
+    Ok(())
+}
+
+/// Commits the meta stages that the subtasks request, and resends the assignment if it has changed.
+async fn commit_meta(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::Sender<Down>) {
     // The test may have killed the worker already.
-    let _ = down.send(message).await;
+    let _ =
+        send(state, down, |state| state.commit_meta_stages(report).then(|| state.next_assignment())).await;
 }
 
 /// Gives each subtask that wants to verify its tables the whole share.
@@ -302,13 +310,7 @@ async fn grant_shares(state: &Mutex<LeaderState>, report: &Report, down: &mpsc::
         return;
     }
     // The test may have killed the worker already.
-    let Ok(slot) = down.reserve().await else { return };
-    // The lock keeps an assignment with a later revision from overtaking this message.
-    let state = state.lock();
-    slot.send(Down {
-        authority: Some(state.authority.clone()),
-        body: Some(down::Body::VerificationShares(message)),
-    });
+    let _ = send(state, down, |_| Some(down::Body::VerificationShares(message))).await;
 }
 
 /// Sends an assignment meant for a previous process at the same address. Returns the worker's reason for
