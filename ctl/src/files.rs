@@ -20,6 +20,11 @@ pub fn read_config(path: &str) -> Result<String, Failure> {
     Ok(with_tls_files(&text).unwrap_or(text))
 }
 
+/// Returns whether a file is known not to exist. If access is denied, reading the file reports that.
+pub fn is_absent(path: &std::path::Path) -> bool {
+    matches!(path.try_exists(), Ok(false))
+}
+
 /// Reads a text file in UTF-8 or UTF-16.
 pub fn read_file(path: &str) -> Result<String, Failure> {
     let bytes = std::fs::read(path).map_err(|error| Failure::message(format!("open {path}: {error}")))?;

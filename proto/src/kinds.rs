@@ -163,6 +163,10 @@ wire_enum! {
         WorkerOffline = "worker-offline",
         /// A master is offline.
         MasterOffline = "master-offline",
+        /// A worker is running, but the leader does not let it register.
+        WorkerRejected = "worker-rejected",
+        /// A master is running, but the leader does not let it join.
+        MasterRejected = "master-rejected",
         /// A master responds, but does not apply the leader's entries.
         MasterBehind = "master-behind",
         /// A master is evicted from leadership.

@@ -1,7 +1,7 @@
 //! `dm-master recover`: inspects a data directory or a snapshot file of a lost cluster, and creates a new cluster from it.
 use std::{fmt::Write, path::Path};
 
-use dm_consensus::{StartError, SurvivingState, create_recovered};
+use dm_consensus::{Owner, StartError, SurvivingState, create_recovered};
 use dm_proto::config::MasterConfig;
 use dm_state::{State, recovered};
 
@@ -56,7 +56,8 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let machine = ClusterMachine::from_state(recovered(state, &cluster_id));
-    create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine)?;
+    let owner = likely_owner(from, &config.data_dir);
+    create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine, owner)?;
     write!(
         text,
         "\nMaster {} has a new data directory, {}, and is the only member of cluster {cluster_id}. Start \
@@ -67,7 +68,30 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         config.advertise_addr
     )
     .ok();
+    text.push_str(&next_steps(config));
     Ok(text)
+}
+
+/// Returns the user that a master probably runs as, for a data directory that does not exist yet: the owner of the
+/// previous data directory, or else of the parent. The owner of a snapshot file is only the user who has copied it.
+fn likely_owner(from: &Path, data_dir: &Path) -> Option<Owner> {
+    let data_dir = std::path::absolute(data_dir).ok()?;
+    let example = if from.is_dir() { from } else { data_dir.parent()? };
+    Owner::of(example).ok().flatten()
+}
+
+/// Tells the operator how to query the new master, and warns of a directory that only root can use.
+fn next_steps(config: &MasterConfig) -> String {
+    let mut text = format!(
+        "To query this master, and not those of your profile, run `dmctl --master-addr {} cluster status`.\n",
+        config.advertise_addr
+    );
+    if Owner::of(&config.data_dir).ok().flatten().is_some_and(Owner::is_root) {
+        text.push_str(
+            "The directory belongs to root. If the master runs as another user, change its owner.\n",
+        );
+    }
+    text
 }
 
 /// Formats the Raft position and the contents of a recovered state, and any damage that was found.

@@ -36,6 +36,8 @@ export const zh = {
   "Worker {member} is offline": "Worker {member} 已离线",
   "The disk of {member} is nearly full": "{member} 的磁盘即将写满",
   "Master {member} is offline": "Master {member} 已离线",
+  "Worker {member} is running, but the leader rejects it": "Worker {member} 正在运行，但被 leader 拒绝",
+  "Master {member} is running, but the leader rejects it": "Master {member} 正在运行，但被 leader 拒绝",
   Skip: "跳过",
   "Replace the statement at {place}": "替换位于 {place} 的语句",
   "Statements to run instead (use the source's database and table names)": "替代执行的语句（使用上游的库名和表名）",

@@ -1,6 +1,6 @@
 //! The directory of `cluster init`. Changes stay in memory until all of them are known to be valid.
 
-use crate::files::read_file;
+use crate::files::{is_absent, read_file};
 use dm_proto::error::{Code, Error};
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -40,7 +40,7 @@ impl Directory {
     }
 
     pub fn has(&self, file: &str) -> bool {
-        self.changes.contains_key(file) || self.path(file).exists()
+        self.changes.contains_key(file) || !is_absent(&self.path(file))
     }
 
     /// Returns the sorted names of the saved directories in `parent`.

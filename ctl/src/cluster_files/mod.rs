@@ -67,6 +67,7 @@ fn add_host(args: &ClusterFilesArgs, host: &str, worker_only: bool) -> Result<St
     authority.enrol(&mut directory, Holder::Host(host))?;
     let worker = read_template(&directory, &hosts, WORKER_FILE)?;
     configs::add_host_file(&mut directory, host, WORKER_FILE, worker)?;
+    let previous_hosts = hosts.clone();
     if !worker_only {
         let master = read_template(&directory, &hosts, MASTER_FILE)?;
         configs::add_host_file(&mut directory, host, MASTER_FILE, master)?;
@@ -78,10 +79,17 @@ fn add_host(args: &ClusterFilesArgs, host: &str, worker_only: bool) -> Result<St
         configs::set_masters(&mut directory, &masters, &hosts, &users)?;
     }
     directory.save()?;
-    let services = if worker_only { "dm-worker" } else { BOTH_SERVICES };
+
+    let start = |services| install_command(&directory, &[host.to_owned()], Some(services));
+    if worker_only {
+        return Ok(format!("Install the package on {host}, then start it:\n\n{}", start("dm-worker")));
+    }
     Ok(format!(
-        "Install the package on {host}, then start it.\nThe other hosts need no restart.\n\n{}",
-        install_command(&directory, &[host.to_owned()], Some(services))
+        "Install the package on {host}, then start it:\n\n{}\n\n\
+         Then install the other hosts' changed files, which needs no restart.\n\
+         With its old file, a master that loses its disk may found a second cluster.\n\n{}",
+        start(BOTH_SERVICES),
+        install_command(&directory, &previous_hosts, None)
     ))
 }
 

@@ -4,7 +4,7 @@ use super::stages::{STAGES_FILE, Stages};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
-use crate::files::{read_config, read_file};
+use crate::files::{is_absent, read_config, read_file};
 use dm_proto::error::Code;
 use dm_proto::error_text::has_code;
 use dm_proto::pb::{
@@ -70,7 +70,7 @@ pub(super) async fn export_configs(
 /// Rejects an export in a newer format, which this release would import or overwrite only in part.
 fn check_export_format(dir: &Path) -> Result<(), Failure> {
     let file = dir.join(FORMAT_FILE);
-    if !file.exists() {
+    if is_absent(&file) {
         return Ok(());
     }
     let text = read_file(&file.display().to_string())?;
@@ -224,7 +224,7 @@ fn import_outcome(result: bool, message: &str, rows: &[CommonWorkerResponse]) ->
 
 /// Returns the sources that had a relay log according to DM's export, or none if `file` does not exist.
 fn read_relay_sources(file: &Path) -> Result<Vec<String>, Failure> {
-    if !file.exists() {
+    if is_absent(file) {
         return Ok(Vec::new());
     }
     let text = read_file(&file.display().to_string())?;

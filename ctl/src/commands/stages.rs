@@ -1,7 +1,7 @@
 //! `stages.json` of an export: which subtasks exist, and which subtasks and relay logs must not run.
 
 use crate::failure::Failure;
-use crate::files::read_file;
+use crate::files::{is_absent, read_file};
 use dm_proto::config::TaskConfig;
 use dm_proto::pb::{DesiredStage, Stage, StartTaskRequest};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ impl Stages {
     /// Reads the file in the export directory `dir`, if it exists.
     pub fn read(dir: &Path) -> Result<Self, Failure> {
         let file = dir.join(STAGES_FILE);
-        if !file.exists() {
+        if is_absent(&file) {
             return Ok(Self::default());
         }
         serde_json::from_str(&read_file(&file.display().to_string())?)

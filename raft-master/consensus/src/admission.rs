@@ -18,6 +18,7 @@ use crate::{
     codec,
     identity::Identity,
     network::{Channels, hello},
+    rejections::MasterRejection,
     state::AppliedState,
     types::{PeerNode, TypeConfig},
 };
@@ -38,6 +39,8 @@ async fn check_address(
         Ok(hello) => format!("that address belongs to `{}`", hello.node.unwrap_or_default().name),
         Err(status) => status.message().to_owned(),
     };
+    let rejection = MasterRejection::Unreachable(format!("the leader cannot reach it at {addr}: {reason}"));
+    identity.rejected.record(name, &node.client_addr, rejection);
     Err(Status::failed_precondition(format!(
         "the leader `{}` cannot reach `{name}` at {addr} ({reason}); set its advertise-peer-urls to an \
          address that all masters can reach",
@@ -55,8 +58,11 @@ pub async fn admit_member<M: Machine>(
     timeout: Duration,
     request: pb::JoinRequest,
 ) -> Result<pb::JoinResponse, Status> {
-    let refused = |refused: String| Ok(pb::JoinResponse { refused, ..Default::default() });
     let node = codec::node_from_pb(request.node.unwrap_or_default());
+    let refused = |rejection: MasterRejection, refused: String| {
+        identity.rejected.record(&node.name, &node.client_addr, rejection);
+        Ok(pb::JoinResponse { refused, ..Default::default() })
+    };
     if request.node_id == 0 || node.name.is_empty() || node.peer_addr.is_empty() {
         return Err(Status::invalid_argument("the join request lacks the member's id, name or peer address"));
     }
@@ -64,10 +70,9 @@ pub async fn admit_member<M: Machine>(
         return Err(Status::unavailable("this member does not belong to a cluster yet"));
     };
     if !request.cluster_id.is_empty() && request.cluster_id != cluster_id {
-        return refused(format!(
-            "this is cluster {cluster_id}, but {} belongs to {}",
-            node.name, request.cluster_id
-        ));
+        let message =
+            format!("this is cluster {cluster_id}, but {} belongs to {}", node.name, request.cluster_id);
+        return refused(MasterRejection::OtherCluster(request.cluster_id), message);
     }
     let metrics = raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership();
@@ -78,10 +83,11 @@ pub async fn admit_member<M: Machine>(
     }
     let taken = membership.nodes().find(|(id, known)| **id != request.node_id && known.name == node.name);
     if let Some((id, known)) = taken {
-        return refused(format!(
+        let message = format!(
             "the cluster already has a member `{}` (id {id:x}, at {}); remove it first, or choose another name",
             known.name, known.peer_addr
-        ));
+        );
+        return refused(MasterRejection::NameTaken, message);
     }
     let known = membership.get_node(&request.node_id).cloned();
     let voter = membership.voter_ids().any(|id| id == request.node_id);
@@ -94,9 +100,11 @@ pub async fn admit_member<M: Machine>(
                 find_original(identity, channels, timeout, (request.node_id, incarnation), &known.peer_addr)
                     .await
         {
-            return refused(reason);
+            return refused(MasterRejection::Cloned, reason);
         }
     }
+    identity.rejected.forget(&node.name, &node.client_addr);
+
     match known {
         Some(known) if known == node => {}
         Some(_) => {

@@ -9,7 +9,7 @@ use dm_failpoints::{Failpoint, hold};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use crate::{StartError, disk, later_version::LaterVersion, store::Sentinel};
+use crate::{StartError, disk, later_version::LaterVersion, ownership::check_access, store::Sentinel};
 
 const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
@@ -65,6 +65,7 @@ impl DataDir {
             move |error: io::Error| StartError::io(what, error)
         };
         disk::create_private_dir(path).map_err(io("cannot create the data directory"))?;
+        check_access(path, &["lock", MEMBER_FILE, "sentinel", "log", "snapshots"])?;
         let lock = File::create(path.join("lock")).map_err(io("cannot lock the data directory"))?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| StartError::InUse(path.display().to_string()))?;
@@ -110,7 +111,7 @@ impl DataDir {
             return Err(refused(format!("the data belongs to member `{}`, not `{name}`,", member.name)));
         }
         for part in ["sentinel", "log/db", "snapshots"] {
-            if !path.join(part).exists() {
+            if !path.join(part).try_exists().map_err(io("cannot read the data directory"))? {
                 return Err(refused(format!("`{part}` is missing")));
             }
         }

@@ -20,6 +20,9 @@ pub enum StartError {
     /// Another process holds the data directory.
     #[error("the data directory {0} is in use by another process")]
     InUse(String),
+    /// This process may not use a file of the data directory. The text includes the workaround.
+    #[error("permission denied: {0}")]
+    AccessDenied(String),
     /// A disk or socket operation failed.
     #[error("{what}: {source}")]
     Io {
@@ -38,7 +41,7 @@ impl StartError {
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Refused(_) | Self::Config(_) => EXIT_REFUSED,
-            Self::InUse(_) | Self::Io { .. } | Self::Engine(_) => EXIT_FATAL,
+            Self::InUse(_) | Self::AccessDenied(_) | Self::Io { .. } | Self::Engine(_) => EXIT_FATAL,
         }
     }
 

@@ -6,7 +6,15 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
-use crate::{FatalError, data_dir::DataDir, disk, fatal::FatalFlag, store::Log, types::PeerNode};
+use crate::{
+    FatalError,
+    data_dir::DataDir,
+    disk,
+    fatal::FatalFlag,
+    rejections::{MasterRejection, RecentRejections},
+    store::Log,
+    types::PeerNode,
+};
 
 /// Limits the contacts that are remembered, because every replaced member has a new id.
 const MAX_PEER_CONTACTS: usize = 128;
@@ -22,6 +30,8 @@ pub struct Identity {
     pub node: PeerNode,
     /// The initial-cluster list as bytes, to compare it with that of other members; empty when there is none.
     pub digest: Vec<u8>,
+    /// The masters that this member has turned away, by name and client address.
+    pub rejected: RecentRejections<MasterRejection>,
     cluster: watch::Sender<Option<String>>,
     /// The cluster id in the last request that reached this address but was meant for another data directory.
     misdirected: watch::Sender<Option<String>>,
@@ -53,6 +63,7 @@ impl Identity {
             incarnation: rand::random::<u64>().max(1),
             node,
             digest: digest(initial_cluster),
+            rejected: RecentRejections::default(),
             cluster,
             misdirected: watch::Sender::new(None),
             last_leader_call: Mutex::default(),

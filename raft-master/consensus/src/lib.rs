@@ -26,8 +26,10 @@ mod machine;
 mod member;
 mod membership;
 mod network;
+mod ownership;
 mod preflight;
 mod recover;
+mod rejections;
 mod removal;
 mod snapshot;
 mod state;
@@ -42,7 +44,9 @@ pub use consensus::{Consensus, PeerProbe, Proposed, SHUTDOWN_TIMEOUT};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};
 pub use machine::{Incompatible, Machine, RestoreError};
 pub use member::{Leadership, Member};
+pub use ownership::Owner;
 pub use recover::{SurvivingState, create_recovered};
+pub use rejections::{MasterRejection, RecentRejections, Rejection};
 #[cfg(feature = "simulation")]
 pub use store::MemoryLog;
 

@@ -8,6 +8,7 @@ use crate::{
     data_dir::DataDir,
     disk,
     later_version::LaterVersion,
+    ownership::Owner,
     snapshot::{SnapshotDir, read_snapshot},
     store::{Sentinel, entries_after},
     types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
@@ -117,16 +118,24 @@ pub fn replay<M: Machine>(
 /// Creates the data directory of a new single-member cluster whose log starts after `index`. Rejects a
 /// directory that already holds a member's data. After a crash, the directory is either complete or rejected
 /// at start-up.
+///
+/// If root calls this function, the files belong to the directory's owner. A directory that does not exist is given to
+/// `default_owner`.
 pub fn create_recovered<M: Machine>(
     config: &ConsensusConfig,
     cluster_id: &str,
     index: u64,
     machine: &M,
+    default_owner: Option<Owner>,
 ) -> Result<(), StartError> {
     let config = config.clone().validated()?;
     let path = &config.data_dir;
     let io = |error| StartError::io(format!("cannot create the data directory {}", path.display()), error);
+    let existing_owner = Owner::of(path).map_err(io)?;
     disk::create_private_dir(path).map_err(io)?;
+    if let (None, Some(owner)) = (existing_owner, default_owner) {
+        owner.take_over(path).map_err(io)?;
+    }
     if let Some(part) = DATA_DIR_ENTRIES.iter().find(|part| path.join(part).exists()) {
         let message = format!(
             "{} already contains `{part}` of a member; specify an empty data directory",
@@ -149,6 +158,10 @@ pub fn create_recovered<M: Machine>(
         .map_err(io)?;
     dir.set_cluster_id(cluster_id).map_err(io)?;
     drop(dir);
+    if let Some(owner) = existing_owner.or(default_owner) {
+        owner.take_over(&unfinished).map_err(io)?;
+    }
+
     // `member.json` comes last: a member refuses a directory without it.
     for part in DATA_DIR_ENTRIES {
         fs::rename(unfinished.join(part), path.join(part)).map_err(io)?;

@@ -7,7 +7,7 @@ use dm_proto::{
     pb::{Finding, GetOverviewResponse, ProcessFacts, Remedy, Severity},
 };
 
-use crate::masters::failure_tolerance;
+use crate::{masters::failure_tolerance, overview::REJECTED_WORKER_ADVICE};
 
 const CLOCK_TOLERANCE_MS: u64 = 5000;
 /// The number of members that a message lists by name.
@@ -65,7 +65,7 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
         [only] => Some(format!("only worker {only} is online, so its sources cannot fail over")),
         _ => None,
     };
-    let advice = "Start a dm-worker on another host.";
+    let advice = spare_worker_advice(overview);
     findings.extend(
         summary.map(|summary| {
             Finding::with_advice(Severity::Warning, FindingKind::NoSpareWorker, summary, advice)
@@ -81,6 +81,18 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
         });
     }
     findings
+}
+
+/// Returns how to get a spare worker. A further one is needed only if none is offline or rejected.
+fn spare_worker_advice(overview: &GetOverviewResponse) -> &'static str {
+    let has_finding = |kind| overview.findings.iter().any(|finding| finding.kind() == Some(kind));
+    if has_finding(FindingKind::WorkerRejected) {
+        REJECTED_WORKER_ADVICE
+    } else if has_finding(FindingKind::WorkerOffline) {
+        "Follow the advice for the worker that is offline."
+    } else {
+        "Start a dm-worker on another host. If one is running, its log has the reason why it cannot register."
+    }
 }
 
 /// Returns the findings about the members' versions, TLS settings, secret key, certificates and clocks.

@@ -31,7 +31,21 @@ pub async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
             problems.push(format!("worker {name} is offline"));
         }
     }
-    if problems.is_empty() { Ok(()) } else { Err(Code::MemberNotReady.error(problems.join("; "))) }
+    if problems.is_empty() {
+        return Ok(());
+    }
+
+    // A rejected process is no member, so it only explains another problem.
+    for rejected in ctx.leader.rejected_workers.list() {
+        problems.push(format!(
+            "worker {} is running, but is rejected: {}",
+            rejected.name, rejected.reason.message
+        ));
+    }
+    for rejected in ctx.node.consensus.rejected_masters() {
+        problems.push(format!("master {} is running, but is rejected; see `dmctl doctor`", rejected.name));
+    }
+    Err(Code::MemberNotReady.error(problems.join("; ")))
 }
 
 /// Makes the master `name` the leader, and returns the message for the operator.

@@ -22,22 +22,44 @@ use crate::{
 const NAME_CONFLICT_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster, and a
-/// name that another process may still be using.
+/// Registers a worker process, to which the leader then connects. `doctor` reports a rejection.
 pub async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,
 ) -> Result<RegisterWorkerResponse, HandlerError> {
     let incarnation =
         ctx.call.metadata_value(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+    let rejected_workers = &ctx.leader.rejected_workers;
+    if let Err(error) = check_admission(&ctx, &request, incarnation).await {
+        // The doubt ends within a lease, and a restart often causes it.
+        if !error.is(Code::WorkerNameInDoubt) {
+            rejected_workers.record(&request.name, &request.address, error.clone());
+        }
+        return Err(error.into());
+    }
+    rejected_workers.forget(&request.name, &request.address);
+
+    let command =
+        RegisterWorker { name: request.name.clone(), address: request.address.clone(), incarnation };
+    if ctx.propose(Body::RegisterWorker(command)).await?.changed {
+        info!(worker = %request.name, address = %request.address, incarnation, "worker has registered");
+    }
+    Ok(RegisterWorkerResponse { result: true, ..Default::default() })
+}
+
+/// Rejects a worker of another cluster, and a name that another process may still be using.
+async fn check_admission(
+    ctx: &LeaderContext,
+    request: &RegisterWorkerRequest,
+    incarnation: u64,
+) -> Result<(), Error> {
     if incarnation == 0 {
         let message = format!(
             "cannot register the worker: the request lacks the metadata `{INCARNATION}`, which every raft-dm \
          worker sends"
         );
         return Err(Error::new(Code::InvalidOperation, message)
-            .with_workaround("Run raft-dm's dm-worker. A worker of DM cannot join this cluster.")
-            .into());
+            .with_workaround("Run raft-dm's dm-worker. A worker of DM cannot join this cluster."));
     }
     if tonic::transport::Endpoint::from_shared(format!("http://{}", request.address)).is_err()
         || !request.address.contains(':')
@@ -46,53 +68,60 @@ pub async fn handle(
             "cannot register the worker: its advertised address `{}` is not a valid host:port",
             request.address
         );
-        return Err(Error::new(Code::WorkerAddrInvalid, message)
-            .with_workaround("Set the worker's `advertise-addr` to a `host:port` that the masters can reach.")
-            .into());
+        return Err(Error::new(Code::WorkerAddrInvalid, message).with_workaround(
+            "Set the worker's `advertise-addr` to a `host:port` that the masters can reach.",
+        ));
     }
     let (cluster, leader) = (ctx.call.metadata_value(CLUSTER), &ctx.leader);
     if let Some(other) =
         cluster.filter(|c| *c != leader.cluster_id && !leader.former_clusters.iter().any(|f| f == c))
     {
-        let message = format!(
-            "worker {} belongs to cluster {other}, but this master belongs to cluster {}",
-            request.name, leader.cluster_id
-        );
-        return Err(Error::new(Code::WorkerOfOtherCluster, message).into());
+        return Err(other_cluster_error(ctx, &request.name, other));
     }
     if cluster.is_none() {
-        check_not_a_drill(&ctx, &request.name).await?;
+        check_not_a_drill(ctx, &request.name).await?;
     }
     let known = ctx.state(|state| state.workers.get(&request.name).cloned());
     let other = known.filter(|w| w.incarnation != incarnation);
     if let Some(other) = other {
         let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
         let holder_state = match other.address == request.address {
-            true => probe_shared_address(&ctx, &request, other.incarnation).await,
-            false => probe_name_holder(&ctx, &request.name).await,
+            true => probe_shared_address(ctx, request, other.incarnation).await,
+            false => probe_name_holder(ctx, &request.name).await,
         };
         match holder_state {
             NameHolder::Gone => {}
-            NameHolder::Alive => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
+            NameHolder::Alive => return Err(Error::new(Code::WorkerNameTaken, holder)),
             NameHolder::Unknown => {
                 let message = format!(
                     "{holder}, and the leader does not know yet whether that process is still running"
                 );
-                return Err(Error::new(Code::WorkerNameInDoubt, message).into());
+                return Err(Error::new(Code::WorkerNameInDoubt, message));
             }
         }
     }
-    let done = ctx
-        .propose(Body::RegisterWorker(RegisterWorker {
-            name: request.name.clone(),
-            address: request.address.clone(),
-            incarnation,
-        }))
-        .await?;
-    if done.changed {
-        info!(worker = %request.name, address = %request.address, incarnation, "worker has registered");
+    Ok(())
+}
+
+/// Explains why a worker of cluster `other` is rejected.
+fn other_cluster_error(ctx: &LeaderContext, name: &str, other: &str) -> Error {
+    let message = format!(
+        "worker {name} belongs to cluster {other}, but this master belongs to cluster {}",
+        ctx.leader.cluster_id
+    );
+    let is_new_cluster = ctx.state(|state| state.sources.is_empty() && state.former_clusters.is_empty());
+    if !is_new_cluster {
+        return Code::WorkerOfOtherCluster.error(message);
     }
-    Ok(RegisterWorkerResponse { result: true, ..Default::default() })
+
+    // A single master cannot tell a lost disk from its first start.
+    let message =
+        format!("{message}, which has no sources. The master may have started with an empty data directory");
+    Code::WorkerOfOtherCluster.error(message).with_workaround(
+        "If the master has lost its data, stop it, and either restore its `data-dir` or run `dm-master recover` on a \
+         snapshot. Without a snapshot, empty the worker's `data-dir`, restart the worker, and run `dmctl config \
+         import`. If the worker has contacted the wrong cluster, correct its `join`.",
+    )
 }
 
 /// Rejects the first new worker of a recovered cluster while the previous cluster leads its workers. The new worker

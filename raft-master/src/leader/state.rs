@@ -1,7 +1,8 @@
 //! The state of a leader. It is created after an election and dropped when leadership is lost.
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use dm_proto::{pb::CutoverOptions, worker::Authority};
+use dm_consensus::RecentRejections;
+use dm_proto::{error::Error, pb::CutoverOptions, worker::Authority};
 use dm_state::State;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -30,6 +31,8 @@ pub struct LeaderState {
     pub workers: ObservedWorkers,
     /// Why each offline worker is offline, by name.
     pub offline_causes: Mutex<BTreeMap<String, OfflineCause>>,
+    /// The workers whose registration has failed in the last seconds.
+    pub rejected_workers: RecentRejections<Error>,
     /// Notified when a worker rejects its session, so that the cause is known before its sources move.
     pub session_rejected: Notify,
     /// Locks of tasks and sources.
@@ -68,6 +71,7 @@ impl LeaderState {
             workers,
             operations: OperationLocks::default(),
             offline_causes: Mutex::default(),
+            rejected_workers: RecentRejections::default(),
             session_rejected: Notify::new(),
             move_limit: MoveLimit::new(timing.moves_per_minute),
             reserved: ReservedSources::default(),

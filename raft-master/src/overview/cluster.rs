@@ -12,7 +12,10 @@ use dm_proto::{
 };
 use dm_state::State;
 
-use super::{cutovers, findings, locks, member_findings::member_findings, members, source_health, subtasks};
+use super::{
+    cutovers, findings, locks, member_findings::member_findings, members,
+    rejected_members::add_rejected_members, source_health, subtasks,
+};
 use crate::{
     audit::paused_by,
     context::LeaderContext,
@@ -37,6 +40,7 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     overview.cluster_id.clone_from(&ctx.leader.cluster_id);
     overview.failure_tolerance = Some(members::tolerated_failures(&overview.masters));
     overview.findings.extend(member_findings(ctx, &overview));
+    add_rejected_members(&mut overview, ctx);
     add_start_times(&mut overview, ctx);
     overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
     overview

@@ -5,7 +5,7 @@ use dm_proto::peer::{HelloResponse, MasterHealth};
 use futures::future::join_all;
 
 use super::Consensus;
-use crate::{Machine, Member, network};
+use crate::{Machine, MasterRejection, Member, Rejection, network};
 
 /// The state of this member's contact with another member.
 #[derive(Debug, Clone)]
@@ -30,8 +30,26 @@ impl<M: Machine> Consensus<M> {
         let (identity, channels) = (&self.inner.identity, &self.inner.channels);
         let address = channels.address(member.id).unwrap_or_else(|| member.peer_addr.clone());
         let response = network::hello_with_health(identity, channels, &address, timeout).await;
+        if let Ok(hello) = &response {
+            self.notice_other_cluster(&member, hello);
+        }
         let response = response.ok().filter(|hello| hello.node_id == member.id);
         PeerProbe { response, heard_ago: identity.peer_heard_ago(member.id), member }
+    }
+
+    /// Records a master that has lost its data, and has founded another cluster under the member's name and address.
+    fn notice_other_cluster(&self, member: &Member, hello: &HelloResponse) {
+        let has_same_name = hello.node.as_ref().is_some_and(|node| node.name == member.name);
+        let is_foreign = hello.initialized && self.cluster_id().is_some_and(|own| own != hello.cluster_id);
+        if has_same_name && is_foreign {
+            let reason = MasterRejection::OtherCluster(hello.cluster_id.clone());
+            self.inner.identity.rejected.record(&member.name, &member.client_addr, reason);
+        }
+    }
+
+    /// Returns the running masters that this member has turned away in the last seconds.
+    pub fn rejected_masters(&self) -> Vec<Rejection<MasterRejection>> {
+        self.inner.identity.rejected.list()
     }
 
     /// Sets the health that the other members receive when they probe this member.

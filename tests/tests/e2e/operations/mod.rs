@@ -3,8 +3,11 @@
 
 mod backups;
 mod cluster_files;
+mod grown_cluster;
 mod key_rotation;
 mod masters;
+mod recovery_as_root;
+mod rejected_members;
 mod workers;
 
 use std::time::Duration;

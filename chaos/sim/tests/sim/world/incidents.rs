@@ -218,7 +218,7 @@ impl World {
         };
         let (state, index) = self.node(leader).state(|state, index| (state.clone(), index));
         let machine = ClusterMachine::from_state(dm_state::recovered(state, "recovered"));
-        create_recovered(&master.consensus_config(), "recovered", index, &machine).unwrap();
+        create_recovered(&master.consensus_config(), "recovered", index, &machine, None).unwrap();
         self.spare.start(master.run());
         handle
     }
