@@ -43,7 +43,7 @@ groups:
         annotations:
           summary: One more master failure would cost the quorum
           description: >-
-            `dmctl cluster status` shows which master is offline or behind. Repair or replace it.
+            `dmctl cluster status` shows which master is offline or behind, or which two cannot reach each other.
 
       - alert: DM_master_cut_off
         expr: dm_master_has_leader == 0 and on (cluster) dm_master_is_leader == 1

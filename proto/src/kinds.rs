@@ -175,6 +175,8 @@ wire_enum! {
         SecretKeyDiffers = "secret-key-differs",
         /// A follower cannot forward requests to the leader.
         LeaderUnreachable = "leader-unreachable",
+        /// A master cannot reach the peer address of another running master.
+        MastersSeparated = "masters-separated",
         /// Masters have different states.
         StateMismatch = "state-mismatch",
         /// The masters lack a log entry that a worker has seen.

@@ -9,7 +9,7 @@ use std::{
 use dm_consensus::Eligibility;
 use dm_proto::{
     error::Error,
-    peer::{HelloResponse, MasterHealth},
+    peer::{HelloResponse, MasterHealth, PeerProbes},
     worker::Disk,
 };
 use tracing::{error, info, warn};
@@ -23,6 +23,7 @@ pub async fn monitor_masters(node: &Node) -> Infallible {
     let mut health = MasterHealth {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         key_fingerprints: node.settings.vault.key_fingerprints(),
+        probes: Some(PeerProbes::default()),
         ..MasterHealth::default()
     };
     let mut logged = Vec::new();
@@ -32,6 +33,7 @@ pub async fn monitor_masters(node: &Node) -> Infallible {
         let ((), port_failure) =
             tokio::join!(probe_masters(node, node.settings.consensus.peer_timeout), probe_leader_port(node));
         (health.unreachable_leader, health.leader_port_error) = port_failure.unwrap_or_default();
+        count_failed_probes(node, health.probes.get_or_insert_default());
         health.in_minority = node.masters.lock().is_in_minority(node.consensus.node_id());
         publish(node, &health);
         log_changed_alarms(node, &health, &mut logged);
@@ -96,6 +98,18 @@ pub async fn probe_masters(node: &Node, timeout: Duration) {
     let own = consensus.members().into_iter().find(|member| member.id == consensus.node_id());
     let probes = others.chain(own.map(|member| (member, Some(own_response)))).collect();
     node.masters.lock().update(probes, leader_index, Instant::now());
+}
+
+/// Adds the last round of probes to `probes`. The additional rounds of `doctor` do not count, because they can follow
+/// each other faster than the other masters update their reports.
+fn count_failed_probes(node: &Node, probes: &mut PeerProbes) {
+    let previous = std::mem::take(&mut probes.failed);
+    let masters = node.masters.lock();
+    for master in masters.iter().filter(|master| master.member.id != node.consensus.node_id()) {
+        let id = master.member.id;
+        let failures = if master.is_online { 0 } else { previous.get(&id).map_or(1, |count| count + 1) };
+        probes.failed.insert(id, failures);
+    }
 }
 
 /// Returns the leader's id and the error, if this master cannot forward requests to the leader.

@@ -3,7 +3,7 @@
 use dm_process::metrics::Metrics;
 use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
-use crate::{masters::failure_tolerance, node::Node};
+use crate::node::Node;
 
 /// The name, the help text and the value of a gauge without labels.
 type GaugeDefinition = (&'static str, &'static str, ReadValue);
@@ -100,10 +100,12 @@ impl RaftMetrics {
 
 fn tolerated_failures(node: &Node) -> i64 {
     let masters = node.masters.lock();
-    let healthy = masters
-        .voters()
-        .filter(|master| master.is_online && masters.is_in_step(master, node.consensus.node_id()));
-    failure_tolerance(healthy.count(), masters.voters().count())
+    let members: Vec<_> = masters.iter().map(|master| master.member.clone()).collect();
+    masters.failure_tolerance(&members, |member| {
+        let observed = masters.get(member.id);
+        observed
+            .is_some_and(|master| master.is_online && masters.is_in_step(master, node.consensus.node_id()))
+    })
 }
 
 fn disk(node: &Node) -> dm_proto::worker::Disk {

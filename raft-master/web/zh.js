@@ -221,6 +221,7 @@ export const zh = {
   "Master {member} is behind the leader": "Master {member} 落后于 Leader",
   "Master {member} is evicted from leadership": "Master {member} 已被禁止担任 Leader",
   "Master {member} does not have the leader's secret key": "Master {member} 的密钥与 Leader 不一致",
+  "Another master cannot reach master {member}": "另一个 Master 无法连接 Master {member}",
   "Master {member} cannot forward requests to the leader": "Master {member} 无法向 Leader 转发请求",
   "Worker {member} cannot write its data directory": "Worker {member} 无法写入数据目录",
   "The masters have different states": "各 Master 的状态不一致",

@@ -12,6 +12,8 @@ pub enum Safeguard {
     Reconnect,
     /// A leader that cannot do its work transfers leadership.
     Handover,
+    /// The failure tolerance depends on which masters reach each other, and not only on their number.
+    AllPairs,
     /// A worker remembers the masters' addresses.
     LearnMasters,
     /// A worker continues if it cannot write `authority.json`.

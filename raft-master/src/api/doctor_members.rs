@@ -7,7 +7,7 @@ use dm_proto::{
     pb::{Finding, GetOverviewResponse, ProcessFacts, Remedy, Severity},
 };
 
-use crate::{masters::failure_tolerance, overview::REJECTED_WORKER_ADVICE};
+use crate::overview::REJECTED_WORKER_ADVICE;
 
 const CLOCK_TOLERANCE_MS: u64 = 5000;
 /// The number of members that a message lists by name.
@@ -33,21 +33,8 @@ pub fn redundancy_findings(overview: &GetOverviewResponse) -> Vec<Finding> {
     let voters = overview.masters.iter().filter(|master| master.role != MasterRole::Learner.as_str());
     let masters = voters.clone().count();
     let online = voters.filter(|master| master.healthy).count();
-    if failure_tolerance(online, masters) <= 0 {
-        let summary = match masters {
-            1 => "the cluster has only one master".to_owned(),
-            _ => format!(
-                "the cluster loses its quorum if another master fails: {online} of {masters} are online"
-            ),
-        };
-        let advice = match online == masters {
-            true => {
-                "Failover and all commands require a quorum of masters. Run three masters on three hosts; \
-                 add a master with `dm-master --join`."
-            }
-            false => "Failover and all commands require a quorum of masters. Start the offline masters.",
-        };
-        findings.push(Finding::with_advice(Severity::Warning, FindingKind::NoSpareMaster, summary, advice));
+    if overview.failure_tolerance == Some(0) {
+        findings.push(no_spare_master_finding(online, masters));
     }
     if masters > 2 && masters.is_multiple_of(2) {
         let summary = format!("{masters} masters tolerate no more failures than {}", masters - 1);
@@ -93,6 +80,30 @@ fn spare_worker_advice(overview: &GetOverviewResponse) -> &'static str {
     } else {
         "Start a dm-worker on another host. If one is running, its log has the reason why it cannot register."
     }
+}
+
+/// Explains why a cluster tolerates no failure, if `online` of its `masters` voters are healthy.
+fn no_spare_master_finding(online: usize, masters: usize) -> Finding {
+    let is_number_enough = online > masters / 2 + 1;
+    let summary = if masters == 1 {
+        "the cluster has only one master".to_owned()
+    } else if is_number_enough {
+        format!(
+            "the cluster may have no leader if another master fails, although {online} of {masters} are online"
+        )
+    } else {
+        format!("the cluster loses its quorum if another master fails: {online} of {masters} are online")
+    };
+    let remedy = if is_number_enough {
+        "The remaining masters must reach each other, and one must have the secret key. Resolve the other findings \
+         about the masters."
+    } else if online == masters {
+        "Run three masters on three hosts; add a master with `dm-master --join`."
+    } else {
+        "Start the offline masters, or make them reachable."
+    };
+    let advice = format!("Failover and all commands require a quorum of masters. {remedy}");
+    Finding::with_advice(Severity::Warning, FindingKind::NoSpareMaster, summary, advice)
 }
 
 /// Returns the findings about the members' versions, TLS settings, secret key, certificates and clocks.
@@ -196,7 +207,12 @@ mod tests {
         let kinds = |online: usize, all: usize| {
             let masters =
                 (0..all).map(|n| MasterView { healthy: n < online, ..Default::default() }).collect();
-            let findings = redundancy_findings(&GetOverviewResponse { masters, ..Default::default() });
+            let failure_tolerance = u32::try_from(online - (all / 2 + 1)).ok();
+            let findings = redundancy_findings(&GetOverviewResponse {
+                masters,
+                failure_tolerance,
+                ..Default::default()
+            });
             findings.into_iter().map(|f| f.kind).filter(|kind| kind.contains("master")).collect::<Vec<_>>()
         };
         for (online, all) in [(1, 1), (2, 2), (2, 3), (3, 5)] {

@@ -3,24 +3,30 @@
 
 use std::time::Instant;
 
-use dm_consensus::{MembershipError, PeerProbe};
+use dm_consensus::{Member, MembershipError, PeerProbe};
 use dm_proto::error::{Code, Error};
 use dm_state::Condition;
 
 use super::offline_member::find_master;
 use crate::{context::LeaderContext, handler_error::HandlerError};
 
-/// Fails unless every master could lead, and the leader has a session with every worker.
+/// Fails unless every master could lead and reaches all others, and the leader has a session with every worker.
 pub async fn check_members(ctx: &LeaderContext) -> Result<(), Error> {
     let applied = *ctx.node.consensus.applied().borrow();
     let mut problems = Vec::new();
-    for probe in probe_followers(ctx).await {
+    let probes = probe_followers(ctx).await;
+    for probe in &probes {
         let is_behind = probe
             .response
             .as_ref()
             .is_some_and(|hello| hello.health.is_some() && hello.applied_index < applied);
-        let problem = leadership_obstacle(&probe).or(is_behind.then_some("is catching up"));
+        let problem = leadership_obstacle(probe).or(is_behind.then_some("is catching up"));
         problems.extend(problem.map(|problem| format!("master {} {problem}", probe.member.name)));
+    }
+    // That nobody reaches an offline master would only repeat its problem.
+    if problems.is_empty() {
+        let members = ctx.node.consensus.members();
+        problems.extend(probes.iter().flat_map(|probe| unreached_masters(probe, &members)));
     }
     let workers: Vec<String> = ctx.state(|state| state.workers.keys().cloned().collect());
     if workers.is_empty() {
@@ -77,6 +83,18 @@ pub async fn transfer_leader(ctx: &LeaderContext, name: &str) -> Result<String, 
 
 async fn probe_followers(ctx: &LeaderContext) -> Vec<PeerProbe> {
     ctx.node.consensus.probe_members(ctx.node.settings.consensus.peer_timeout).await
+}
+
+/// Names the `members` that a follower has not reached in its last round of probes. Unlike the status, this does not
+/// wait for a confirmation, because the caller is about to stop a master.
+fn unreached_masters(follower: &PeerProbe, members: &[Member]) -> Vec<String> {
+    let health = follower.response.as_ref().and_then(|hello| hello.health.as_ref());
+    let Some(probes) = health.and_then(|health| health.probes.as_ref()) else { return Vec::new() };
+    let others = members.iter().filter(|member| member.id != follower.member.id);
+    others
+        .filter(|member| probes.failed.get(&member.id) != Some(&0))
+        .map(|member| format!("master {} has not reached master {}", follower.member.name, member.name))
+        .collect()
 }
 
 /// Returns why a master could not replace the leader.

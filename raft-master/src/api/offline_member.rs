@@ -59,6 +59,16 @@ pub fn find_master(ctx: &LeaderContext, name: &str) -> Result<Member, Error> {
 
 async fn remove_master(ctx: &LeaderContext, name: &str) -> Result<(), HandlerError> {
     let member = find_master(ctx, name)?;
+    let mut remaining = ctx.node.consensus.members();
+    remaining.retain(|other| other.id != member.id);
+    if member.voter && ctx.node.masters.lock().do_links_prevent_election(&remaining) {
+        let message = format!(
+            "cannot remove dm-master {name}: the remaining masters do not all reach each other, and might elect no leader"
+        );
+        let advice = "Run `dmctl cluster status`, and repair the network between the masters that it names.";
+        return Err(Error::new(Code::InvalidOperation, message).with_workaround(advice).into());
+    }
+
     match ctx.node.consensus.remove_member(member.id).await {
         Ok(()) => {
             info!(master = %name, "removed the master");

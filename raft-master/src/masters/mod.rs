@@ -1,8 +1,13 @@
 //! The observed conditions of all masters, including this one. `master_monitor` updates them every second.
 
 mod comparison;
+mod links;
+mod tolerance;
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
 use dm_consensus::Member;
 use dm_proto::{
@@ -10,7 +15,8 @@ use dm_proto::{
     peer::{HelloResponse, MasterHealth},
 };
 
-use self::comparison::StateComparisons;
+pub use self::links::Link;
+use self::{comparison::StateComparisons, links::FailingLinks, tolerance::Voter};
 
 /// A master is behind if it has not applied an entry this long after the leader.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,6 +44,15 @@ impl ObservedMaster {
         self.response.health.as_ref()
     }
 
+    /// Returns how many of this master's probes of member `id` have failed in a row, if it has reported that.
+    fn failed_probes(&self, id: u64) -> Option<u64> {
+        self.health()?.probes.as_ref()?.failed.get(&id).copied()
+    }
+
+    fn can_lead(&self) -> bool {
+        self.health().is_none_or(|health| health.key_error.is_none() && !health.in_minority)
+    }
+
     fn update(&mut self, response: Option<HelloResponse>, leader_index: u64, now: Instant) {
         self.is_online = response.is_some();
         if let Some(response) = response {
@@ -59,6 +74,7 @@ impl ObservedMaster {
 pub struct ObservedMasters {
     masters: Vec<ObservedMaster>,
     comparisons: StateComparisons,
+    links: FailingLinks,
 }
 
 impl ObservedMasters {
@@ -82,6 +98,7 @@ impl ObservedMasters {
         let reports: Vec<_> =
             masters.iter().filter_map(|master| Some((master.member.id, master.health()?))).collect();
         self.comparisons.update(&reports);
+        self.links.update(&masters);
         self.masters = masters;
     }
 
@@ -105,6 +122,34 @@ impl ObservedMasters {
         !master.is_behind && !self.comparisons.differ(master.member.id, reference)
     }
 
+    /// Returns the links on which a master cannot reach another running master. The links from a master of an earlier
+    /// release are unknown, and count as working.
+    pub fn broken_links(&self) -> &BTreeSet<Link> {
+        self.links.broken()
+    }
+
+    /// Returns how many more of `members` can fail, whichever they are, before the others cannot elect a leader. The
+    /// result is negative if the healthy voters are no majority.
+    pub fn failure_tolerance(&self, members: &[Member], is_healthy: impl Fn(&Member) -> bool) -> i64 {
+        tolerance::failure_tolerance(&self.describe_voters(members, is_healthy), self.broken_links())
+    }
+
+    /// Returns whether broken links are what could keep a cluster of `members` from electing a leader.
+    pub fn do_links_prevent_election(&self, members: &[Member]) -> bool {
+        let voters =
+            self.describe_voters(members, |member| self.get(member.id).is_none_or(|master| master.is_online));
+        tolerance::can_elect(&voters, &BTreeSet::new()) && !tolerance::can_elect(&voters, self.broken_links())
+    }
+
+    fn describe_voters(&self, members: &[Member], is_healthy: impl Fn(&Member) -> bool) -> Vec<Voter> {
+        let describe = |member: &Member| Voter {
+            id: member.id,
+            is_healthy: is_healthy(member),
+            can_lead: self.get(member.id).is_none_or(ObservedMaster::can_lead),
+        };
+        members.iter().filter(|member| member.voter).map(describe).collect()
+    }
+
     /// Returns whether a majority of the voters agrees on another state than that of member `id`.
     pub fn is_in_minority(&self, id: u64) -> bool {
         let voters: Vec<u64> = self.voters().map(|master| master.member.id).collect();
@@ -124,9 +169,4 @@ impl ObservedMasters {
             ))
         })
     }
-}
-
-/// Returns how many more of the `healthy` voters can fail. The result is negative without a majority.
-pub fn failure_tolerance(healthy: usize, voters: usize) -> i64 {
-    healthy as i64 - (voters / 2 + 1) as i64
 }

@@ -38,7 +38,7 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     overview.balance = members::balancing_moves(&overview.workers);
     overview.findings.extend(overview.locks.iter().flat_map(findings::lock_findings));
     overview.cluster_id.clone_from(&ctx.leader.cluster_id);
-    overview.failure_tolerance = Some(members::tolerated_failures(&overview.masters));
+    overview.failure_tolerance = Some(members::tolerated_failures(ctx, &overview.masters));
     overview.findings.extend(member_findings(ctx, &overview));
     add_rejected_members(&mut overview, ctx);
     add_start_times(&mut overview, ctx);

@@ -10,7 +10,10 @@ use super::{
     remedy::remedy,
 };
 use crate::{
-    alarms::lost_history_error, context::LeaderContext, leader::OfflineCause, masters::ObservedMaster,
+    alarms::lost_history_error,
+    context::LeaderContext,
+    leader::OfflineCause,
+    masters::{Link, ObservedMaster, ObservedMasters},
 };
 
 /// A disk is low on space if it has less free than both this and a tenth of its size.
@@ -44,12 +47,48 @@ pub fn member_findings(ctx: &LeaderContext, overview: &GetOverviewResponse) -> V
     }
     for view in &overview.masters {
         let mut found = master_findings(view);
+        // Restarting or removing a master that the others reach would not repair the network.
+        if is_separated_from(&masters, ctx.node.consensus.node_id(), &view.name) {
+            found.retain(|finding| finding.kind() != Some(FindingKind::MasterOffline));
+        }
         if let Some(master) = masters.iter().find(|master| master.member.name == view.name && view.online) {
             found.extend(follower_findings(ctx, master));
         }
         findings.extend(found.into_iter().map(|found| Finding { member: view.name.clone(), ..found }));
     }
+    findings.extend(masters.broken_links().iter().filter_map(|link| separation_finding(&masters, *link)));
     findings
+}
+
+/// Returns whether the master `name` is running, but member `from` cannot reach it.
+fn is_separated_from(masters: &ObservedMasters, from: u64, name: &str) -> bool {
+    let master = masters.iter().find(|master| master.member.name == name);
+    master.is_some_and(|master| masters.broken_links().contains(&Link { from, to: master.member.id }))
+}
+
+/// Returns the finding for a broken link. A pair that is broken in both directions has only one.
+fn separation_finding(masters: &ObservedMasters, link: Link) -> Option<Finding> {
+    let from = &masters.get(link.from)?.member;
+    let to = &masters.get(link.to)?.member;
+    let is_mutual = masters.broken_links().contains(&Link { from: link.to, to: link.from });
+    if is_mutual && from.name > to.name {
+        return None;
+    }
+
+    let mut summary = format!("master {} cannot reach master {}", from.name, to.name);
+    let mut cause =
+        format!("{} is running, but does not respond to {} at {}", to.name, from.name, to.peer_addr);
+    if is_mutual {
+        summary = format!("masters {} and {} cannot reach each other", from.name, to.name);
+        cause += &format!(", nor {} to {} at {}", from.name, to.name, from.peer_addr);
+    }
+    let advice = "Check the firewall, the routes and the name resolution between the two hosts. Every master must \
+                  reach the `advertise-peer-urls` of every other, or an election can fail.";
+    Some(Finding {
+        member: to.name.clone(),
+        cause,
+        ..warning(FindingKind::MastersSeparated, summary, advice)
+    })
 }
 
 fn warning(kind: FindingKind, summary: String, advice: impl Into<String>) -> Finding {

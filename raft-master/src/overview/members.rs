@@ -9,10 +9,7 @@ use dm_proto::{
 };
 use dm_state::{Condition, State};
 
-use crate::{
-    context::LeaderContext,
-    masters::{ObservedMaster, failure_tolerance},
-};
+use crate::{context::LeaderContext, masters::ObservedMaster};
 
 /// Lists the masters by name. A master is online while it acknowledges the leader's heartbeats.
 pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
@@ -51,10 +48,11 @@ pub async fn master_views(ctx: &LeaderContext) -> Vec<MasterView> {
 }
 
 /// Returns how many more masters can fail before the cluster accepts no changes.
-pub fn tolerated_failures(masters: &[MasterView]) -> u32 {
-    let voters = masters.iter().filter(|master| master.role != MasterRole::Learner.as_str());
-    let healthy = voters.clone().filter(|master| master.healthy).count();
-    u32::try_from(failure_tolerance(healthy, voters.count())).unwrap_or(0)
+pub fn tolerated_failures(ctx: &LeaderContext, views: &[MasterView]) -> u32 {
+    let members = ctx.node.consensus.members();
+    let is_healthy = |member: &Member| views.iter().any(|view| view.name == member.name && view.healthy);
+    let tolerance = ctx.node.masters.lock().failure_tolerance(&members, is_healthy);
+    u32::try_from(tolerance).unwrap_or(0)
 }
 
 /// Lists the workers. A worker is online until it exits or the scheduler considers it dead.

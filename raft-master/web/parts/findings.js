@@ -60,6 +60,7 @@ const SUMMARIES = {
   "master-offline": (f) => t("Master {member} is offline", f),
   "worker-rejected": (f) => t("Worker {member} is running, but the leader rejects it", f),
   "master-rejected": (f) => t("Master {member} is running, but the leader rejects it", f),
+  "masters-separated": (f) => t("Another master cannot reach master {member}", f),
   "master-behind": (f) => t("Master {member} is behind the leader", f),
   "master-evicted": (f) => t("Master {member} is evicted from leadership", f),
   "secret-key-differs": (f) => t("Master {member} does not have the leader's secret key", f),

@@ -8,6 +8,7 @@ mod key_rotation;
 mod masters;
 mod recovery_as_root;
 mod rejected_members;
+mod separated_masters;
 mod workers;
 
 use std::time::Duration;
