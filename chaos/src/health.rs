@@ -9,10 +9,11 @@ use dm_tests::{Cluster, wait_until, wait_until_value};
 use serde_json::Value as Json;
 
 /// The findings that end when a fault is healed. Others, such as a missing certificate, describe the test's setup.
-const FAULT_FINDINGS: [FindingKind; 12] = [
+const FAULT_FINDINGS: [FindingKind; 13] = [
     FindingKind::MasterOffline,
     FindingKind::MasterBehind,
     FindingKind::MasterEvicted,
+    FindingKind::MastersSeparated,
     FindingKind::NoSpareMaster,
     FindingKind::LeaderUnreachable,
     FindingKind::StateMismatch,
@@ -42,6 +43,19 @@ pub async fn wait_for_finding(
         let found =
             findings.iter().find(|finding| finding["kind"] == kind.as_str() && finding["member"] == member);
         found.cloned().map(Some).with_context(|| format!("it reports {:?}", summaries(&findings)))
+    })
+    .await
+}
+
+/// Waits until `dmctl doctor` reports that the two masters of `pair` are separated.
+pub async fn wait_for_separation(cluster: &Cluster, timeout: Duration, pair: &[String]) -> Result<()> {
+    wait_until(timeout, &format!("doctor to name the separated masters {pair:?}"), async || {
+        let mut findings = doctor_findings(cluster, &cluster.master_addrs()).await?;
+        findings.retain(|finding| finding["kind"] == FindingKind::MastersSeparated.as_str());
+        let summaries = summaries(&findings);
+        let is_named = summaries.iter().any(|summary| pair.iter().all(|name| summary.contains(name)));
+        ensure!(is_named, "it reports {summaries:?}");
+        Ok(true)
     })
     .await
 }

@@ -24,6 +24,7 @@ pub struct HealthChecks {
     pub no_false_alarm: u64,
     pub doctor_named_fault: u64,
     pub doctor_quiet: u64,
+    pub promises_kept: u64,
     pub incidents_survived: u64,
     pub maintenance_survived: u64,
 }

@@ -39,6 +39,12 @@ pub enum Fault {
     MastersApart,
     /// Two masters are partitioned from each other, and both reach the third.
     MastersPairApart,
+    /// The two followers are partitioned from each other, and both reach the leader.
+    MastersFollowersApart,
+    /// The leader and one follower are partitioned from each other, and both reach the third master.
+    MastersLeaderFollowerApart,
+    /// A firewall blocks the connections that one master opens to another, but not those in the other direction.
+    MastersOneWay,
     /// Traffic between masters is delayed.
     MastersSlow,
     /// A share of the packets between masters is lost.
@@ -212,6 +218,11 @@ impl Fault {
         })
     }
 
+    /// Returns whether the fault separates two masters, and lasts until the status must have noticed that.
+    pub fn separates_pair(self) -> bool {
+        matches!(self, Self::MastersFollowersApart | Self::MastersLeaderFollowerApart | Self::MastersOneWay)
+    }
+
     /// Returns whether rows should reach the target while the fault lasts. This includes all faults of
     /// masters, because workers replicate without them.
     pub fn replication_continues(self) -> bool {
@@ -358,7 +369,7 @@ mod tests {
             !Fault::WorkerKill.can_overlap(Fault::WorkerMute)
                 && !Fault::WorkerStop.can_overlap(Fault::RollingRestart)
         );
-        assert_eq!(faults("masters").unwrap().len(), 9);
+        assert_eq!(faults("masters").unwrap().len(), 12);
         assert!(Fault::MastersApart.replication_continues() && !Fault::TargetCut.replication_continues());
         assert!(
             !Fault::MastersApart.can_overlap(Fault::LeaderKill)

@@ -158,6 +158,16 @@ pub async fn inject(
             }
             Ok(HealAction::HealTarget)
         }
+        Victim::Links(masters) if fault == Fault::MastersOneWay => {
+            let [from, to] = masters.as_slice() else { anyhow::bail!("{masters:?} are no pair") };
+            let port = system.cluster.member(to)?.peer_addr().port();
+            system.cluster.network()?.set(
+                from,
+                to,
+                Link { blocked_ports: [port, 0, 0, 0], ..Link::default() },
+            )?;
+            Ok(HealAction::HealNetwork)
+        }
         Victim::Links(masters) => {
             break_links(system.cluster.network()?, fault, &masters, random)?;
             Ok(HealAction::HealNetwork)

@@ -18,6 +18,7 @@ pub(crate) mod members;
 pub(crate) mod nemesis;
 mod options;
 pub(crate) mod page;
+mod promises;
 mod properties;
 pub(crate) mod report;
 pub(crate) mod samples;
@@ -42,6 +43,7 @@ use self::{
     diffs::DiffMonitor,
     history::{Operators, Register},
     nemesis::Nemesis,
+    promises::Promises,
     report::{Report, RunIdentity},
     system::System,
     timeline::Timeline,
@@ -120,6 +122,7 @@ async fn inject_and_check(
         injected: Vec::new(),
         scheduled: Vec::new(),
         health_checks: Default::default(),
+        promises: Promises::start(system, &options.scenario.faults, options.seed, timeline.clone())?,
     };
     let first = &system.sources[0];
     let register =
@@ -167,6 +170,8 @@ async fn inject_and_check(
     }
     let (series, leaders) = watch.stop().await?;
     nemesis.record_successors(&leaders);
+    nemesis.health_checks.promises_kept = nemesis.promises.kept;
+    drop(nemesis.promises);
     let diffs = match diffs {
         Some(monitor) => Some(monitor.stop().await?),
         None => None,

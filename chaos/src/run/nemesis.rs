@@ -3,7 +3,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::wait_until_value;
-use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
+use rand::{
+    RngExt as _,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
 use serde::Serialize;
 
 use super::{
@@ -13,6 +17,7 @@ use super::{
     inject::{Victim, heal, inject},
     leaders::NewLeader,
     maintenance::{Maintenance, Procedure},
+    promises::{Promises, Trial},
     system::{RELAYED_SOURCE, System, WriteLoad},
     timeline::{Kind, Timeline},
     timeouts::HEALTHY_TIMEOUT,
@@ -88,6 +93,7 @@ pub struct Nemesis {
     /// The faults that come before any random one, the next one last.
     pub scheduled: Vec<Fault>,
     pub health_checks: HealthChecks,
+    pub promises: Promises,
 }
 
 impl Nemesis {
@@ -205,6 +211,7 @@ impl Nemesis {
         // connections.
         let hold = if first == Fault::WorkerAsleep { hold.max(MIN_ASLEEP_DURATION) } else { hold };
         let second = second.filter(|s| two && first.can_overlap(*s));
+        let trial = self.promises.plan_trial(&Vec::from_iter([first].into_iter().chain(second))).await?;
         // Choose both victims first, because the leader and the bindings cannot be queried during a
         // partition.
         let mut chosen = vec![(first, self.choose_victim(system, first).await?)];
@@ -216,6 +223,10 @@ impl Nemesis {
         let affected_member = match &chosen[0].1 {
             Victim::Target => String::new(),
             victim => victim.name(system),
+        };
+        let separated = match chosen.as_slice() {
+            [(fault, Victim::Links(pair))] if fault.separates_pair() => pair.clone(),
+            _ => Vec::new(),
         };
         let mut open = Vec::new();
         for (fault, victim) in chosen {
@@ -254,13 +265,25 @@ impl Nemesis {
                 health::wait_for_finding(&system.cluster, HEALTHY_TIMEOUT, kind, &affected_member).await?;
                 self.health_checks.doctor_named_fault += 1;
             }
+            let was_tested = match trial {
+                Some(trial) => self.promises.run_trial(system, trial, begun, &separated).await,
+                None => Ok(false),
+            };
+            let has_added_failure = trial != Some(Trial::OwnFault) && matches!(was_tested, Ok(true));
+            if was_tested.is_ok() && !separated.is_empty() {
+                health::wait_for_separation(&system.cluster, HEALTHY_TIMEOUT, &separated).await?;
+                self.health_checks.doctor_named_fault += 1;
+            }
             for (n, _, action) in open {
                 heal(system, action).await?;
                 if let Some(entry) = injected.get_mut(n) {
+                    entry.mixed |= has_added_failure;
                     entry.healed = timeline.seconds(Instant::now());
                     timeline.record(format!("healed: {} of {}", entry.fault, entry.whom));
                 }
             }
+            // A broken promise is reported only now, so that the final checks find a working cluster.
+            was_tested?;
             anyhow::Ok(Instant::now())
         };
         let first_row = if alone {
@@ -313,6 +336,22 @@ impl Nemesis {
             MastersPairApart => {
                 let mut masters = system.cluster.names(true);
                 masters.remove(self.random.random_range(0..masters.len()));
+                Victim::Links(masters)
+            }
+            Fault::MastersFollowersApart => {
+                let leader = system.cluster.leader().await?;
+                Victim::Links(system.cluster.names(true).into_iter().filter(|name| *name != leader).collect())
+            }
+            Fault::MastersLeaderFollowerApart => {
+                let mut pair = system.cluster.names(true);
+                let third = self.random_follower(system).await?;
+                pair.retain(|name| *name != third);
+                Victim::Links(pair)
+            }
+            Fault::MastersOneWay => {
+                let mut masters = system.cluster.names(true);
+                masters.shuffle(&mut self.random);
+                masters.truncate(2);
                 Victim::Links(masters)
             }
             MastersApart | MastersSlow | MastersLossy | MastersHalfOpen => {

@@ -40,6 +40,7 @@ pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Prope
         ("no false alarm is raised", health.no_false_alarm, "checks"),
         ("`dmctl doctor` names a lasting fault", health.doctor_named_fault, "faults"),
         ("`dmctl doctor` is quiet afterwards", health.doctor_quiet, "checks"),
+        ("a failure that the status promises to tolerate is survived", health.promises_kept, "failures"),
         ("an incident ends as documented", health.incidents_survived, "incidents"),
         ("maintenance needs no user", health.maintenance_survived, "procedures"),
     ];

@@ -21,6 +21,7 @@ mod maintenance;
 mod partitions;
 mod pause;
 mod plain_build;
+mod promises;
 mod run;
 mod stale_ddl;
 mod stale_requests;

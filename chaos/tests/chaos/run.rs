@@ -19,6 +19,17 @@ pub async fn run(
     extra_args: &[&str],
     broken: &str,
 ) -> Result<(Option<i32>, String, Json)> {
+    run_with_variable(scenario, seed, faults, extra_args, ("RAFT_DM_BROKEN", broken)).await
+}
+
+/// Like [`run`], with an environment variable that the cluster's processes inherit.
+pub async fn run_with_variable(
+    scenario: &str,
+    seed: u64,
+    faults: usize,
+    extra_args: &[&str],
+    (variable, value): (&str, &str),
+) -> Result<(Option<i32>, String, Json)> {
     let scratch = Scratch::new("chaos-run")?;
     let (printed, out) = (scratch.path().join("printed"), scratch.path().join("report"));
     let mut process = Program::new(dm_chaos())
@@ -35,7 +46,7 @@ pub async fn run(
         ])
         .arg(&out)
         .args(extra_args)
-        .env("RAFT_DM_BROKEN", broken)
+        .env(variable, value)
         .output_to(&printed)
         .start()?;
     let ended = process.wait_for_exit(RUN_TIMEOUT).await;

@@ -61,7 +61,7 @@ fn assert_invariants_hold(from: u64, count: u64) {
         println!("{}\n    {}", outcome.text, replay_line(outcome.seed, Switch::None));
     }
     println!("{count} seeds in {:.1} s", begun.elapsed().as_secs_f64());
-    for what in ["terms", "epochs", "commits", "transactions", "builds", "reads"] {
+    for what in ["terms", "epochs", "commits", "transactions", "builds", "reads", "promises"] {
         println!("total {what}: {}", outcomes.iter().map(|o| o.count(what)).sum::<u64>());
     }
     // The runs are meaningful only if the faults cause elections and takeovers.
@@ -71,6 +71,10 @@ fn assert_invariants_hold(from: u64, count: u64) {
     for what in ["builds", "reads"] {
         assert!(outcomes.iter().map(|o| o.count(what)).sum::<u64>() >= count, "too few {what}");
     }
+    assert!(
+        outcomes.iter().map(|o| o.count("promises")).sum::<u64>() >= count / 10,
+        "too few promises tested"
+    );
     assert!(
         failed.is_empty(),
         "{} of {count} seeds failed: {}",
@@ -148,6 +152,11 @@ fn a_position_committed_before_its_rows_is_caught() {
 #[test]
 fn an_index_build_that_a_takeover_ignores_is_caught() {
     assert_caught(Switch::BuildsIgnored, 20, &["has outlived the takeover"]);
+}
+
+#[test]
+fn a_tolerance_that_only_counts_the_masters_is_caught() {
+    assert_caught(Switch::Without(Safeguard::AllPairs), 2, &["the status promised to tolerate"]);
 }
 
 #[test]

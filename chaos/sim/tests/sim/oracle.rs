@@ -31,6 +31,8 @@ pub struct Oracle {
     steps: u64,
     commits: u64,
     epochs: u64,
+    /// How often the masters have survived the failures that their status promised to tolerate.
+    pub promises_kept: u64,
     /// Set by an incident that loses entries or replaces the cluster. The target's invariants still hold.
     pub history_is_broken: bool,
 }
@@ -46,7 +48,7 @@ impl Oracle {
         let builds = crate::extra_connections::extra_connections().builds;
         let reads = crate::extra_connections::extra_connections().reads;
         format!(
-            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits on the target, {} transactions, {} builds, {} reads",
+            "trace {:08x}, {} terms, {} epochs, {} log entries, {} commits on the target, {} transactions, {} builds, {} reads, {} promises kept",
             self.trace.clone().finalize(),
             self.leaders.len(),
             self.epochs,
@@ -55,6 +57,7 @@ impl Oracle {
             sources().committed.values().map(Vec::len).sum::<usize>(),
             builds,
             reads,
+            self.promises_kept,
         )
     }
 

@@ -7,7 +7,7 @@ mod listener;
 mod stream;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io,
     sync::LazyLock,
     task::Waker,
@@ -64,6 +64,8 @@ struct Net {
     ports: BTreeMap<String, Port>,
     /// The cut links (from, to), and the number of faults that cut each.
     cut: BTreeMap<(String, String), u32>,
+    /// The pairs (from, to) for which a firewall drops the connections that the first host opens to the second.
+    blocked: BTreeSet<(String, String)>,
     /// The addresses whose new connections lead to another address, as with an outdated DNS record.
     redirects: BTreeMap<String, String>,
     max_delay_ms: u64,
@@ -81,6 +83,7 @@ static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
         conns: BTreeMap::new(),
         ports: BTreeMap::new(),
         cut: BTreeMap::new(),
+        blocked: BTreeSet::new(),
         redirects: BTreeMap::new(),
         max_delay_ms: 3,
         target_delay_ms: 0,
@@ -101,6 +104,10 @@ impl Net {
         !self.cut.is_empty() && self.cut.contains_key(&(from.to_owned(), to.to_owned()))
     }
 
+    fn can_connect(&self, from: &str, to: &str) -> bool {
+        !self.is_cut(from, to) && !self.is_cut(to, from) && !is_blocked(&self.blocked, from, to)
+    }
+
     fn send(&mut self, conn: u64, from: usize, segment: Segment) {
         let latency = self.latency();
         let now = self.now;
@@ -113,6 +120,10 @@ impl Net {
         }
         to.in_flight.push_back((due, segment));
     }
+}
+
+fn is_blocked(blocked: &BTreeSet<(String, String)>, from: &str, to: &str) -> bool {
+    !blocked.is_empty() && blocked.contains(&(from.to_owned(), to.to_owned()))
 }
 
 pub fn seed(seed: u64) {
@@ -136,6 +147,11 @@ pub fn cut(from: &str, to: &str) {
     *net().cut.entry((from.to_owned(), to.to_owned())).or_default() += 1;
 }
 
+/// Drops all traffic of the connections that one host opens to another. Those that the other host opens still work.
+pub fn block_connections(from: &str, to: &str) {
+    net().blocked.insert((from.to_owned(), to.to_owned()));
+}
+
 /// Reverts one cut of the link from one host to another.
 pub fn restore_link(from: &str, to: &str) {
     let mut net = net();
@@ -157,6 +173,7 @@ pub fn redirect(from: String, to: String) {
 pub fn heal() {
     let mut net = net();
     net.cut.clear();
+    net.blocked.clear();
     net.redirects.clear();
     net.max_delay_ms = 3;
 }
@@ -181,7 +198,8 @@ pub fn deliver(now: u64) {
                         break;
                     }
                     let link = (ends[1 - to].host.clone(), ends[to].host.clone());
-                    if !cut.is_empty() && cut.contains_key(&link) {
+                    let is_cut = !cut.is_empty() && cut.contains_key(&link);
+                    if is_cut || is_blocked(&net.blocked, &ends[0].host, &ends[1].host) {
                         // Schedule a TCP retransmission.
                         let retry_at = now + dice.between(20, 250);
                         ends[to].in_flight.iter_mut().for_each(|(due, _)| *due = (*due).max(retry_at));
@@ -225,12 +243,11 @@ pub async fn connect(address: String) -> io::Result<Stream> {
     loop {
         let wait = {
             let mut net = net();
-            let cut = net.is_cut(&from, &to) || net.is_cut(&to, &from);
-            if cut { net.dice.between(100, 400) } else { net.latency() * 2 }
+            if net.can_connect(&from, &to) { net.latency() * 2 } else { net.dice.between(100, 400) }
         };
         tokio::time::sleep(Duration::from_millis(wait)).await;
         let mut net = net();
-        if net.is_cut(&from, &to) || net.is_cut(&to, &from) {
+        if !net.can_connect(&from, &to) {
             continue;
         }
         if !net.ports.contains_key(&address) {

@@ -19,13 +19,13 @@ const REACTION_TIMEOUT_MS: u64 = 30_000;
 /// A fault lasts this long to show that nothing else happens. It exceeds the time for a handover.
 const OBSERVATION_MS: u64 = 10_000;
 
-type Outcome = Result<(), String>;
+pub(super) type Outcome = Result<(), String>;
 /// Takes the position of the leader.
 type Incident = fn(&mut World, usize) -> Outcome;
 
 /// Each incident with the safeguards that it needs. The length is prime, so each meets every other trait of a seed.
 const INCIDENTS: [(Incident, &[Safeguard]); 11] = [
-    (|_, _| Ok(()), &[]),
+    (|_, _| Ok(()), &[Safeguard::AllPairs]),
     (World::swap_addresses, &[Safeguard::Reconnect]),
     (World::firewall_workers, &[Safeguard::Handover]),
     (World::restore_follower, &[Safeguard::CatchUp]),
@@ -238,12 +238,12 @@ impl World {
         self.logs[at] = log;
     }
 
-    fn node(&self, at: usize) -> Arc<Node> {
+    pub(super) fn node(&self, at: usize) -> Arc<Node> {
         self.master_handles[at].node().expect("a running master")
     }
 
     /// Returns the position of the leader, if there is exactly one.
-    fn leader(&self) -> Option<usize> {
+    pub(super) fn leader(&self) -> Option<usize> {
         let mut leaders = (0..self.masters.len())
             .filter(|at| self.master_handles[*at].node().is_some_and(|node| node.leader().is_some()));
         leaders.next().filter(|_| leaders.next().is_none())
@@ -258,7 +258,7 @@ impl World {
     }
 
     /// Waits until a leader has a session with every worker, and every master has applied its entries.
-    fn wait_converged(&mut self, expectation: &str) -> Outcome {
+    pub(super) fn wait_converged(&mut self, expectation: &str) -> Outcome {
         self.wait_for(expectation, |world| {
             let position = |handle: &MasterHandle| {
                 handle.node().map(|node| {
@@ -289,7 +289,7 @@ impl World {
     }
 
     /// Runs for this simulated time. The sources commit less than during the random faults, which saves real time.
-    fn observe(&mut self, milliseconds: u64) -> Outcome {
+    pub(super) fn observe(&mut self, milliseconds: u64) -> Outcome {
         let end = self.now + milliseconds;
         while self.now < end {
             if self.dice.once_in(10) {

@@ -1,10 +1,12 @@
 //! One simulation run: starts the hosts, injects faults, and checks the invariants after every step.
 mod faults;
 mod incidents;
+mod promises;
 
 use std::{path::Path, sync::Arc, time::Duration};
 
 use dm_consensus::MemoryLog;
+use dm_failpoints::Safeguard;
 use parking_lot::Mutex;
 
 use crate::{
@@ -141,8 +143,8 @@ impl World {
         }
     }
 
-    /// Starts the cluster, injects faults, heals them all, causes an incident, and waits until the target has every
-    /// transaction.
+    /// Starts the cluster, injects faults, heals them all, causes an incident, tests the promise of the status, and waits
+    /// until the target has every transaction.
     fn run_phases(&mut self) -> Result<(), String> {
         for host in 0..self.hosts.len() {
             self.start(host);
@@ -172,6 +174,11 @@ impl World {
         }
         self.heal_all();
         self.run_incident()?;
+        if matches!(self.switch, Switch::None | Switch::Without(Safeguard::AllPairs))
+            && !self.oracle.history_is_broken
+        {
+            self.test_promise()?;
+        }
         let until = self.now + u64::try_from(CONVERGENCE_TIMEOUT.as_millis()).unwrap_or(0);
         // Transactions committed after the faults must be applied too.
         for _ in 0..500 {

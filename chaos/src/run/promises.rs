@@ -1,0 +1,215 @@
+//! Checks that the cluster survives the failures that its status promises to tolerate.
+//!
+//! A trial waits until the promise has held for some seconds, lets the failure happen, and requires the cluster to work
+//! before anything is healed.
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_net::Security;
+use dm_proto::{
+    CHAOS_DOCUMENT_KIND, FindingKind,
+    pb::{DocumentOp, GetOverviewRequest, OperateDocumentRequest, master_client::MasterClient},
+};
+use dm_tests::{wait_until, within};
+use futures::future::select_ok;
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
+use tonic::transport::Channel;
+
+use super::{
+    fault::Fault,
+    inject::{Victim, heal, inject},
+    masters::clients,
+    system::System,
+    timeline::Timeline,
+    timeouts::HEALTHY_TIMEOUT,
+};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A promise counts once every sample of this period has contained it.
+const PROMISE_AGE: Duration = Duration::from_secs(5);
+/// The time that the status has to take a new fault between masters into account. It needs less than half of this.
+const NOTICE_TIME: Duration = Duration::from_secs(25);
+const SURVIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The latest response to a request for the status. A failed request promises nothing.
+#[derive(Clone, Debug)]
+struct Sample {
+    requested_at: Instant,
+    leader: String,
+    /// Since when every sample has promised to tolerate the failure of a master.
+    promised_since: Option<Instant>,
+}
+
+/// How a fault cycle tests the promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trial {
+    /// The cycle's own fault is the failure that the status has promised to tolerate.
+    OwnFault,
+    /// A master fails on top of the cycle's faults, if the status still promises to tolerate that after this delay.
+    AddedFailure { delay: Duration },
+}
+
+/// Samples the status throughout a run, and puts its promise to the test.
+pub struct Promises {
+    samples: watch::Receiver<Sample>,
+    _sampler: AbortOnDropHandle<()>,
+    masters: Vec<MasterClient<Channel>>,
+    random: StdRng,
+    timeline: Timeline,
+    /// A scenario without faults of masters gets none from the trials either.
+    may_disturb_masters: bool,
+    /// The number of trials that the cluster has survived.
+    pub kept: u64,
+}
+
+impl Promises {
+    /// Starts to sample the status. `faults` are those of the scenario.
+    pub fn start(system: &System, faults: &[Fault], seed: u64, timeline: Timeline) -> Result<Self> {
+        let masters = clients(&Security::default(), &system.cluster.master_addrs(), REQUEST_TIMEOUT)?;
+        let first = Sample { requested_at: Instant::now(), leader: String::new(), promised_since: None };
+        let (sender, samples) = watch::channel(first);
+        Ok(Self {
+            samples,
+            _sampler: AbortOnDropHandle::new(tokio::spawn(sample_status(masters.clone(), sender))),
+            masters,
+            random: StdRng::seed_from_u64(seed),
+            timeline,
+            may_disturb_masters: faults.iter().any(|fault| !fault.can_overlap(Fault::LeaderKill)),
+            kept: 0,
+        })
+    }
+
+    /// Decides whether the cycle that is about to inject `faults` includes a trial.
+    pub async fn plan_trial(&mut self, faults: &[Fault]) -> Result<Option<Trial>> {
+        // A trial prolongs the faults, and the short ones find other bugs. Even a short run should have one trial.
+        let is_chosen = self.random.random_ratio(1, 3) || self.kept == 0;
+
+        if faults.iter().any(|fault| fault.expected_finding() == Some(FindingKind::MasterOffline)) {
+            let is_promised = is_chosen && self.lasting_promise(Instant::now()).await?.is_some();
+            return Ok(is_promised.then_some(Trial::OwnFault));
+        }
+
+        let delay = match faults {
+            [fault] if fault.separates_pair() => NOTICE_TIME,
+            [Fault::MastersSlow | Fault::MastersHalfOpen] if is_chosen => NOTICE_TIME,
+            // These faults do not change what the masters can survive.
+            _ if is_chosen && faults.iter().all(|fault| fault.can_overlap(Fault::LeaderKill)) => {
+                Duration::ZERO
+            }
+            _ => return Ok(None),
+        };
+        Ok(self.may_disturb_masters.then_some(Trial::AddedFailure { delay }))
+    }
+
+    /// Runs a trial while the faults that began at `injected_at` last. `pair` has the masters that they separate, if any.
+    /// Returns false if the status has promised nothing, and fails if the promise is broken.
+    pub async fn run_trial(
+        &mut self,
+        system: &mut System,
+        trial: Trial,
+        injected_at: Instant,
+        pair: &[String],
+    ) -> Result<bool> {
+        let Trial::AddedFailure { delay } = trial else {
+            self.require_commit("this fault").await?;
+            return Ok(true);
+        };
+        let Some(sample) = self.lasting_promise(Instant::now().max(injected_at + delay)).await? else {
+            self.timeline.record("the status promises to tolerate no master failure".to_owned());
+            return Ok(false);
+        };
+
+        // The worst failure is that of the master which connects the pair, or else that of the leader.
+        let mut candidates = system.cluster.names(true);
+        candidates.retain(|name| !pair.contains(name));
+        if candidates.contains(&sample.leader) && self.random.random_ratio(2, 3) {
+            candidates = vec![sample.leader];
+        }
+        let victim = candidates.choose(&mut self.random).context("no master")?.clone();
+        let (fault, failure) = if self.random.random() {
+            (Fault::LeaderKill, format!("a kill of {victim}"))
+        } else {
+            (Fault::LeaderFreeze, format!("a freeze of {victim}"))
+        };
+
+        self.timeline.record(format!("testing the promise of the status with {failure}"));
+        let action = inject(system, fault, Victim::Member(victim), &mut self.random).await?;
+        let survived = self.require_commit(&failure).await;
+        heal(system, action).await?;
+        survived.map(|()| true)
+    }
+
+    /// Returns a sample from after `earliest` whose promise has held for [`PROMISE_AGE`], unless the status has no
+    /// promise at that time or withdraws it.
+    async fn lasting_promise(&mut self, earliest: Instant) -> Result<Option<Sample>> {
+        let Some(since) = self.sample_after(earliest).await?.promised_since else { return Ok(None) };
+        let sample = self.sample_after(since + PROMISE_AGE).await?;
+        Ok((sample.promised_since == Some(since)).then_some(sample))
+    }
+
+    async fn sample_after(&mut self, earliest: Instant) -> Result<Sample> {
+        let sampled = async {
+            let sample = self.samples.wait_for(|sample| sample.requested_at >= earliest).await?;
+            anyhow::Ok(sample.clone())
+        };
+        within(HEALTHY_TIMEOUT, "sample the status", sampled).await
+    }
+
+    /// Waits until a leader has committed a change.
+    async fn require_commit(&mut self, failure: &str) -> Result<()> {
+        let request = OperateDocumentRequest {
+            op: DocumentOp::PutDocument.into(),
+            kind: CHAOS_DOCUMENT_KIND.to_owned(),
+            name: "promise".to_owned(),
+            text: format!("at: {}\n", self.timeline.seconds(Instant::now())),
+            overwrite: false,
+        };
+        let committed = wait_until(SURVIVAL_TIMEOUT, "a leader to commit a change", async || {
+            // A frozen or isolated master would delay the requests to the others.
+            let attempts =
+                self.masters.iter().map(|master| Box::pin(commit(master.clone(), request.clone())));
+            select_ok(attempts).await?;
+            Ok(true)
+        });
+        committed.await.with_context(|| {
+            format!(
+                "the status promised to tolerate a master failure, but the cluster did not survive {failure}"
+            )
+        })?;
+        self.kept += 1;
+        self.timeline.record("the promise is kept: a leader has committed a change".to_owned());
+        Ok(())
+    }
+}
+
+async fn commit(mut master: MasterClient<Channel>, request: OperateDocumentRequest) -> Result<()> {
+    let response = within(REQUEST_TIMEOUT, "commit a change", master.operate_document(request)).await?;
+    ensure!(response.get_ref().result, "{}", response.get_ref().msg);
+    Ok(())
+}
+
+/// Publishes a sample of the status at regular intervals. Never returns, unless there is no master.
+async fn sample_status(mut masters: Vec<MasterClient<Channel>>, samples: watch::Sender<Sample>) {
+    while let Some(master) = masters.first_mut() {
+        let requested_at = Instant::now();
+        let request = master.get_overview(GetOverviewRequest::default());
+        let response = within(REQUEST_TIMEOUT, "read the status", request).await;
+        let overview = response.map(tonic::Response::into_inner).unwrap_or_default();
+        if !overview.result {
+            // A fault may have disabled this master, so try the next one.
+            masters.rotate_left(1);
+        }
+
+        let is_promised = overview.failure_tolerance.is_some_and(|failures| failures > 0);
+        let since = samples.borrow().promised_since.unwrap_or_else(Instant::now);
+        samples.send_replace(Sample {
+            requested_at,
+            leader: overview.leader,
+            promised_since: is_promised.then_some(since),
+        });
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
+}
