@@ -20,6 +20,7 @@ const FAULT_FINDINGS: [FindingKind; 13] = [
     FindingKind::HistoryLost,
     FindingKind::WorkerOffline,
     FindingKind::WorkerStorage,
+    FindingKind::StandbyAccess,
     FindingKind::NoWorker,
     FindingKind::TaskError,
     FindingKind::TaskRetrying,

@@ -195,6 +195,12 @@ wire_enum! {
         EvenMasters = "even-masters",
         /// No worker is available for a failover.
         NoSpareWorker = "no-spare-worker",
+        /// The owner of a source cannot log in to it.
+        SourceConnection = "source-connection",
+        /// The owner of a source cannot log in to a target.
+        TargetConnection = "target-connection",
+        /// A worker cannot use a source or a target that another worker uses.
+        StandbyAccess = "standby-access",
         /// The sources are distributed unevenly over the workers.
         Unbalanced = "unbalanced",
         /// Members accept plaintext connections from other hosts.

@@ -14,7 +14,7 @@ use crate::{
     call::Call,
     cutover_advice::conflict_error,
     handler_error::HandlerError,
-    leader::{LeaderState, Observation},
+    leader::{LeaderState, Observation, ServersBySource},
     node::{Committed, Node},
 };
 
@@ -136,6 +136,26 @@ impl LeaderContext {
         self.node.state(|state, _| read(state))
     }
 
+    /// Returns the servers that the worker of each source must be able to use.
+    pub fn servers(&self) -> ServersBySource {
+        let files = self.state(|state| self.leader.servers.stored_files(state));
+        self.leader.servers.list(files, &self.node.settings.vault)
+    }
+
+    /// Passes the results of the latest probes to the scheduler.
+    pub fn refresh_logins(&self, servers: &ServersBySource) {
+        let incarnations = self.state(|state| {
+            state.workers.iter().map(|(name, worker)| (name.clone(), worker.incarnation)).collect()
+        });
+        self.leader.logins.refresh(servers, &incarnations);
+    }
+
+    /// Returns the live workers that could read the checkpoints of a source, except its owner, with their incarnations.
+    pub fn standby_workers(&self, source_id: &str) -> Vec<(String, u64)> {
+        let live = self.leader.workers.live(Instant::now());
+        self.state(|state| standby_workers(state, source_id, state.checkpoint_format(source_id), &live))
+    }
+
     /// Returns the binding of a source, unless it refers to an earlier process of the worker.
     pub fn binding(&self, source_id: &str) -> Option<Binding> {
         self.state(|state| state.binding(source_id).filter(|b| state.binding_is_current(b)).cloned())
@@ -152,4 +172,13 @@ impl LeaderContext {
     pub fn is_dead(&self, binding: &Binding) -> bool {
         self.leader.workers.condition(&binding.worker, Instant::now()) == Condition::Dead
     }
+}
+
+/// Returns those of the `live` workers that support the source's checkpoint `format` and do not own it, with their
+/// incarnations.
+pub fn standby_workers(state: &State, source_id: &str, format: u32, live: &[String]) -> Vec<(String, u64)> {
+    let owner = state.binding(source_id).map(|binding| &binding.worker);
+    let others =
+        live.iter().filter(|name| Some(*name) != owner && state.worker_supports_format(name, format));
+    others.filter_map(|name| Some((name.clone(), state.workers.get(name)?.incarnation))).collect()
 }

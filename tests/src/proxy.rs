@@ -14,6 +14,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
+use crate::proxy_route::{Route, is_from_process};
+
 /// How long before its turn a connection may queue data on a limited link. Without this allowance, a late timer
 /// would leave the link idle.
 const LINK_QUEUE_TIME: Duration = Duration::from_millis(10);
@@ -54,6 +56,8 @@ struct Faults {
     forwarded: Arc<[AtomicU64; 2]>,
     /// New connections are reset too.
     refuse: bool,
+    /// The process whose new connections take another route.
+    routed: Option<(u32, Route)>,
     /// The number of resets so far. Incrementing it resets all existing connections.
     cuts: u64,
     /// The last reset affected only the client side. The server side stays open and silent until the proxy
@@ -135,6 +139,11 @@ impl Proxy {
             f.refuse = true;
             f.keep_server_side = false;
         });
+    }
+
+    /// Gives the new connections of the process `pid` another route, until [`Self::heal`].
+    pub fn route_process(&self, pid: u32, route: Route) {
+        self.faults.send_modify(|f| f.routed = Some((pid, route)));
     }
 
     /// Resets both sides of every existing connection. New connections work.
@@ -246,7 +255,8 @@ async fn serve(
     let number = AtomicU64::new(round_trips.load(Ordering::Relaxed) + 1);
     let initial_cuts = faults.borrow().cuts;
     let refused = faults.borrow().refuse;
-    let connected = if refused { None } else { TcpStream::connect(to).await.ok() };
+    let routed = faults.borrow().routed;
+    let connected = if refused { None } else { connect(&mut client, to, routed).await.ok().flatten() };
     let Some(mut server) = connected else {
         // The client sees an unreachable server as a reset.
         drop(client.set_zero_linger());
@@ -283,6 +293,17 @@ async fn serve(
             drop(faults.wait_for(|f| !f.keep_server_side).await);
         }
         drop(server.set_zero_linger());
+    }
+}
+
+async fn connect(
+    client: &mut TcpStream,
+    to: SocketAddr,
+    routed: Option<(u32, Route)>,
+) -> Result<Option<TcpStream>> {
+    match routed {
+        Some((pid, route)) if is_from_process(client, pid).await? => route.connect(client, to).await,
+        _ => Ok(Some(TcpStream::connect(to).await?)),
     }
 }
 

@@ -125,6 +125,8 @@ pub enum Fault {
     OpsMembersCloned,
     OpsRestoreDrill,
     OpsLostMastersReturn,
+    /// One worker cannot use the target. A transfer to it must be refused, and a failover must end on another worker.
+    OpsWorkerWithoutTarget,
     /// Each source restarts on another port, to which its address then leads.
     MaintenanceSourcePort,
     /// Each source restarts with another `log-bin`.
@@ -174,7 +176,7 @@ impl Fault {
 
     /// Returns whether the fault has several steps, and so does not overlap with another fault.
     fn is_procedure(self) -> bool {
-        self.incident().is_some() || Procedure::of(self).is_some()
+        self.component() == "ops" || Procedure::of(self).is_some()
     }
 
     /// Returns whether `--scenario` selects the fault by this name.

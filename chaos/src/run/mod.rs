@@ -6,6 +6,7 @@ mod binlogs;
 pub(crate) mod checks;
 mod ddl_writer;
 mod diffs;
+mod excluded_worker;
 mod fault;
 mod forced_duplicate;
 pub(crate) mod history;

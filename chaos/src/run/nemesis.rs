@@ -126,6 +126,8 @@ impl Nemesis {
         let alarms = system.cluster.count_alarms()?;
         if let Some(incident) = first.incident() {
             Box::pin(self.run_incident(system, load, first, incident)).await?;
+        } else if first == Fault::OpsWorkerWithoutTarget {
+            Box::pin(self.exclude_worker_from_target(system, load)).await?;
         } else if let Some(procedure) = Procedure::of(first) {
             Box::pin(self.run_maintenance(system, load, first, procedure)).await?;
         } else {

@@ -97,6 +97,14 @@ async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
 mod extended {
     use super::*;
 
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_worker_without_access_to_the_target_finds_nothing() -> Result<()> {
+        let (code, text, report) = run("ops-worker-without-target", 1, 2, &[], "").await?;
+        println!("{text}");
+        ensure!(code == Some(0) && report["summary"]["health_checks"]["incidents_survived"] == 2, "{text}");
+        Ok(())
+    }
+
     /// Two faults between masters at each of three distances. For all kinds of fault: `dm-chaos run --scenario masters --minutes 6`.
     #[tokio::test(flavor = "multi_thread")]
     async fn faults_between_masters_find_nothing() -> Result<()> {

@@ -13,8 +13,8 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 /// The fields of the overview that describe the members.
-const STATUS_FIELDS: [&str; 8] =
-    ["result", "msg", "clusterId", "leader", "failureTolerance", "masters", "workers", "findings"];
+const STATUS_FIELDS: [&str; 9] =
+    ["result", "msg", "clusterId", "leader", "failureTolerance", "standby", "masters", "workers", "findings"];
 
 pub(super) async fn show_status(context: &mut Context, deadline: Option<Instant>) -> Result<String, Failure> {
     if deadline.is_some() {

@@ -2,6 +2,7 @@
 
 use super::findings::render_finding;
 use super::pages::{join_blocks, paragraph};
+use super::standby::render_standby;
 use crate::terminal::{Column, Grid, Line, Screen, Tone, format_age, format_bytes};
 use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
 
@@ -18,7 +19,7 @@ pub fn render_cluster(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Li
     let findings =
         overview.findings.iter().flat_map(|finding| render_finding(finding, overview.now_ms, screen));
     join_blocks([
-        summary.unwrap_or_default(),
+        [summary.unwrap_or_default(), render_standby(overview, screen)].concat(),
         render_masters(overview, screen),
         render_workers(overview, screen),
         findings.collect(),

@@ -10,6 +10,7 @@ mod loads;
 mod members;
 mod pages;
 mod quorum;
+mod standby;
 mod subtasks;
 mod verification;
 

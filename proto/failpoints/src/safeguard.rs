@@ -14,6 +14,10 @@ pub enum Safeguard {
     Handover,
     /// The failure tolerance depends on which masters reach each other, and not only on their number.
     AllPairs,
+    /// A planned move is refused if its destination cannot use a target.
+    TargetCheck,
+    /// A source leaves a worker that alone cannot use one of its servers.
+    Relocation,
     /// A worker remembers the masters' addresses.
     LearnMasters,
     /// A worker continues if it cannot write `authority.json`.

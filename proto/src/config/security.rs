@@ -57,6 +57,12 @@ impl PartialEq for DatabaseTls {
 
 impl Eq for DatabaseTls {}
 
+impl std::hash::Hash for DatabaseTls {
+    fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
+        self.material.hash(state);
+    }
+}
+
 impl fmt::Debug for DatabaseTls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(REDACTED)
@@ -64,7 +70,7 @@ impl fmt::Debug for DatabaseTls {
 }
 
 /// The PEM data and allowed names from which the client configuration is built.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, Hash)]
 struct TlsMaterial {
     ca: Option<Vec<u8>>,
     cert: Option<Vec<u8>>,
@@ -74,7 +80,7 @@ struct TlsMaterial {
 }
 
 /// The values of MySQL's `--ssl-mode` that require TLS.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SslMode {
     /// The connection is encrypted. The server's certificate is verified only if a CA is given.
     Required,

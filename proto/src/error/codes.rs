@@ -644,4 +644,7 @@ codes! {
     ProfileInvalid 51176 "dmctl" Internal Medium NeedsPerson,
         "The profile cannot be read, or is invalid.",
         "Correct the file that --profile or DM_PROFILE names.";
+    WorkerLacksTarget 51182 "dm-master" Downstream Medium NeedsPerson,
+        "A source was not moved, because the chosen worker cannot use a target that the current worker uses.",
+        "Allow the worker's host in the firewall and in the database account, then run `dmctl doctor`.";
 }

@@ -108,60 +108,22 @@ pub async fn check_source(
     source_id: &str,
     config: &str,
 ) -> Result<CheckedSource, HandlerError> {
-    let items = run_source_checks(ctx, worker, source_id, config, |_| true).await?;
+    let request = CheckRequest {
+        source_id: source_id.to_owned(),
+        source_config: config.to_owned(),
+        ..CheckRequest::default()
+    };
+    let items = run_on_worker(ctx, worker, request).await.map_err(|CheckNotRun(error)| error)?.items;
+    if let Some(error) = first_failure(&items) {
+        return Err(error.annotate(format!("source {source_id}")).into());
+    }
+
     let is_reported =
         |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR_ITEM && i.message == flavor.as_str());
     let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(is_reported);
     let warnings = items.into_iter().filter(|item| item.state() == CheckState::Warning);
     let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
     Ok(CheckedSource { warnings, flavor })
-}
-
-/// The items whose result can depend on the worker: the connection, and the privileges, which can differ by
-/// host. The other items check server settings.
-const WORKER_SPECIFIC_ITEMS: [&str; 6] = [
-    "source_config",
-    "source_connection",
-    "version",
-    "deadline",
-    "replication_privilege",
-    "select_privilege",
-];
-
-/// Checks that `worker` can connect to an existing source with sufficient privileges. Ignores the server's
-/// settings.
-pub async fn check_source_access(
-    ctx: &LeaderContext,
-    worker: &str,
-    source_id: &str,
-    config: &str,
-) -> Result<(), HandlerError> {
-    run_source_checks(ctx, worker, source_id, config, |item| {
-        WORKER_SPECIFIC_ITEMS.contains(&item.name.as_str())
-    })
-    .await
-    .map(drop)
-}
-
-/// Checks a source on `worker` and returns the items that `is_relevant` selects. Fails if any of them failed.
-async fn run_source_checks(
-    ctx: &LeaderContext,
-    worker: &str,
-    source_id: &str,
-    config: &str,
-    is_relevant: impl Fn(&CheckItem) -> bool,
-) -> Result<Vec<CheckItem>, HandlerError> {
-    let request = CheckRequest {
-        source_id: source_id.to_owned(),
-        source_config: config.to_owned(),
-        ..CheckRequest::default()
-    };
-    let mut items = run_on_worker(ctx, worker, request).await.map_err(|CheckNotRun(error)| error)?.items;
-    items.retain(is_relevant);
-    match first_failure(&items) {
-        Some(error) => Err(error.annotate(format!("source {source_id}")).into()),
-        None => Ok(items),
-    }
 }
 
 /// Returns a client for requests to a worker outside its session stream.

@@ -14,16 +14,17 @@ use dm_proto::{
     },
 };
 use futures::{StreamExt, future::join_all, stream};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     doctor_members::{format_name_list, process_findings, redundancy_findings},
     doctor_requests as ask,
+    doctor_standbys::check_standbys,
     query_status::wait_for_first_reports,
 };
 use crate::{
-    context::LeaderContext, handler_error::HandlerError, master_monitor::probe_masters, node::now_ms,
-    overview,
+    context::LeaderContext, handler_error::HandlerError, leader::ServersBySource,
+    master_monitor::probe_masters, node::now_ms, overview,
 };
 
 /// The time limit for all sources together. A worker gives up on a single source after 15 s.
@@ -46,6 +47,11 @@ pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseRe
     let (members, databases) = tokio::join!(check_members(&ctx, &overview), check_databases(&ctx, &overview));
     let unverified = overview.subtasks.iter().filter_map(unverified_finding).collect();
     let mut findings = [overview.findings, members.0, databases.0, unverified].concat();
+    // The overview has the results of the previous checks.
+    findings.retain(|finding| finding.kind() != Some(FindingKind::StandbyAccess));
+    let servers = ctx.servers();
+    ctx.refresh_logins(&servers);
+    findings.extend(ctx.state(|state| overview::standbys(&ctx, state, &servers).findings));
     let mut examined = [members.1, databases.1].concat();
     // Tasks share sources and sources share targets, so findings can repeat. Keep the most severe copy.
     findings.sort_by_key(|finding| Reverse(finding.severity));
@@ -84,7 +90,7 @@ async fn check_members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> C
     (findings, examined)
 }
 
-/// Has the workers check each source and the targets of its tasks.
+/// Has the owners check each source and the targets of its tasks, and then the standby workers.
 async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) -> CheckOutcome {
     let deadline = Instant::now() + SOURCES_TIMEOUT;
     let mut checks = Vec::new();
@@ -97,9 +103,17 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
         stream::iter(checks).buffer_unordered(MAX_CONCURRENT_SOURCES).collect().await;
     let (mut findings, mut examined) = CheckOutcome::default();
     let mut failed_by_cause: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    let mut servers = ctx.servers();
+    let mut usable = ServersBySource::new();
     for (source, response) in responses {
         match response {
             Ok(response) => {
+                let own = servers.remove(source).unwrap_or_default();
+                if response.findings.iter().any(is_failed_login) {
+                    own.iter().for_each(|server| ctx.leader.logins.forget_successes(server.login));
+                } else {
+                    usable.insert(source.to_owned(), own);
+                }
                 findings.extend(response.findings);
                 examined.extend(response.examined);
             }
@@ -113,7 +127,49 @@ async fn check_databases(ctx: &LeaderContext, overview: &GetOverviewResponse) ->
     );
     // This order puts the sources before the targets.
     examined.sort();
-    (findings, examined)
+
+    let standbys = check_all_standbys(ctx, &usable, deadline).await;
+    ([findings, standbys.0].concat(), [examined, standbys.1].concat())
+}
+
+fn is_failed_login(finding: &Finding) -> bool {
+    matches!(finding.kind(), Some(FindingKind::SourceConnection | FindingKind::TargetConnection))
+}
+
+/// Has the standby workers try `servers`. The findings are only about checks that could not run.
+async fn check_all_standbys(
+    ctx: &LeaderContext,
+    servers: &ServersBySource,
+    deadline: Instant,
+) -> CheckOutcome {
+    let started = std::time::Instant::now();
+    let mut checks = Vec::new();
+    for (source, servers) in servers {
+        checks.push(async move {
+            (
+                source.as_str(),
+                timeout_at(deadline, Box::pin(check_standbys(ctx, source, servers, started))).await,
+            )
+        });
+    }
+    let outcomes: BTreeMap<_, _> =
+        stream::iter(checks).buffer_unordered(MAX_CONCURRENT_SOURCES).collect().await;
+
+    let mut examined = Vec::new();
+    let mut failed_by_cause: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (source, outcome) in outcomes {
+        match outcome {
+            Ok(Ok(description)) => examined.extend(description),
+            Ok(Err(error)) => failed_by_cause.entry(error.message.clone()).or_default().push(source),
+            Err(_) => {
+                failed_by_cause.entry("the time limit was reached".to_owned()).or_default().push(source)
+            }
+        }
+    }
+    let findings = failed_by_cause.into_iter().map(|(cause, sources)| {
+        not_examined(&format!("the standby workers of source {}", format_name_list(sources)), cause)
+    });
+    (findings.collect(), examined)
 }
 
 /// Names what a subtask does not verify in the background.

@@ -1,5 +1,6 @@
 //! The gRPC service of the masters. `service` lists all RPCs, and most commands have their own module.
 
+pub(crate) mod access;
 mod audit;
 mod binlog_ends;
 mod binlog_schema;
@@ -12,6 +13,7 @@ mod diff;
 mod doctor;
 mod doctor_members;
 mod doctor_requests;
+mod doctor_standbys;
 mod etcd_stub;
 mod export;
 mod failed_transactions;

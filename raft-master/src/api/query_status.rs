@@ -241,10 +241,10 @@ fn bound_status(
     let error = observed.report().and_then(|s| s.error.as_ref());
     if let (Some(error), Some(status)) = (error, &mut response.source_status) {
         response.msg = Error::from(error.clone()).to_string();
-        if let Some(remark) = ctx.leader.unreachable.last_search_result(source) {
-            response.msg = format!("{}; {remark}", response.msg);
-        }
         status.result = Some(ProcessResult { errors: vec![error.clone().into()], ..Default::default() });
+    }
+    if let Some(remark) = ctx.leader.unreachable.last_search_result(source) {
+        response.msg = if response.msg.is_empty() { remark } else { format!("{}; {remark}", response.msg) };
     }
     (response, age.unwrap_or_default())
 }

@@ -163,6 +163,7 @@ pub async fn pre_check_on(
             begins_anew: removes_meta || !start_time.is_empty(),
             start_time: start_time.to_owned(),
             running: running.clone(),
+            ..CheckRequest::default()
         };
         let response = check::run_on_worker(ctx, worker, request).await;
         response.map_err(|CheckNotRun(error)| HandlerError::Refused(error))

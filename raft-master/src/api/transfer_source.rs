@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
 use super::{
-    check,
+    access::check_destination_access,
     wait::{ExpectedReport, wait_for_reports},
 };
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
     context::LeaderContext,
     handler_error::{HandlerError, RETRY_AFTER_OTHER_OPERATION},
     history::AnnouncedMove,
-    leader::{Observation, OperationLock, workers_too_old_error},
+    leader::{Observation, OperationLock, Trigger, workers_too_old_error},
     node::now_ms,
 };
 
@@ -40,7 +40,8 @@ pub async fn handle(
 ) -> Result<TransferSourceResponse, HandlerError> {
     let (source_id, worker) = (&request.source, &request.worker);
     let _lock = lock_source(&ctx, source_id).await?;
-    let incarnation = check_destination_worker(&ctx, source_id, worker).await?;
+    let trigger = Trigger::Command(std::time::Instant::now());
+    let incarnation = check_destination_worker(&ctx, source_id, worker, trigger).await?;
     let msg = move_source(&ctx, source_id, worker, incarnation, EventCause::Transferred).await?;
     Ok(TransferSourceResponse { result: true, msg })
 }
@@ -54,23 +55,26 @@ pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<Operati
     })
 }
 
-/// Checks that `worker` is online, supports the source's checkpoint format and can connect to the source.
-/// Returns its incarnation. The current owner keeps running meanwhile.
+/// Checks that `worker` is online, supports the source's checkpoint format, and can use the source and the targets
+/// that the current owner uses. Returns its incarnation. The current owner keeps running meanwhile.
 pub async fn check_destination_worker(
     ctx: &LeaderContext,
     source_id: &str,
     worker: &str,
+    trigger: Trigger,
 ) -> Result<u64, HandlerError> {
-    let Some(config) = ctx.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
+    if !ctx.state(|state| state.sources.contains_key(source_id)) {
         let message = format!("source config with ID {source_id} not exists");
         return Err(Error::new(Code::SourceNotFound, message).into());
-    };
+    }
     let incarnation = wait_until_online(ctx, worker).await?;
     if let Some(error) = ctx.state(|state| workers_too_old_error(state, source_id, &[worker.to_owned()])) {
         return Err(error.into());
     }
+
     if ctx.binding(source_id).is_none_or(|b| b.worker != worker) {
-        check::check_source_access(ctx, worker, source_id, &ctx.open_config(&config)?).await?;
+        let servers = ctx.servers().remove(source_id).unwrap_or_default();
+        check_destination_access(ctx, worker, &servers, trigger).await?;
     }
     Ok(incarnation)
 }

@@ -9,7 +9,7 @@ use std::{
 use dm_proto::pb::EventCause;
 use dm_state::{Move, State, next_move};
 use tokio::time::MissedTickBehavior;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::stability::{StabilityTimer, instability_reason};
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     audit::last_manual_transfer_ms,
     context::LeaderContext,
     handler_error::HandlerError,
-    leader::{LeaderState, owner_reports},
+    leader::{LeaderState, Trigger, owner_reports},
     node::{Node, now_ms},
 };
 
@@ -25,6 +25,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A source is not moved for this long after an attempt to move it, so that it does not bounce between
 /// workers.
 const MOVE_COOLDOWN: Duration = Duration::from_secs(3600);
+/// A worker that was refused as the destination of a source is not offered that source for this long.
+const REFUSAL_COOLDOWN: Duration = Duration::from_secs(300);
+
+/// When each worker was last refused, by worker and source.
+type Refusals = BTreeMap<String, BTreeMap<String, Instant>>;
 
 /// Rebalances the sources until this master stops leading, unless automatic balancing is disabled.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
@@ -41,12 +46,17 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
     let mut tick = tokio::time::interval(CHECK_INTERVAL.min(after));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut stability, mut last_attempts) = (StabilityTimer::default(), BTreeMap::new());
+    let mut refusals = Refusals::new();
     loop {
         tick.tick().await;
         let now = Instant::now();
         last_attempts.retain(|_, at| now.duration_since(*at) < MOVE_COOLDOWN);
+        refusals.retain(|_, sources| {
+            sources.retain(|_, at| now.duration_since(*at) < REFUSAL_COOLDOWN);
+            !sources.is_empty()
+        });
         let (wanted, stable_for) = node.state(|state, _| {
-            let wanted = plan_move(state, leader, &last_attempts, now);
+            let wanted = plan_move(state, leader, &last_attempts, &refusals, now);
             let trouble = if wanted.is_some() { postponement_reason(state, leader, now) } else { None };
             if let Some(trouble) = &trouble {
                 debug!(%trouble, "rebalancing is postponed");
@@ -59,6 +69,11 @@ async fn balance_loop(node: &Arc<Node>, leader: &LeaderState) {
         match execute_move(node, &wanted).await {
             Ok(true) => info!(source = %source_id, %from, %to, "moved the source to balance the workers"),
             Ok(false) => continue,
+            Err(HandlerError::Refused(error)) => {
+                warn!(source = %source_id, %from, %to, %error, "refused to move the source to balance the workers");
+                refusals.entry(wanted.to).or_default().insert(wanted.source_id, now);
+                continue;
+            }
             Err(problem) => {
                 info!(source = %source_id, %from, %to, ?problem, "cannot move the source to balance the workers")
             }
@@ -73,6 +88,7 @@ fn plan_move(
     state: &State,
     leader: &LeaderState,
     last_attempts: &BTreeMap<String, Instant>,
+    refusals: &Refusals,
     now: Instant,
 ) -> Option<Move> {
     let manual_move_age =
@@ -95,7 +111,16 @@ fn plan_move(
     // A move would interrupt the diff, which then repeats some of its work.
     let diffs = state.tasks.values().filter_map(|task| task.diff.as_ref()).filter(|diff| diff.is_active());
     pinned.extend(diffs.flat_map(|diff| diff.desired.sources.iter().cloned()));
-    next_move(state, &receivers, &pinned)
+
+    // A refused worker stays the emptiest, and must not keep the sources from the other workers.
+    let (refused, others): (BTreeSet<_>, BTreeSet<_>) =
+        receivers.into_iter().partition(|worker| refusals.contains_key(worker));
+    next_move(state, &others, &pinned).or_else(|| {
+        refused.into_iter().find_map(|worker| {
+            let pinned = pinned.iter().chain(refusals.get(&worker)?.keys()).cloned().collect();
+            next_move(state, &BTreeSet::from([worker]), &pinned)
+        })
+    })
 }
 
 /// Returns why no source should be moved now, or `None` if the cluster is stable.
@@ -114,7 +139,7 @@ async fn execute_move(node: &Arc<Node>, planned: &Move) -> Result<bool, HandlerE
     let Move { source_id, from, to } = planned;
     let ctx = LeaderContext::open(node).await?;
     let _lock = lock_source(&ctx, source_id).await?;
-    let incarnation = check_destination_worker(&ctx, source_id, to).await?;
+    let incarnation = check_destination_worker(&ctx, source_id, to, Trigger::Duty(Instant::now())).await?;
     let owner_unchanged = ctx.binding(source_id).is_some_and(|binding| binding.worker == *from);
     if !owner_unchanged
         || ctx.state(|state| postponement_reason(state, &ctx.leader, Instant::now())).is_some()

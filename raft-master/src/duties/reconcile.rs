@@ -102,6 +102,7 @@ fn plan_commands(
     });
     liveness.not_movable = throttled;
     liveness.not_movable.extend(leader.reserved.sources());
+    liveness.without_access = leader.logins.workers_without_access();
     let mut reports = leader.workers.reports();
     reports.retain(|last| {
         !settled.reports.get(&last.worker).is_some_and(|seen| Arc::ptr_eq(seen, &last.report))

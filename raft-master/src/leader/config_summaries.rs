@@ -36,7 +36,7 @@ pub struct TaskSummary {
 }
 
 /// Summaries by name, each with the stored file from which it was parsed.
-type SummaryCache<T> = BTreeMap<String, (Arc<str>, T)>;
+pub(super) type SummaryCache<T> = BTreeMap<String, (Arc<str>, T)>;
 
 /// Cached summaries of the configuration files in the replicated state.
 #[derive(Default)]
@@ -91,13 +91,13 @@ impl ConfigSummaries {
     }
 }
 
-fn format_address(server: &Endpoint) -> String {
+pub(super) fn format_address(server: &Endpoint) -> String {
     format!("{}:{}", server.host, server.port)
 }
 
 /// Updates the cache to contain exactly `files`, parsing only those that have changed, and returns the
 /// summaries by name.
-fn refresh_cache<T: Clone>(
+pub(super) fn refresh_cache<T: Clone>(
     parsed: &Mutex<SummaryCache<T>>,
     files: Vec<(String, Arc<str>)>,
     parse: impl Fn(&str) -> Result<T, Error>,

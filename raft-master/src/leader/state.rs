@@ -9,9 +9,10 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    OfflineCause, WorkerShares, answered_requests::AnsweredRequests, assignment::Assignments,
+    Logins, OfflineCause, WorkerShares, answered_requests::AnsweredRequests, assignment::Assignments,
     config_summaries::ConfigSummaries, move_limit::MoveLimit, operation_locks::OperationLocks,
-    reserved_sources::ReservedSources, unreachable::UnreachableSources, workers::ObservedWorkers,
+    reserved_sources::ReservedSources, servers::ServerCache, unreachable::UnreachableSources,
+    workers::ObservedWorkers,
 };
 use crate::settings::Timing;
 
@@ -41,8 +42,12 @@ pub struct LeaderState {
     pub move_limit: MoveLimit,
     /// Sources that the scheduler does not bind.
     pub reserved: ReservedSources,
-    /// Sources to which their workers cannot connect.
+    /// Sources whose workers cannot use them or one of their targets.
     pub unreachable: UnreachableSources,
+    /// The servers that the worker of each source needs.
+    pub servers: ServerCache,
+    /// Which workers can log in to these servers.
+    pub logins: Logins,
     /// Requests that this leader has answered.
     pub answered: AnsweredRequests,
     /// The settings that the overview shows.
@@ -76,6 +81,8 @@ impl LeaderState {
             move_limit: MoveLimit::new(timing.moves_per_minute),
             reserved: ReservedSources::default(),
             unreachable: UnreachableSources::default(),
+            servers: ServerCache::default(),
+            logins: Logins::default(),
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),
             proposed_switches: Mutex::default(),

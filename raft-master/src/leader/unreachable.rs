@@ -1,4 +1,4 @@
-//! Tracks the sources to which their workers cannot connect.
+//! Tracks the sources whose workers cannot use them or one of their targets.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -6,7 +6,7 @@ use std::{
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// The time between two searches for a worker that can connect to a source.
+/// The time between two searches for a worker that can serve a source.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 /// A relocated source may be moved again after it has been reachable for this long.
 const SETTLE_TIME: Duration = Duration::from_secs(300);
@@ -23,28 +23,48 @@ struct Outage {
     unreachable_since: Option<Instant>,
     last_unreachable: Instant,
     last_search: Option<Instant>,
+    /// The binding to which the record applies.
+    epoch: u64,
     moved: bool,
     search_result: String,
 }
 
+/// The outcome of a search for another worker.
+pub struct SearchResult {
+    /// The epoch of the new binding, if the source was moved.
+    pub moved_to_epoch: Option<u64>,
+    /// Describes the result to the operator.
+    pub remark: String,
+}
+
 impl UnreachableSources {
     /// Records which sources are `unreachable` now. Returns those that have been unreachable for `grace` and
-    /// are due for a search for another worker.
-    pub fn observe(&self, unreachable: BTreeSet<String>, grace: Duration, now: Instant) -> Vec<String> {
+    /// are due for a search for another worker. `epoch_of` returns the epoch of a source's binding.
+    pub fn observe(
+        &self,
+        unreachable: BTreeSet<String>,
+        epoch_of: impl Fn(&str) -> u64,
+        grace: Duration,
+        now: Instant,
+    ) -> Vec<String> {
         let mut outages = self.lock();
         outages.retain(|id, outage| {
             if !unreachable.contains(id) {
                 outage.unreachable_since = None;
             }
-            outage.unreachable_since.is_some()
-                || outage.moved && now.duration_since(outage.last_unreachable) < SETTLE_TIME
+            let is_recent = outage.unreachable_since.is_some()
+                || outage.moved && now.duration_since(outage.last_unreachable) < SETTLE_TIME;
+            // A failover starts a new outage. The source would otherwise stay on whichever worker it has reached.
+            is_recent && outage.epoch == epoch_of(id)
         });
+
         let mut due = Vec::new();
         for id in unreachable {
             let outage = outages.entry(id.clone()).or_insert_with(|| Outage {
                 unreachable_since: None,
                 last_unreachable: now,
                 last_search: None,
+                epoch: epoch_of(&id),
                 moved: false,
                 search_result: String::new(),
             });
@@ -58,13 +78,22 @@ impl UnreachableSources {
         due
     }
 
-    /// Records a search for another worker. `moved` is true if the source was moved to one. `remark`
-    /// describes the result to the operator.
-    pub fn record_search(&self, source_id: &str, moved: bool, remark: String, now: Instant) {
+    /// Records a search for another worker.
+    pub fn record_search(&self, source_id: &str, result: SearchResult, now: Instant) {
         if let Some(outage) = self.lock().get_mut(source_id) {
             outage.last_search = Some(now);
-            outage.moved |= moved;
-            outage.search_result = remark;
+            outage.search_result = result.remark;
+            if let Some(epoch) = result.moved_to_epoch {
+                outage.moved = true;
+                outage.epoch = epoch;
+            }
+        }
+    }
+
+    /// Makes the next search of every source due at once, because another worker has come online.
+    pub fn search_again(&self) {
+        for outage in self.lock().values_mut() {
+            outage.last_search = None;
         }
     }
 
@@ -74,10 +103,11 @@ impl UnreachableSources {
         self.lock().keys().cloned().collect()
     }
 
-    /// Returns the description of the last search for another worker for the source.
+    /// Returns the description of the last search for another worker, while the source is unreachable.
     pub fn last_search_result(&self, source_id: &str) -> Option<String> {
         self.lock()
             .get(source_id)
+            .filter(|outage| outage.unreachable_since.is_some())
             .map(|outage| outage.search_result.clone())
             .filter(|remark| !remark.is_empty())
     }
@@ -95,9 +125,12 @@ mod tests {
     fn a_source_is_relocated_only_once_until_it_has_settled() {
         let (unreachable, start) = (UnreachableSources::default(), Instant::now());
         let at = |s| start + Duration::from_secs(s);
+        let epoch = std::cell::Cell::new(1);
+        let result = |moved_to_epoch, remark: &str| SearchResult { moved_to_epoch, remark: remark.into() };
         let observe = |away: &[&str], s| {
             unreachable.observe(
                 away.iter().map(|id| (*id).to_owned()).collect(),
+                |_| epoch.get(),
                 Duration::from_secs(3),
                 at(s),
             )
@@ -105,20 +138,26 @@ mod tests {
         assert!(observe(&["a"], 0).is_empty() && observe(&["a"], 2).is_empty(), "it may be back at once");
         assert!(observe(&[], 3).is_empty() && observe(&["a"], 4).is_empty(), "it was back");
         assert_eq!(observe(&["a", "b"], 7), ["a"]);
-        unreachable.record_search("a", false, "nobody".into(), at(7));
+        unreachable.record_search("a", result(None, "nobody"), at(7));
         assert!(!observe(&["a"], 36).contains(&"a".to_owned()));
         assert_eq!(unreachable.last_search_result("a").unwrap(), "nobody");
         assert_eq!(observe(&["a"], 37), ["a"]);
-        unreachable.record_search("a", true, "moved".into(), at(37));
+        unreachable.record_search("a", result(Some(2), "moved"), at(37));
+        epoch.set(2);
         // The new worker connects for a while and then fails too.
         assert!(
             observe(&[], 38).is_empty()
                 && observe(&["a"], 100).is_empty()
                 && observe(&["a"], 1000).is_empty()
         );
-        assert!(observe(&[], 1299).is_empty() && unreachable.last_search_result("a").is_some());
-        assert!(observe(&[], 1300).is_empty() && unreachable.last_search_result("a").is_none());
+        assert!(observe(&[], 1299).is_empty() && unreachable.sources() == ["a"]);
+        assert!(observe(&[], 1300).is_empty() && unreachable.sources().is_empty());
         assert!(observe(&["a"], 1301).is_empty());
         assert_eq!(observe(&["a"], 1304), ["a"]);
+
+        unreachable.record_search("a", result(Some(3), "moved"), at(1304));
+        epoch.set(4);
+        assert!(observe(&["a"], 1310).is_empty());
+        assert_eq!(observe(&["a"], 1313), ["a"], "a failover has followed the move");
     }
 }

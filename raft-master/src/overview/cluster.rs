@@ -14,7 +14,7 @@ use dm_state::State;
 
 use super::{
     cutovers, findings, locks, member_findings::member_findings, members,
-    rejected_members::add_rejected_members, source_health, subtasks,
+    rejected_members::add_rejected_members, source_health, standby::add_standbys, subtasks,
 };
 use crate::{
     audit::paused_by,
@@ -35,6 +35,7 @@ pub async fn build_overview(ctx: &LeaderContext) -> GetOverviewResponse {
     let mut overview =
         GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
     ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
+    add_standbys(&mut overview, ctx);
     overview.balance = members::balancing_moves(&overview.workers);
     overview.findings.extend(overview.locks.iter().flat_map(findings::lock_findings));
     overview.cluster_id.clone_from(&ctx.leader.cluster_id);
@@ -77,6 +78,7 @@ fn add_observed(
             relay: observed.and_then(ObservedSource::relay),
             health: health.into(),
             health_error,
+            standby_workers: Vec::new(),
         };
         let has_tasks = stored_subtasks.iter().any(|(_, subtask)| subtask.desired == Stage::Running);
         // A worker that rejects the masters' history keeps its sources, and another worker would not help.

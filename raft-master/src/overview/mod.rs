@@ -11,10 +11,12 @@ mod members;
 mod rejected_members;
 mod remedy;
 mod source_health;
+mod standby;
 mod subtasks;
 
 pub use cluster::build_overview;
 pub use cutovers::foreign_write_finding;
 pub use findings::subtask_findings;
 pub use rejected_members::REJECTED_WORKER_ADVICE;
+pub use standby::standbys;
 pub use subtasks::subtask_view;

@@ -23,7 +23,7 @@ impl State {
     }
 
     /// Returns [`Self::checkpoint_format`] for every source that has tasks, in one pass.
-    pub(crate) fn checkpoint_formats(&self) -> BTreeMap<&String, u32> {
+    pub fn checkpoint_formats(&self) -> BTreeMap<&String, u32> {
         let mut formats = BTreeMap::new();
         for (source_id, subtask) in self.tasks.values().flat_map(|task| &task.subtasks) {
             let format = formats.entry(source_id).or_default();

@@ -11,6 +11,8 @@ pub struct Liveness {
     pub epochs_found: BTreeMap<String, (u64, u64)>,
     /// Sources that have moved too often recently, or whose binding an operation is changing: the scheduler does not bind them.
     pub not_movable: BTreeSet<String>,
+    /// By source id: the workers that are known to lack access to the source or to one of its targets.
+    pub without_access: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// Condition of the process with this incarnation.

@@ -121,7 +121,10 @@ fn schedule_source(
     }
     let format = state.checkpoint_format(source_id);
     let readers = load.iter().filter(|(name, _)| state.worker_supports_format(name, format));
-    let (worker, _) = readers.min_by_key(|(name, count)| (**count, (*name).clone()))?;
+    // Such a worker is still the last resort, because its access may have been repaired since the check.
+    let lacks_access =
+        |name: &String| liveness.without_access.get(source_id).is_some_and(|workers| workers.contains(name));
+    let (worker, _) = readers.min_by_key(|(name, count)| (lacks_access(name), **count, (*name).clone()))?;
     let worker = worker.clone();
     *load.entry(worker.clone()).or_default() += 1;
     Some(bind_command(state, source_id, &worker, expected_epoch, floor))

@@ -36,6 +36,9 @@ pub struct Script {
     /// The result of every pre-check.
     pub check: Vec<CheckItem>,
     pub checks: Vec<CheckRequest>,
+    /// The result of every check of a target, and the number of these checks.
+    pub target_check: Vec<CheckItem>,
+    pub target_checks: usize,
     /// While this is true, pre-checks block.
     pub holds_checks: bool,
     /// The highest authority seen.
@@ -389,6 +392,15 @@ impl WorkerSession for Service {
 
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {
         Ok(Response::new(PurgeRelayAnswer { files: 1, ..Default::default() }))
+    }
+
+    async fn check_target(&self, _: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
+        let mut script = self.script.lock();
+        if script.earlier_version {
+            return Err(Status::unimplemented("check_target"));
+        }
+        script.target_checks += 1;
+        Ok(Response::new(CheckResponse { items: script.target_check.clone(), ..CheckResponse::default() }))
     }
 
     async fn examine(&self, _: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {

@@ -1,10 +1,13 @@
 //! Tests `transfer-source`, and the automatic transfer of sources that their worker cannot reach.
 use dm_proto::{
-    pb::{TransferSourceRequest, TransferSourceResponse},
-    worker::CheckItem,
+    pb::{CutoverOp, CutoverStage, TransferSourceRequest, TransferSourceResponse},
+    worker::{CheckItem, ProcessError},
 };
 
-use crate::{bad_input::failing_check, cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
+use crate::{
+    bad_input::failing_check, balance::wait_for_pings, cluster::Cluster, fake_cutover::request,
+    fake_worker::FakeWorker, files, wait::until,
+};
 
 pub async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> TransferSourceResponse {
     let request = TransferSourceRequest { source: source.into(), worker: worker.into() };
@@ -107,6 +110,85 @@ async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker()
     let pings = two.with(|s| s.pings);
     until("many pings", || async { two.with(|s| (s.pings > pings + 30).then_some(())) }).await;
     assert_eq!((one.epoch("s1"), two.epoch("s1")), (epoch, None));
+}
+
+fn target_failure(server_error: u32) -> Vec<CheckItem> {
+    vec![CheckItem { name: "target_connection".into(), server_error, ..failing_check() }]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_target_that_the_owner_uses_prevents_a_transfer() {
+    let cluster = Cluster::start(1).await;
+    let one = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    let two = FakeWorker::join(&cluster, "w2", 102).await;
+
+    // The password has changed, and only the owner's open connections still work.
+    for worker in [&one, &two] {
+        worker.with(|s| s.target_check = target_failure(1045));
+    }
+    let refused = transfer(&cluster, "s1", "w2").await;
+    assert!(!refused.result && refused.msg.contains("code=51182"), "{refused:?}");
+
+    // A worker of an earlier version cannot check the target.
+    two.with(|s| s.earlier_version = true);
+    assert!(transfer(&cluster, "s1", "w2").await.result);
+    two.with(|s| s.earlier_version = false);
+
+    // The target is down for both.
+    two.with(|s| s.fail = failing_check().error);
+    until("the transfer", || async { transfer(&cluster, "s1", "w1").await.result.then_some(()) }).await;
+    one.wait_epoch_above("s1", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_search_for_a_worker_stops_before_a_wrong_password_locks_the_account() {
+    let cluster = Cluster::start(1).await;
+    let owner = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    let mut others = Vec::new();
+    for (name, incarnation) in [("w2", 102), ("w3", 103), ("w4", 104)] {
+        others.push(FakeWorker::join(&cluster, name, incarnation).await);
+    }
+    others.iter().for_each(|worker| worker.with(|s| s.target_check = target_failure(1045)));
+
+    let denied = failing_check().error.map(|error| ProcessError { scope: "downstream".into(), ..error });
+    owner.with(|s| s.fail = denied);
+    let wait_for_search_with = async |worker: &str| {
+        until(worker, || async {
+            let message = cluster.status("t1").await.sources.remove(0).msg;
+            (message.contains("cannot use target") && message.contains(worker)).then_some(())
+        })
+        .await;
+    };
+    wait_for_search_with("w2").await;
+
+    // A new worker causes another search at once.
+    others.push(FakeWorker::join(&cluster, "w5", 105).await);
+    wait_for_search_with("w5").await;
+    let logins: usize = others.iter().chain([&owner]).map(|worker| worker.with(|s| s.target_checks)).sum();
+    assert_eq!(logins, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unreachable_target_moves_no_source_during_a_switch() {
+    let cluster = Cluster::start(1).await;
+    let one = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    one.with(|s| s.cutover.holds_at = CutoverStage::CutoverSealing);
+    cluster.run_cutover(request(CutoverOp::Start), CutoverStage::CutoverSealing).await;
+
+    // The source of a task without a switch fails at the same time, and shows that the leader has had the time to react.
+    assert!(cluster.create_source(files::source("s2")).await.0);
+    assert!(cluster.start_task(files::task("t2", &["s2"]), &[]).await.result);
+    let two = FakeWorker::join(&cluster, "w2", 102).await;
+    one.with(|s| {
+        s.target_check = target_failure(0);
+        s.fail = failing_check().error.map(|error| ProcessError { scope: "downstream".into(), ..error });
+    });
+    two.wait_epoch_above("s2", 0).await;
+    wait_for_pings(&two).await;
+    assert_eq!(two.epoch("s1"), None);
 }
 
 mod extended {

@@ -56,6 +56,7 @@ const SUMMARIES = {
   "cutover-stalled": (f) => t("The cutover of task {task} is stalled", f),
   "foreign-write": (f) => t("The idle side of task {task} may have writes that did not come from replication", f),
   "worker-offline": (f) => t("Worker {member} is offline", f),
+  "standby-access": (f) => t("Worker {member} cannot use a source or a target", f),
   "disk-low": (f) => t("The disk of {member} is nearly full", f),
   "master-offline": (f) => t("Master {member} is offline", f),
   "worker-rejected": (f) => t("Worker {member} is running, but the leader rejects it", f),

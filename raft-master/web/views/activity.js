@@ -9,7 +9,7 @@ const MAX_ENTRIES = 200;
 const CAUSES = {
   WorkerLost: ["bad", () => t("Failover"), (event) => t("Worker {from} stopped responding.", event)],
   WorkerRestarted: ["warn", () => t("Failover"), (event) => t("Worker {from} restarted.", event)],
-  SourceUnreachable: ["warn", () => t("Failover"), (event) => t("Worker {from} could not reach the source.", event)],
+  SourceUnreachable: ["warn", () => t("Failover"), (event) => t("Worker {from} could not use the source or a target.", event)],
   WorkerStopped: ["info", () => t("Transfer"), (event) => t("Worker {from} was shut down.", event)],
   Transferred: ["info", () => t("Transfer"), (event) => t("{who} requested the transfer.", event)],
   Balanced: ["info", () => t("Transfer"), (event) => t("Worker {from} had more sources than the other workers.", event)],

@@ -78,6 +78,13 @@ function mastersTable(masters) {
 
 const toleranceBadge = (n) => n !== undefined && badge(n ? "ok" : "warn", t("Further failures tolerated: {n}", { n }));
 
+function standbyBadge(standby) {
+  if (!standby) return false;
+  if (standby.state === "StandbyReady") return badge("ok", t("Every source has a standby worker"));
+  if (standby.state === "StandbyMissing") return badge("warn", t("Sources without a standby worker: {n}", { n: standby.missing.length }));
+  return badge("idle", t("Standby workers are not checked yet"));
+}
+
 export function clusterView() {
   const draw = () => {
     const { workers, masters, balance: moves, failureTolerance } = store.overview;
@@ -86,6 +93,7 @@ export function clusterView() {
       heading(
         "h2",
         t("Workers"),
+        standbyBadge(store.overview.standby),
         moves.length ? button(t("Balance…"), confirmBalance) : h("span.hint", t("The sources are balanced.")),
       ),
       workers.length ? h("div.cards", workers.map(workerCard)) : emptyState(t("No worker has joined yet.")),

@@ -36,6 +36,7 @@ mod switched_target;
 mod table_map;
 mod tables;
 mod target;
+mod target_access;
 mod target_rows;
 mod truncated_scans;
 mod unsupported_tables;
@@ -43,6 +44,7 @@ mod unsupported_tables;
 pub use columns::describe_full_text_change;
 pub use definitions::trial::print_on_target;
 pub use server_settings::check_server_settings;
+pub use target_access::check_target_access;
 
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
@@ -137,7 +139,7 @@ async fn run_all_checks(
     let (subtask, others) = subtask.unzip();
     let (mut source_conn, identity) = source::check_source(&source, subtask.as_ref(), items).await.unzip();
     let Some(subtask) = subtask else {
-        if !source.relay.enable {
+        if !source.relay.enable && !request.reads_binlog {
             items.downgrade_to_warning(
                 "replication_privilege",
                 "only tasks that copy tables without replicating the binlog can run",

@@ -1,8 +1,10 @@
-//! Hooks through which the simulation replaces the two things that need a real source: reading its identity,
-//! and streaming its binlog. Sessions, assignments, subtasks and the target protocol run the production code.
+//! Hooks through which the simulation replaces what needs a real source: reading its identity, streaming its
+//! binlog, and checking a login. Sessions, assignments, subtasks and the target protocol run the production code.
 use std::sync::{OnceLock, atomic::Ordering};
 
+use dm_proto::{error::Scope, worker::CheckResponse};
 use dm_worker_db::server::ServerInfo;
+use futures::future::BoxFuture;
 
 use crate::{context::OBEY_STALE_LEADERS, unit::Unit};
 
@@ -13,6 +15,8 @@ pub struct SimulatedSource {
     pub identity: fn(&str) -> ServerInfo,
     /// Creates the unit that replaces the sync unit.
     pub unit: fn() -> Box<dyn Unit>,
+    /// Checks whether the calling worker can connect to the source or to the target.
+    pub check_login: fn(Scope) -> BoxFuture<'static, CheckResponse>,
 }
 
 static SIMULATED_SOURCE: OnceLock<SimulatedSource> = OnceLock::new();

@@ -335,10 +335,16 @@ pub fn login_workaround(code: u16) -> Option<&'static str> {
              SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
              `ssl-cert` and `ssl-key` in that block.",
         ),
+        HOST_NOT_ALLOWED => {
+            Some("Create the account for the host that the error names, with the same privileges.")
+        }
         SECURE_TRANSPORT_REQUIRED => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
         _ => None,
     }
 }
+
+/// MySQL's error for a client whose host matches no account.
+pub const HOST_NOT_ALLOWED: u16 = 1130;
 
 /// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
 pub const SECURE_TRANSPORT_REQUIRED: u16 = 3159;
@@ -351,7 +357,9 @@ pub const PRIVILEGE_ERRORS: [u16; 4] = [1044, 1142, 1143, 1227];
 pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
     let (code, next) = match error {
         mysql_async::Error::Server(e) => match e.code {
-            1044 | 1045 | SECURE_TRANSPORT_REQUIRED => (Code::DatabaseOpen, RetryPolicy::Manual),
+            1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED => {
+                (Code::DatabaseOpen, RetryPolicy::Manual)
+            }
             // A retry cannot fix a missing database or table, a syntax error, a missing privilege or an
             // invalid variable.
             1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, RetryPolicy::Manual),

@@ -87,10 +87,24 @@ impl WorkerSession for SessionService {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
+        #[cfg(feature = "simulation")]
+        if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
+            return Ok(Response::new((simulated.check_login)(dm_proto::error::Scope::Upstream).await));
+        }
         let _running = self.process.statuses.announce_check();
         Ok(Response::new(
             dm_worker_check::run_pre_check(request.get_ref(), &self.process.profile_cache).await,
         ))
+    }
+
+    async fn check_target(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
+        #[cfg(feature = "simulation")]
+        if let Some(simulated) = dm_worker_core::simulation::simulated_source() {
+            return Ok(Response::new((simulated.check_login)(dm_proto::error::Scope::Downstream).await));
+        }
+        let checking = dm_worker_check::check_target_access(request.get_ref());
+        let response = self.process.shutdown.run_until_cancelled(checking).await;
+        response.map(Response::new).ok_or_else(|| Status::unavailable("the worker is shutting down"))
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {

@@ -164,6 +164,8 @@ fn each_incident_needs_its_safeguard() {
     for (safeguard, fragment) in [
         (Safeguard::Reconnect, "a leader after DNS"),
         (Safeguard::Handover, "the leader to hand over"),
+        (Safeguard::TargetCheck, "a planned move was allowed"),
+        (Safeguard::Relocation, "to leave the worker without access"),
         (Safeguard::LearnMasters, "to find the masters"),
         (Safeguard::AuthorityInMemory, "to report its disk"),
         (Safeguard::CatchUp, "follower log reversion"),

@@ -24,7 +24,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 22] = [
+    pub const ALL: [(&'static str, Self); 24] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -37,6 +37,8 @@ impl Switch {
         ("no_reconnect", Self::Without(Safeguard::Reconnect)),
         ("no_handover", Self::Without(Safeguard::Handover)),
         ("masters_only_counted", Self::Without(Safeguard::AllPairs)),
+        ("targets_not_checked", Self::Without(Safeguard::TargetCheck)),
+        ("no_relocation", Self::Without(Safeguard::Relocation)),
         ("masters_not_learnt", Self::Without(Safeguard::LearnMasters)),
         ("authority_on_disk_only", Self::Without(Safeguard::AuthorityInMemory)),
         ("no_catch_up", Self::Without(Safeguard::CatchUp)),

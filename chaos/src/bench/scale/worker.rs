@@ -270,6 +270,10 @@ impl WorkerSession for Service {
         Err(Status::unimplemented("purge_relay"))
     }
 
+    async fn check_target(&self, _: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
+        Ok(Response::new(CheckResponse::default()))
+    }
+
     async fn examine(&self, _: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
         Err(Status::unimplemented("examine"))
     }

@@ -9,6 +9,7 @@ mod masters;
 mod recovery_as_root;
 mod rejected_members;
 mod separated_masters;
+mod standby_workers;
 mod workers;
 
 use std::time::Duration;

@@ -4,7 +4,9 @@ use dm_schema::{quote_identifier, quote_string};
 use dm_target::{DdlJobState, Recovery, TargetError};
 use dm_worker_db::{
     connection::{NO_SUCH_TABLE, UNKNOWN_DATABASE},
-    failure::{Failure, RetryPolicy, SECURE_TRANSPORT_REQUIRED, TableDefect, login_workaround},
+    failure::{
+        Failure, HOST_NOT_ALLOWED, RetryPolicy, SECURE_TRANSPORT_REQUIRED, TableDefect, login_workaround,
+    },
 };
 use tracing::warn;
 
@@ -115,7 +117,9 @@ fn error_code(error: &TargetError) -> Code {
         | TargetError::DdlStillRunning { .. }
         | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
         TargetError::NoTls { .. }
-        | TargetError::Sql { code: 1044 | 1045 | SECURE_TRANSPORT_REQUIRED, .. } => Code::DatabaseOpen,
+        | TargetError::Sql { code: 1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED, .. } => {
+            Code::DatabaseOpen
+        }
         TargetError::Sql { code: NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
         TargetError::Sql { code: DISK_FULL | TABLE_FULL | PACKET_TOO_LARGE | ROW_TOO_LARGE, .. } => {
             Code::TargetFull
@@ -133,7 +137,7 @@ fn error_message(error: &TargetError) -> String {
     let message = error.user_message();
     let TargetError::Sql { code, .. } = error else { return message };
     let diagnosis = match *code {
-        1044 | 1045 | SECURE_TRANSPORT_REQUIRED => "access is denied",
+        1044 | 1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED => "access is denied",
         NO_SUCH_TABLE => "a table does not exist",
         DISK_FULL | TABLE_FULL => "the disk or the table is full",
         PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
@@ -186,7 +190,9 @@ fn specific_workaround(error: &TargetError) -> Option<String> {
         }
         TargetError::Sql { code: LOCK_WAIT_TIMEOUT, .. } => Code::TargetLocked.entry().workaround,
         TargetError::Sql { code: PACKET_TOO_LARGE, .. } => RAISE_PACKET_LIMIT_WORKAROUND,
-        TargetError::Sql { code: code @ (1045 | SECURE_TRANSPORT_REQUIRED), .. } => login_workaround(*code)?,
+        TargetError::Sql { code: code @ (1045 | HOST_NOT_ALLOWED | SECURE_TRANSPORT_REQUIRED), .. } => {
+            login_workaround(*code)?
+        }
         TargetError::Unanswered { .. } => {
             "Check that the table on the target has a primary key or another index that identifies its rows. \
              If the task has paused, run `resume-task`."

@@ -24,10 +24,11 @@ pub(super) type Outcome = Result<(), String>;
 type Incident = fn(&mut World, usize) -> Outcome;
 
 /// Each incident with the safeguards that it needs. The length is prime, so each meets every other trait of a seed.
-const INCIDENTS: [(Incident, &[Safeguard]); 11] = [
+const INCIDENTS: [(Incident, &[Safeguard]); 12] = [
     (|_, _| Ok(()), &[Safeguard::AllPairs]),
     (World::swap_addresses, &[Safeguard::Reconnect]),
     (World::firewall_workers, &[Safeguard::Handover]),
+    (World::exclude_worker_from_target, &[Safeguard::TargetCheck, Safeguard::Relocation]),
     (World::restore_follower, &[Safeguard::CatchUp]),
     (World::restart_with_outdated_join, &[Safeguard::LearnMasters]),
     (World::clone_master, &[Safeguard::RejectClones]),
@@ -276,7 +277,7 @@ impl World {
     }
 
     /// Runs until `holds` has been true for longer than a lease, because a deposed leader does not know it at once.
-    fn wait_for(&mut self, expectation: &str, holds: impl Fn(&Self) -> bool) -> Outcome {
+    pub(super) fn wait_for(&mut self, expectation: &str, holds: impl Fn(&Self) -> bool) -> Outcome {
         let deadline = self.now + REACTION_TIMEOUT_MS;
         while self.now < deadline {
             let has_held = holds(self);

@@ -1,4 +1,5 @@
 //! One simulation run: starts the hosts, injects faults, and checks the invariants after every step.
+mod excluded_worker;
 mod faults;
 mod incidents;
 mod promises;
@@ -83,6 +84,7 @@ impl World {
         dm_worker_core::simulation::install(dm_worker_core::simulation::SimulatedSource {
             identity: source::identity,
             unit: source::unit,
+            check_login: excluded_worker::check_login,
         });
         let adjust = match switch {
             Switch::NoEpoch => |spec: &mut dm_target::TargetSpec| spec.broken.no_epoch = true,
