@@ -9,7 +9,7 @@ use dm_tests::{Cluster, wait_until, wait_until_value};
 use serde_json::Value as Json;
 
 /// The findings that end when a fault is healed. Others, such as a missing certificate, describe the test's setup.
-const FAULT_FINDINGS: [FindingKind; 13] = [
+const FAULT_FINDINGS: [FindingKind; 16] = [
     FindingKind::MasterOffline,
     FindingKind::MasterBehind,
     FindingKind::MasterEvicted,
@@ -18,6 +18,8 @@ const FAULT_FINDINGS: [FindingKind; 13] = [
     FindingKind::LeaderUnreachable,
     FindingKind::StateMismatch,
     FindingKind::HistoryLost,
+    FindingKind::RestoreHold,
+    FindingKind::RestorePaused,
     FindingKind::WorkerOffline,
     FindingKind::WorkerStorage,
     FindingKind::StandbyAccess,

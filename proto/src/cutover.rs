@@ -4,7 +4,8 @@ use std::time::Duration;
 use crate::{
     error::shell_word,
     pb::{
-        Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverPosition, CutoverStage, StopWrites,
+        Cutover, CutoverCheck, CutoverCheckState, CutoverMarks, CutoverOptions, CutoverPosition,
+        CutoverStage, MarkedSide, StopWrites,
     },
 };
 
@@ -167,6 +168,15 @@ impl Cutover {
     /// Returns whether the application's writes belong on the task's target, and not on its sources.
     pub fn target_in_charge(&self) -> bool {
         self.has_switched() != self.is_back()
+    }
+
+    /// Returns the side in charge. The `marks` on the servers overrule a restored record.
+    pub fn side_in_charge(&self, marks: Option<&CutoverMarks>) -> MarkedSide {
+        match marks {
+            Some(marks) => marks.in_charge(),
+            None if self.target_in_charge() => MarkedSide::MarkedTarget,
+            None => MarkedSide::MarkedSource,
+        }
     }
 }
 

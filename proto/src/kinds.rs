@@ -181,6 +181,12 @@ wire_enum! {
         StateMismatch = "state-mismatch",
         /// The masters lack a log entry that a worker has seen.
         HistoryLost = "history-lost",
+        /// The masters were restored, and a subtask waits for a worker's confirmation.
+        RestoreHold = "restore-hold",
+        /// The masters were restored, and have paused a subtask that no worker has confirmed.
+        RestorePaused = "restore-paused",
+        /// The masters were restored, and the servers have not confirmed a cutover.
+        CutoverUnconfirmed = "cutover-unconfirmed",
         /// A worker cannot write its data directory.
         WorkerStorage = "worker-storage",
         /// A master or a worker is low on disk space.

@@ -48,6 +48,7 @@ pub mod error;
 pub mod error_text;
 pub mod finding;
 mod kinds;
+mod last_assignment;
 mod lock_wait;
 mod log_history;
 pub mod metadata;
@@ -60,6 +61,7 @@ impl Eq for worker::Validation {}
 pub use config_cache::SessionConfigCache;
 pub use ddl_text::normalise_ddl;
 pub use kinds::{CheckState, FindingKind, MasterRole, MemberKind, RuleKind, UnitKind, WorkerStage};
+pub use last_assignment::subtask_digest;
 
 /// The kind of the documents with which `dm-chaos attack` checks the masters' responses. Nothing else reads them.
 pub const CHAOS_DOCUMENT_KIND: &str = "dm-chaos probe";

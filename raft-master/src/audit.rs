@@ -147,6 +147,8 @@ pub fn entry_for_command(who: &str, body: &Body) -> Option<AuditedAction> {
         | Body::EndDiff(_)
         | Body::AdvanceCutover(_)
         | Body::ConfirmDrain(_)
+        | Body::ResolveHolds(_)
+        | Body::ConfirmCutover(_)
         | Body::Note(_)
         | Body::RaiseVersion(_) => return None,
     };

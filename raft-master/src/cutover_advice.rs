@@ -47,6 +47,7 @@ pub fn possible_commands(state: &State, cutover: &Cutover) -> String {
     let can_run = |c: &Channel| state.subtask(&c.task, &c.source_id).is_some() && !cutover.has_ended(&c.task);
     let channels = cutover.running_channels();
     let advice = match cutover.stage() {
+        _ if state.has_held_cutover(task) => Code::CutoverUnconfirmed.entry().workaround,
         stage if stage.can_undo() => {
             "Follow the switch with `dmctl cutover --status`, or cancel it with `dmctl cutover --undo`."
         }

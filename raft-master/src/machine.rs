@@ -40,7 +40,7 @@ impl ClusterMachine {
     }
 
     fn record_footprint(&mut self, body: &Body) {
-        self.placement_version += u64::from(dm_state::affects_placement(body));
+        self.placement_version += u64::from(dm_state::affects_placement(&self.state, body));
         let changed = self.changed_sources.get_mut();
         let Some(sources) = changed else { return };
         match dm_state::affected_sources(&self.state, body) {

@@ -3,12 +3,13 @@
 
 mod addresses;
 mod disks;
+mod old_snapshot;
 mod recovery;
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Cluster, wait_until, within};
+use dm_tests::{Cluster, Database, wait_until, within};
 
 /// A situation that a cluster must survive. `dm-chaos run` has a fault `ops-…` for each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub enum Incident {
     RestoreDrill,
     /// The cluster is recovered from a snapshot, and then the lost masters start again.
     LostMastersReturn,
+    /// A task is stopped and its database is dropped. Then the cluster is recovered from a snapshot that has the task.
+    OldSnapshot,
 }
 
 /// The cluster in which an incident happens, with the roles at its beginning.
@@ -43,20 +46,29 @@ struct Site<'a> {
     leader: String,
     followers: [String; 2],
     worker: String,
+    /// A source and a target on which an incident may create databases of its own.
+    servers: Option<[&'a Database; 2]>,
 }
 
 impl Incident {
     /// Returns whether the incident loses the commands that other clients send meanwhile, and raises an alarm.
     pub fn loses_commands(self) -> bool {
-        matches!(self, Self::HistoryForked | Self::LostMastersReturn)
+        matches!(self, Self::HistoryForked | Self::LostMastersReturn | Self::OldSnapshot)
     }
 
     /// Causes the incident and waits until the cluster is healthy again. `worker` is the victim, if one is needed.
-    pub async fn run(self, cluster: &mut Cluster, worker: &str, timeout: Duration) -> Result<()> {
+    /// Only [`Self::OldSnapshot`] needs `servers`, which are a source with GTIDs and a target.
+    pub async fn run(
+        self,
+        cluster: &mut Cluster,
+        worker: &str,
+        servers: Option<[&Database; 2]>,
+        timeout: Duration,
+    ) -> Result<()> {
         let leader = cluster.leader().await?;
         let followers: Vec<String> = cluster.names(true).into_iter().filter(|name| *name != leader).collect();
         let followers = followers.try_into().ok().context("an incident needs three masters")?;
-        let mut site = Site { cluster, timeout, leader, followers, worker: worker.to_owned() };
+        let mut site = Site { cluster, timeout, leader, followers, worker: worker.to_owned(), servers };
         match self {
             Self::AddressesSwapped => Box::pin(site.swap_addresses()).await,
             Self::WorkersFirewalled => Box::pin(site.firewall_workers()).await,
@@ -68,6 +80,7 @@ impl Incident {
             Self::MembersCloned => Box::pin(site.clone_members()).await,
             Self::RestoreDrill => Box::pin(site.run_restore_drill()).await,
             Self::LostMastersReturn => Box::pin(site.recover_and_start_lost_masters()).await,
+            Self::OldSnapshot => Box::pin(site.restore_old_snapshot()).await,
         }?;
         site.wait_ready("all members to return").await?;
         site.cluster.wait_equal_states(timeout).await

@@ -127,6 +127,7 @@ pub enum Fault {
     OpsLostMastersReturn,
     /// One worker cannot use the target. A transfer to it must be refused, and a failover must end on another worker.
     OpsWorkerWithoutTarget,
+    OpsOldSnapshot,
     /// Each source restarts on another port, to which its address then leads.
     MaintenanceSourcePort,
     /// Each source restarts with another `log-bin`.
@@ -170,6 +171,7 @@ impl Fault {
             Self::OpsMembersCloned => Incident::MembersCloned,
             Self::OpsRestoreDrill => Incident::RestoreDrill,
             Self::OpsLostMastersReturn => Incident::LostMastersReturn,
+            Self::OpsOldSnapshot => Incident::OldSnapshot,
             _ => return None,
         })
     }

@@ -160,7 +160,8 @@ impl Nemesis {
         self.timeline.record(fault.name());
         let position = self.injected.len();
         self.injected.push(Injected::from_command(&fault.name(), self.timeline.seconds(Instant::now()), 0.0));
-        incident.run(&mut system.cluster, &worker, HEALTHY_TIMEOUT).await?;
+        let servers = [&system.sources[RELAYED_SOURCE].database, &system.target];
+        incident.run(&mut system.cluster, &worker, Some(servers), HEALTHY_TIMEOUT).await?;
         let healed = Instant::now();
         self.timeline.record(format!("healed: {}", fault.name()));
         self.injected[position].healed = self.timeline.seconds(healed);

@@ -1,11 +1,11 @@
-//! Causes each incident of `dm-chaos run` in a cluster without tasks, and again without the safeguard for it.
+//! Causes each incident of `dm-chaos run` in a cluster without other tasks, and again without the safeguard for it.
 
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Result, ensure};
 use dm_chaos::{health, incidents::Incident};
 use dm_failpoints::Safeguard;
-use dm_tests::{Cluster, ClusterOptions, Network};
+use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Network};
 
 use crate::fixture::WAIT_TIMEOUT;
 
@@ -25,9 +25,20 @@ async fn start_cluster(incident: Incident, disabled: Option<Safeguard>) -> Resul
     Cluster::start_with(options).await
 }
 
+/// Causes the incident, with servers of its own if it needs any.
+async fn run(incident: Incident, cluster: &mut Cluster, timeout: Duration) -> Result<()> {
+    if incident != Incident::OldSnapshot {
+        return incident.run(cluster, "w1", None, timeout).await;
+    }
+    let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+    let (source, target) = tokio::try_join!(start(), start())?;
+    // The control fails at a dropped database, and so does not wait for its timeout.
+    incident.run(cluster, "w1", Some([&source, &target]), WAIT_TIMEOUT).await
+}
+
 async fn assert_survived(incident: Incident) -> Result<()> {
     let mut cluster = start_cluster(incident, None).await?;
-    let outcome = incident.run(&mut cluster, "w1", WAIT_TIMEOUT).await;
+    let outcome = run(incident, &mut cluster, WAIT_TIMEOUT).await;
     cluster.attach_logs(outcome)?;
     cluster.attach_logs(health::wait_for_quiet_doctor(&cluster, WAIT_TIMEOUT).await)?;
     let has_alarm = cluster.count_alarms()? > 0;
@@ -37,7 +48,7 @@ async fn assert_survived(incident: Incident) -> Result<()> {
 
 async fn assert_caught(incident: Incident, safeguard: Safeguard, expectation: &str) -> Result<()> {
     let mut cluster = start_cluster(incident, Some(safeguard)).await?;
-    let outcome = incident.run(&mut cluster, "w1", CONTROL_TIMEOUT).await;
+    let outcome = run(incident, &mut cluster, CONTROL_TIMEOUT).await;
     ensure!(outcome.as_ref().is_err_and(|error| format!("{error:#}").contains(expectation)), "{outcome:?}");
     Ok(())
 }
@@ -79,4 +90,5 @@ incidents! {
     members_cloned: MembersCloned { needs_a_probe: RejectClones => "the copy of" }
     restore_drill: RestoreDrill { needs_consent: SuccessorConsent => "to reject the drill" }
     lost_masters_return: LostMastersReturn { needs_a_retirement: Retirement => "to retire" }
+    old_snapshot: OldSnapshot { needs_a_confirmation: ConfirmRestored => "has dropped its database" }
 }

@@ -114,7 +114,10 @@ impl CutoverCommand<'_> {
         } else {
             cutover = self.switch(&cutover, &args.options(), args.yes).await?;
         }
-        Ok(view::summarise(&self.task, &cutover))
+        Ok(match &self.client.report.marks {
+            Some(marks) => view::summarise_marks(&self.task, marks),
+            None => view::summarise(&self.task, &cutover),
+        })
     }
 
     async fn dry_run(&mut self, options: &CutoverOptions) -> Result<String, Failure> {
@@ -254,7 +257,12 @@ impl CutoverCommand<'_> {
             _ => false,
         };
         if !confirmed && !changes_nothing && std::io::stdin().is_terminal() {
-            self.printer.print_block(&view::render_finish_plan(current, force, &self.printer.screen));
+            // The plan would name the side in charge of a record that the servers contradict.
+            let plan = match self.client.report.marks {
+                Some(_) => view::render_outcome(&self.client.report, &self.printer.screen),
+                None => view::render_finish_plan(current, force, &self.printer.screen),
+            };
+            self.printer.print_block(&plan);
             self.confirm("Finish the cutover?").await?;
         }
         // The advice is no reason to keep a cutover from ending.

@@ -63,6 +63,7 @@ impl CutoverClient {
         let options = CallOptions { timeout: Some(SHORT_REQUEST_TIMEOUT), ..Default::default() };
         // If the request fails, the previous response must not pass for the side that is in charge now.
         (self.report.cutover, self.report.error) = (None, None);
+        self.report.marks = None;
         let since = Instant::now();
         let mut response = loop {
             let call = self
@@ -79,6 +80,10 @@ impl CutoverClient {
             error.workaround = self.wording.apply(&error.workaround);
         }
         (self.report.error, self.report.now_ms) = (response.error, response.now_ms);
+        for step in response.marks.iter_mut().flat_map(|marks| &mut marks.procedure) {
+            *step = self.wording.apply(step);
+        }
+        self.report.marks = response.marks;
         self.report.cutover = Some(cutover.clone());
         Ok(cutover)
     }

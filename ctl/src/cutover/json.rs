@@ -4,7 +4,9 @@ use super::{CutoverReport, check_state_name, side_name};
 use crate::failure::Failure;
 use crate::jsonpb::format_struct;
 use crate::terminal::escape_controls_in_json;
-use dm_proto::pb::{CutoverCheck, CutoverEvent, CutoverPosition, CutoverServer, ForeignWrite, ProcessError};
+use dm_proto::pb::{
+    CutoverCheck, CutoverEvent, CutoverPosition, CutoverServer, ForeignWrite, MarkedSide, ProcessError,
+};
 use serde_json::{Value, json};
 
 /// Formats `report`. `result` is false if the command has failed, and `message` then holds the error.
@@ -16,12 +18,14 @@ pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Res
         (cutover.timeline, cutover.pause_ms, cutover.failure) = (Vec::new(), None, None);
         cutover.servers.clone_from(servers);
     }
-    let document = json!({
+    let side = known.map(|cutover| cutover.side_in_charge(report.marks.as_ref()));
+    let side = side.filter(|side| *side != MarkedSide::MarkedUnknown);
+    let mut document = json!({
         "result": result,
         "msg": message,
         "task": report.task,
         "stage": known.map(|cutover| cutover.stage().label()),
-        "inCharge": known.map(|cutover| side_name(cutover.target_in_charge())),
+        "inCharge": side.map(|side| side_name(side == MarkedSide::MarkedTarget)),
         "checks": report.checks.iter().map(check_json).collect::<Value>(),
         "servers": cutover.servers.iter().map(server_json).collect::<Value>(),
         "timeline": cutover.timeline.iter().map(event_json).collect::<Value>(),
@@ -31,6 +35,10 @@ pub fn format_report(report: &CutoverReport, result: bool, message: &str) -> Res
         "reverseTasks": cutover.reverse_tasks,
         "foreignWrites": cutover.foreign_writes.iter().map(foreign_write_json).collect::<Value>(),
     });
+    if let Some(marks) = &report.marks {
+        document["marks"] = json!(marks.marks);
+        document["procedure"] = json!(marks.procedure);
+    }
     Ok(escape_controls_in_json(&format_struct(&document)?))
 }
 

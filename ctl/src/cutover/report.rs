@@ -3,7 +3,8 @@
 use super::{cutover_command, switch_command};
 use dm_proto::error::{Code, Error};
 use dm_proto::pb::{
-    Cutover, CutoverCheck, CutoverCheckState, CutoverOptions, CutoverServer, CutoverStage, ProcessError,
+    Cutover, CutoverCheck, CutoverCheckState, CutoverMarks, CutoverOptions, CutoverServer, CutoverStage,
+    ProcessError,
 };
 
 /// What one command has learnt about a task's cutover.
@@ -17,6 +18,8 @@ pub struct CutoverReport {
     pub cutover: Option<Cutover>,
     /// Why the current stage does not advance.
     pub error: Option<ProcessError>,
+    /// Set while the masters were restored and the servers do not confirm `cutover`.
+    pub marks: Option<CutoverMarks>,
     pub now_ms: u64,
 }
 

@@ -34,6 +34,8 @@ pub enum Safeguard {
     SuccessorConsent,
     /// A cluster retires when its workers follow a successor.
     Retirement,
+    /// A restored subtask runs only if a worker's last assignment confirms it.
+    ConfirmRestored,
 }
 
 impl Safeguard {

@@ -647,4 +647,10 @@ codes! {
     WorkerLacksTarget 51182 "dm-master" Downstream Medium NeedsPerson,
         "A source was not moved, because the chosen worker cannot use a target that the current worker uses.",
         "Allow the worker's host in the firewall and in the database account, then run `dmctl doctor`.";
+    SubtaskUnconfirmed 51186 "dm-master" Internal High NeedsPerson,
+        "The masters were restored, and no worker has confirmed that a subtask was still running with the same configuration. The subtask is paused.",
+        "If the task should not run on this source, stop it there. Otherwise check its configuration, and run `resume-task`. It then applies all that the source has logged since the checkpoint, including DROP statements.";
+    CutoverUnconfirmed 51187 "dm-master" Internal High NeedsPerson,
+        "The masters were restored, and the marks on the servers do not confirm their record of a task's cutover. The cutover changes no server.",
+        "`dmctl cutover --status` prints the marks and a manual procedure.";
 }

@@ -9,8 +9,8 @@ use dm_proto::{
         ClusterOp, GetMasterStatusRequest, GetMasterStatusResponse, OperateClusterRequest,
         OperateClusterResponse,
     },
-    raft::{AcceptHistory, SetRetired, command::Body},
-    worker::{Stage, SubtaskKey},
+    raft::{AcceptHistory, Hold, HoldVerdict, SetRetired, command::Body},
+    worker::{LastSubtask, Stage, SubtaskKey},
 };
 use dm_state::{HISTORY_SINCE, State};
 use tracing::info;
@@ -19,7 +19,12 @@ use super::{
     member_readiness::{check_members, transfer_leader},
     rotate_key::rotate_key,
 };
-use crate::{context::LeaderContext, handler_error::HandlerError, leader::probe_workers, node::Node};
+use crate::{
+    context::LeaderContext,
+    handler_error::HandlerError,
+    leader::{describe_hold, judge_subtasks, last_assignments_of, probe_workers},
+    node::Node,
+};
 
 /// Returns this master's cluster, and which of the requested workers it reaches.
 pub async fn master_status(
@@ -84,8 +89,8 @@ async fn set_retired(ctx: &LeaderContext, cluster_id: &str, reason: &str) -> Res
     ctx.propose(Body::SetRetired(SetRetired { reason: reason.to_owned() })).await.map(drop)
 }
 
-/// Ends the alarm for a lost entry. A lost command may have stopped, paused or switched a task, so only the subtasks
-/// that a worker is still running continue.
+/// Ends the alarm for a lost entry. A lost command may have stopped, paused, changed or switched a task, so only the
+/// subtasks that a worker's last assignment confirms continue.
 async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
     ctx.require_cluster_version(HISTORY_SINCE)?;
     if ctx.state(|state| state.lost_entry.is_none()) {
@@ -93,27 +98,49 @@ async fn accept_history(ctx: &LeaderContext) -> Result<String, HandlerError> {
             "no worker has seen a change that the masters lack, so there is nothing to accept".to_owned()
         );
     }
+
     let probed = probe_workers(&ctx.node.settings, &ctx.state(State::worker_addresses)).await;
-    let keys = probed.into_iter().flat_map(|worker| worker.hello.running);
-    let running: BTreeSet<_> = keys.map(|key| (key.task, key.source_id)).collect();
-    let desired = ctx.state(running_subtasks);
-    let pause = desired.difference(&running).cloned().map(|(task, source_id)| SubtaskKey { task, source_id });
-    ctx.propose(Body::AcceptHistory(AcceptHistory { pause: pause.collect() })).await?;
+    let (assignments, verdicts) = ctx.state(|state| {
+        let latest = probed.iter().filter_map(|worker| last_assignments_of(state, &worker.hello).first());
+        let assignments = Vec::from_iter(latest.cloned());
+        let verdicts = judge_subtasks(state, &ctx.node.settings.vault, &assignments, state.epoch_counter);
+        (assignments, verdicts)
+    });
+    let verdicts = verdicts?;
+    // Masters of cluster version 13 and earlier know only the list of the subtasks to pause.
+    let unconfirmed = verdicts.iter().filter(|verdict| verdict.hold() != Hold::None);
+    let pause =
+        unconfirmed.map(|v| SubtaskKey { task: v.task.clone(), source_id: v.source_id.clone() }).collect();
+    ctx.propose(Body::AcceptHistory(AcceptHistory { pause, verdicts: verdicts.clone() })).await?;
+
     let continuing = ctx.state(running_subtasks);
     let mut lines =
         vec!["accepted the masters' history; repeat the commands that `dmctl audit` lacks".to_owned()];
-    for (task, source) in desired.difference(&continuing) {
+    for verdict in &verdicts {
+        let HoldVerdict { task, source_id, .. } = verdict;
+        if continuing.contains(&(task.clone(), source_id.clone())) {
+            continue;
+        }
+        let reason =
+            describe_hold(verdict.hold()).unwrap_or("a lost command may have restarted or switched it");
         lines.push(format!(
-            "paused task {task} on source {source}, which a lost command may have stopped; if it should run, use \
+            "paused task {task} on source {source_id}, because {reason}; if it should run, use \
              `dmctl resume-task {} -s {}`",
             shell_word(task),
-            shell_word(source)
+            shell_word(source_id)
         ));
     }
-    for (task, source) in running.difference(&desired) {
-        lines.push(format!(
-            "task {task} stops on source {source}, because the command that started or resumed it is lost"
-        ));
+
+    for source in assignments.iter().flat_map(|last| &last.sources) {
+        let id = &source.source_id;
+        for LastSubtask { task, .. } in source.subtasks.iter().filter(|last| last.desired() == Stage::Running)
+        {
+            if !verdicts.iter().any(|verdict| verdict.task == *task && verdict.source_id == *id) {
+                lines.push(format!(
+                    "task {task} stops on source {id}, because the command that started or resumed it is lost"
+                ));
+            }
+        }
     }
     Ok(lines.join("\n"))
 }

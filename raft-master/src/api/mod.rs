@@ -65,6 +65,7 @@ mod validation_start_time;
 mod wait;
 
 pub use binlog_ends::BinlogEnds;
+pub use cutover::unconfirmed_marks;
 pub use diff::{check_diff_workers, normalise_tables};
 pub use etcd_stub::EtcdStub;
 pub use forward::MAX_MESSAGE_BYTES;

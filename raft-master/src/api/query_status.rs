@@ -22,6 +22,7 @@ use crate::{
     context::LeaderContext,
     handler_error::HandlerError,
     leader::{oversized_shards_message, workers_too_old_error},
+    overview::hold_finding,
     status::ObservedSource,
 };
 
@@ -154,6 +155,13 @@ fn source_status(
     for status in response.sub_task_status.iter_mut().filter(|s| is_stopped(&s.name)) {
         // Workers do not receive subtasks that were never started.
         status.set_stage(pb::Stage::Stopped);
+    }
+    for status in &response.sub_task_status {
+        let hold = ctx.state(|state| state.subtask(&status.name, source).map(|subtask| subtask.hold));
+        if let Some(found) = hold.and_then(|hold| hold_finding(&status.name, source, hold)) {
+            let remark = format!("{}: {}. {}", found.summary, found.cause, found.advice);
+            response.msg = format!("{remark} {}", response.msg).trim_end().to_owned();
+        }
     }
     Ok((response, age))
 }

@@ -5,6 +5,7 @@ mod balance;
 mod cutovers;
 mod diffs;
 mod handover;
+mod holds;
 mod lease_clock;
 mod offline_workers;
 mod reconcile;
@@ -81,6 +82,7 @@ async fn lead_term(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<
     duties.spawn(relocate::run(node.clone(), leader.clone()));
     duties.spawn(balance::run(node.clone(), leader.clone()));
     duties.spawn(cutovers::run(node.clone(), leader.clone()));
+    duties.spawn(holds::run(node.clone(), leader.clone()));
     duties.spawn(diffs::run(node.clone(), leader.clone()));
     duties.spawn(verification_shares::run(node.clone(), leader.clone()));
     duties.spawn(offline_workers::run(node.clone(), leader.clone()));

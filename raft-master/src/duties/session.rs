@@ -272,7 +272,8 @@ impl Session {
             Some(_) => Some(state.history.tail()),
             None => Some(state.history.clone()),
         });
-        Some(Authority { history, ..self.leader.authority(revision) })
+        let epoch_counter = self.node.state(|state, _| state.epoch_counter);
+        Some(Authority { history, epoch_counter, ..self.leader.authority(revision) })
     }
 
     /// Sends the worker's assignment if it has changed and this leader has a quorum. If the queue is full,

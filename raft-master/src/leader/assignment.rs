@@ -50,7 +50,7 @@ impl SourceAssignment {
         let messages = subtasks.iter().map(|(task, s)| Subtask {
             task: (*task).clone(),
             task_revision: s.revision,
-            desired: s.desired.into(),
+            desired: state.assigned_stage(task, s).into(),
             meta: s.meta.into(),
             adopt_meta: s.adopt_meta,
             adopts: s.adopts.clone(),
@@ -75,7 +75,9 @@ impl SourceAssignment {
                 .or_insert_with(|| AssignedDiff::new(state, state.tasks.get(*task)?).map(Arc::new));
             diff.clone().map(|diff| ((*task).clone(), diff))
         });
-        let coordinated = state.cutovers.values().filter(|c| c.is_active() && c.coordinating_source() == id);
+        let coordinated = state.cutovers.values().filter(|c| {
+            c.is_active() && c.coordinating_source() == id && !state.has_held_cutover(&c.status.task)
+        });
         Some(Self {
             message: BoundSource {
                 source_id: id.to_owned(),

@@ -24,6 +24,7 @@ mod shards;
 mod state;
 mod unreachable;
 mod verification_shares;
+mod witnesses;
 mod workers;
 
 pub use answered_requests::AnsweredRequests;
@@ -46,4 +47,5 @@ pub use shards::{UNLOCK_MARKER_KIND, listed_locks, oversized_shards_message, unl
 pub use state::LeaderState;
 pub use unreachable::SearchResult;
 pub use verification_shares::{ShareRequest, WorkerShares};
+pub use witnesses::{describe_hold, judge_subtasks, last_assignments_of};
 pub use workers::ObservedWorkers;

@@ -2,7 +2,11 @@
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use dm_consensus::RecentRejections;
-use dm_proto::{error::Error, pb::CutoverOptions, worker::Authority};
+use dm_proto::{
+    error::Error,
+    pb::{CutoverMarks, CutoverOptions},
+    worker::Authority,
+};
 use dm_state::State;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -54,6 +58,8 @@ pub struct LeaderState {
     pub config_summaries: ConfigSummaries,
     /// The options of the switch that `dmctl migrate` was given, by task. dmctl repeats them for each new leader.
     pub proposed_switches: Mutex<BTreeMap<String, CutoverOptions>>,
+    /// The last marks of each cutover that the servers have not confirmed, with the time at which they were read.
+    pub cutover_marks: Mutex<BTreeMap<String, (CutoverMarks, Instant)>>,
     /// The shares of the background verification, by worker.
     pub verification_shares: Mutex<BTreeMap<String, Arc<WorkerShares>>>,
     /// Cancelled when this master stops leading.
@@ -86,6 +92,7 @@ impl LeaderState {
             answered: AnsweredRequests::default(),
             config_summaries: ConfigSummaries::default(),
             proposed_switches: Mutex::default(),
+            cutover_marks: Mutex::default(),
             verification_shares: Mutex::default(),
             cancel: CancellationToken::new(),
         }
@@ -100,6 +107,7 @@ impl LeaderState {
             revision,
             former_clusters: self.former_clusters.clone(),
             history: None,
+            epoch_counter: 0,
         }
     }
 }

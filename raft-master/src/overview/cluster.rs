@@ -13,7 +13,7 @@ use dm_proto::{
 use dm_state::State;
 
 use super::{
-    cutovers, findings, locks, member_findings::member_findings, members,
+    cutovers, findings, holds, locks, member_findings::member_findings, members,
     rejected_members::add_rejected_members, source_health, standby::add_standbys, subtasks,
 };
 use crate::{
@@ -82,7 +82,9 @@ fn add_observed(
         };
         let has_tasks = stored_subtasks.iter().any(|(_, subtask)| subtask.desired == Stage::Running);
         // A worker that rejects the masters' history keeps its sources, and another worker would not help.
-        if state.lost_entry.is_none() {
+        // Nor would it help a held source.
+        let is_held = source.worker.is_empty() && !live.is_empty() && state.is_source_held(id);
+        if state.lost_entry.is_none() && !is_held {
             overview.findings.extend(findings::source_finding(&source, has_tasks, || {
                 workers_too_old_error(state, id, &live)
             }));
@@ -105,6 +107,14 @@ fn add_observed(
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
             }
             if cutovers::mark_if_stopped(state, &mut view) {
+                overview.subtasks.push(view);
+                continue;
+            }
+            if let Some(found) = holds::hold_finding(task, id, stored.hold) {
+                view.set_state(SubtaskState::PausedByUser);
+                view.since_ms = 0;
+                "the restore".clone_into(&mut view.paused_by);
+                overview.findings.push(found);
                 overview.subtasks.push(view);
                 continue;
             }

@@ -8,7 +8,10 @@ use dm_proto::{
 };
 use dm_state::{Cutover, State};
 
-use super::findings::{finding, with_error};
+use super::{
+    findings::{finding, with_error},
+    holds::held_cutover_finding,
+};
 use crate::{
     cutover_advice::possible_commands,
     leader::{ObservedWorkers, cutover_stall},
@@ -18,6 +21,11 @@ use crate::{
 pub fn add_cutovers(overview: &mut GetOverviewResponse, state: &State, workers: &ObservedWorkers) {
     for cutover in state.cutovers.values().filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished)
     {
+        // Clients would derive the side in charge from the record.
+        if state.has_held_cutover(&cutover.status.task) {
+            overview.findings.push(held_cutover_finding(&cutover.status.task));
+            continue;
+        }
         overview.cutovers.push(pb::Cutover { servers: Vec::new(), ..cutover.status.clone() });
         let found = [
             cutover.is_active().then(|| stage_finding(state, cutover)),
@@ -37,6 +45,9 @@ pub fn mark_if_stopped(state: &State, view: &mut SubtaskView) -> bool {
     if cutover.has_ended(&view.task) {
         view.set_state(SubtaskState::Switched);
         view.paused_by.clear();
+    } else if state.has_held_cutover(&view.task) {
+        view.set_state(SubtaskState::PausedByUser);
+        "the restore".clone_into(&mut view.paused_by);
     } else if !cutover.stage().is_settled() && view.state() == SubtaskState::PausedByUser {
         "the cutover".clone_into(&mut view.paused_by);
     } else {

@@ -3,12 +3,12 @@
 //! The snapshot's bytes are unsuitable. A master drops the fields that its version does not know, such as those of a
 //! shard report, so a rolling upgrade can leave harmless differences. The image lists its fields instead.
 
-use dm_proto::peer::StateDigest;
+use dm_proto::{peer::StateDigest, raft::Hold};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{HISTORY_SINCE, State, Subtask};
 
-/// Any change of the image requires a new version.
+/// Any change of the image requires a new version, except a record that only a new cluster version can produce.
 const IMAGE_VERSION: u32 = 1;
 
 /// Returns the digest of the state at `index`, or `None` until all masters run a version that compares states.
@@ -44,6 +44,9 @@ pub fn state_digest(state: &State, index: u64) -> Option<StateDigest> {
             &["cutover", task, &cutover.record.plan],
             &[cutover.stage() as u64, cutover.record.last_step],
         );
+    }
+    for task in &state.unconfirmed_cutovers {
+        image.add(&["unconfirmed cutover", task], &[]);
     }
     for (task, source) in &state.meta_to_remove {
         image.add(&["forgotten", task, source], &[]);
@@ -81,6 +84,9 @@ impl CanonicalImage {
             limit.bytes_per_second,
         ];
         self.add(&["subtask", source, &subtask.start_time], &numbers);
+        if subtask.hold != Hold::None {
+            self.add(&["hold"], &[subtask.hold as u64]);
+        }
         for operator in subtask.operators.iter() {
             self.add(&["operator"], &[operator.id]);
         }

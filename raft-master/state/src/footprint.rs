@@ -38,12 +38,16 @@ pub fn affected_sources(state: &State, body: &Body) -> Option<Vec<String>> {
 }
 
 /// Returns whether a command can change the workers, the sources or their bindings, or where a source may run.
-pub fn affects_placement(body: &Body) -> bool {
+pub fn affects_placement(state: &State, body: &Body) -> bool {
+    // A source stays unbound while its subtasks are held.
+    if let Body::SetStage(c) = body {
+        let mut subtasks = state.tasks.get(&c.task).into_iter().flat_map(|task| task.subtasks.keys());
+        return subtasks.any(|source_id| state.binding(source_id).is_none());
+    }
     !matches!(
         body,
         Body::Note(_)
             | Body::PutDocument(_)
-            | Body::SetStage(_)
             | Body::SetLoadLimit(_)
             | Body::SetValidation(_)
             | Body::SetMeta(_)

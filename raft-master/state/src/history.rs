@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::{State, outcome::done, recovery::supersede_lost_changes};
+use crate::{Incompatible, State, holds::resolve_holds, outcome::done, recovery::supersede_lost_changes};
 
 /// The first cluster version that records the history, compares states, and can be retired.
 pub const HISTORY_SINCE: u64 = 12;
@@ -32,17 +32,18 @@ pub(crate) fn report_lost_entry(state: &mut State, c: &WitnessedEntry) -> Outcom
 }
 
 /// Clears the alarm, and starts a generation of the history that the workers follow whatever they have seen.
-pub(crate) fn accept_history(state: &mut State, c: &AcceptHistory) -> Outcome {
-    let Some(lost) = &state.lost_entry else { return done(false, 0) };
+pub(crate) fn accept_history(state: &mut State, c: &AcceptHistory) -> Result<Outcome, Incompatible> {
+    let Some(lost) = &state.lost_entry else { return Ok(done(false, 0)) };
     let seen = lost.seen.as_ref().map_or(0, |seen| seen.generation);
     state.history.generation = state.history.generation.max(seen).saturating_add(1);
     supersede_lost_changes(state);
+    resolve_holds(state, &c.verdicts)?;
     for key in &c.pause {
         if let Some(subtask) = state.subtask_mut(&key.task, &key.source_id)
             && subtask.desired == Stage::Running
         {
-            subtask.desired = Stage::Paused;
+            subtask.set_desired(Stage::Paused);
         }
     }
-    done(true, 0)
+    Ok(done(true, 0))
 }

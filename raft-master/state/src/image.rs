@@ -2,7 +2,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
-    raft::{BindingImage, ForgottenImage, SourceImage, StateImage, SubtaskImage, TaskImage, WorkerImage},
+    raft::{
+        BindingImage, ForgottenImage, Hold, SourceImage, StateImage, SubtaskImage, TaskImage, WorkerImage,
+    },
     worker::{LogHistory, MetaStage, Stage},
 };
 use prost::Message;
@@ -72,6 +74,8 @@ fn state_image(state: &State) -> StateImage {
         history: Some(state.history.clone()).filter(|history| *history != LogHistory::default()),
         lost_entry: state.lost_entry.clone(),
         retirement: state.retirement.clone(),
+        restored_epoch: state.restored_epoch,
+        unconfirmed_cutovers: state.unconfirmed_cutovers.iter().cloned().collect(),
         cutovers: state.cutovers.values().map(Cutover::to_image).collect(),
         requests: state.requests.iter().cloned().collect(),
         audit: state.audit.iter().cloned().collect(),
@@ -144,6 +148,7 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         validation: s.validation.clone(),
         adopts: s.adopts.clone(),
         checkpoint_format: s.checkpoint_format,
+        hold: s.hold.into(),
     });
     TaskImage {
         name: name.to_owned(),
@@ -168,6 +173,8 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         history: image.history.unwrap_or_default(),
         lost_entry: image.lost_entry,
         retirement: image.retirement,
+        restored_epoch: image.restored_epoch,
+        unconfirmed_cutovers: image.unconfirmed_cutovers.into_iter().collect(),
         cutovers: image.cutovers.into_iter().map(Cutover::restore).collect(),
         requests: Requests::restore(image.requests),
         audit: AuditLog::restore(image.audit),
@@ -209,6 +216,7 @@ fn restore_subtask(
         .map_err(|_| RestoreError::BadValue { field: "desired", value: s.desired })?;
     let meta =
         MetaStage::try_from(s.meta).map_err(|_| RestoreError::BadValue { field: "meta", value: s.meta })?;
+    let hold = Hold::try_from(s.hold).map_err(|_| RestoreError::BadValue { field: "hold", value: s.hold })?;
     let operators = Operators::restore(s.operators)
         .map_err(|value| RestoreError::BadValue { field: "operator kind", value })?;
     let subtask = Subtask {
@@ -233,6 +241,7 @@ fn restore_subtask(
         validation: s.validation,
         adopts: s.adopts,
         checkpoint_format: s.checkpoint_format,
+        hold,
     };
     Ok((s.source_id, subtask))
 }

@@ -82,6 +82,8 @@ fn schedule_source(
     load: &mut BTreeMap<String, usize>,
 ) -> Option<Body> {
     let (expected_epoch, floor) = match &source.binding {
+        // Even a paused subtask takes the target over, which a restore drill must never do.
+        None if state.is_source_held(source_id) => return None,
         None => (0, 0),
         Some(b) => {
             let found = liveness.epochs_found.get(source_id);

@@ -4,7 +4,11 @@ use dm_proto::{
     worker::{LogHistory, MetaStage, Stage},
 };
 
-use crate::{DIFFS_SINCE, State, apply::set_desired};
+use crate::{
+    DIFFS_SINCE, HOLDS_SINCE, State,
+    apply::set_desired,
+    holds::{hold_cutovers, hold_subtasks},
+};
 
 /// How far recovery advances epochs and diff ids. The lost members may have assigned values that this state
 /// does not contain.
@@ -12,7 +16,7 @@ const RECOVERY_EPOCH_GAP: u64 = 1 << 32;
 
 /// Returns the state of a new cluster that inherits the workers and targets of the lost cluster. Pending
 /// requests to discard a checkpoint (`--remove-meta`, `--start-time`) are cancelled, and their subtasks are
-/// paused.
+/// paused. The other running subtasks and the cutovers are [held](crate::holds).
 ///
 /// Every source is unbound, and is later rebound with an epoch above any that a target can hold. That fences
 /// a worker that still follows the lost cluster.
@@ -24,6 +28,8 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
     }
     state.history = LogHistory::default();
     state.retirement.clear();
+    // The new cluster's only master runs this version, and a master that would ignore the holds must not join.
+    state.cluster_version = state.cluster_version.max(HOLDS_SINCE);
     supersede_lost_changes(&mut state);
     state
 }
@@ -31,6 +37,7 @@ pub fn recovered(mut state: State, cluster_id: &str) -> State {
 /// Makes a state safe to continue from although workers and targets may have seen later changes.
 pub(crate) fn supersede_lost_changes(state: &mut State) {
     state.lost_entry = None;
+    let restored_epoch = state.epoch_counter;
     state.epoch_counter = state.epoch_counter.saturating_add(RECOVERY_EPOCH_GAP);
     if state.cluster_version >= DIFFS_SINCE {
         state.last_diff_id = state.last_diff_id.saturating_add(RECOVERY_EPOCH_GAP);
@@ -46,12 +53,21 @@ pub(crate) fn supersede_lost_changes(state: &mut State) {
     for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.starts_from_scratch()) {
         subtask.remove_meta = false;
         subtask.start_time.clear();
-        subtask.desired = Stage::Paused;
+        subtask.set_desired(Stage::Paused);
     }
     for source in state.sources.values_mut() {
         source.binding = None;
     }
+
+    // Masters of earlier versions apply `accept-history` without holds, and all must reach the same state.
+    let has_holds = state.cluster_version >= HOLDS_SINCE;
+    if has_holds {
+        hold_cutovers(state);
+    }
     abandon_running_cutovers(state);
+    if has_holds {
+        hold_subtasks(state, restored_epoch);
+    }
 }
 
 /// Ends the cutovers that were in progress, and pauses their tasks. The lost members may have committed later steps, so

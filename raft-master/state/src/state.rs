@@ -60,6 +60,10 @@ pub struct State {
     pub lost_entry: Option<raft::WitnessedEntry>,
     /// Why another cluster has replaced this one; empty unless this cluster is retired.
     pub retirement: String,
+    /// The epoch counter of the state that was last restored. A worker that has not seen it is no witness.
+    pub restored_epoch: u64,
+    /// The restored tasks whose record in `cutovers`, or the absence of one, may contradict the servers.
+    pub unconfirmed_cutovers: BTreeSet<String>,
 }
 
 /// A worker that has registered.
@@ -145,6 +149,8 @@ pub struct Subtask {
     pub validation: Option<Validation>,
     /// The newest format that the checkpoint on the target may have, or 0 if unknown.
     pub checkpoint_format: u32,
+    /// Why the subtask does not run since the masters were restored. Any command that sets `desired` clears it.
+    pub hold: raft::Hold,
 }
 
 impl State {
@@ -238,6 +244,12 @@ impl State {
 }
 
 impl Subtask {
+    /// Sets the desired stage. A command that does so is newer than any restored state, so it ends a hold.
+    pub(crate) fn set_desired(&mut self, stage: Stage) {
+        self.desired = stage;
+        self.hold = raft::Hold::None;
+    }
+
     /// Returns whether `start` requests this subtask's start point. A command that only replaces the
     /// configuration always matches.
     pub fn has_same_start_point(&self, start: &raft::StartTask) -> bool {

@@ -4,8 +4,8 @@
 /// configurations; 5: the audit log, stopped tasks, replaced configurations, documents; 6: merged shards, relay logs,
 /// validation, each task's configuration once in a snapshot; 7: a start takes over from another cluster; 8: checkpoint formats;
 /// 9: diffs; 10: cutovers; 11: forced switches, accepted risks and write barriers; 12: the history of the log, retirement,
-/// initial stages; 13: rotation of the secret key.
-pub const CLUSTER_VERSION: u64 = 13;
+/// initial stages; 13: rotation of the secret key; 14: holds of restored subtasks and cutovers.
+pub const CLUSTER_VERSION: u64 = 14;
 
 /// Returns the newest version of the command set that this program can apply.
 pub fn known_version() -> u64 {

@@ -47,6 +47,8 @@ pub struct Script {
     pub stale: Vec<Authority>,
     /// The current assignment.
     pub assignment: Assignment,
+    /// The last assignment of the previous cluster.
+    previous: Option<dm_proto::worker::LastAssignment>,
     /// Every assigned (source, epoch) with its arrival time, in order.
     pub epochs: Vec<(String, u64, Instant)>,
     /// The epoch found on the target. It is reported if it exceeds the assigned epoch.
@@ -192,6 +194,15 @@ impl Script {
         up::Body::Report(self.report())
     }
 
+    fn last_assignment(&self) -> dm_proto::worker::LastAssignment {
+        dm_proto::worker::LastAssignment {
+            cluster_id: self.seen.cluster_id.clone(),
+            epoch_counter: self.seen.epoch_counter,
+            sources: self.assignment.summarise(),
+            ..Default::default()
+        }
+    }
+
     fn receive_assignment(&mut self, authority: Authority, assignment: Assignment, incarnation: u64) {
         let ours = self.seen.cluster_id == authority.cluster_id;
         let older = ours && (authority.term, authority.revision) < (self.seen.term, self.seen.revision);
@@ -200,6 +211,9 @@ impl Script {
         if older || !(ours || follows) || assignment.incarnation != incarnation {
             self.stale.push(authority);
             return;
+        }
+        if !ours {
+            self.previous = Some(self.last_assignment());
         }
         self.seen = authority;
         let known: BTreeMap<String, u64> =
@@ -319,7 +333,12 @@ impl WorkerSession for Service {
                 let script = this.script.lock();
                 (script.seen.clone(), script.earlier_version, script.checkpoint_format)
             };
+            let last_assignments = {
+                let script = this.script.lock();
+                [script.last_assignment()].into_iter().chain(script.previous.clone()).collect()
+            };
             let hello = Hello {
+                last_assignments,
                 runs_diffs: !earlier,
                 runs_cutovers: !earlier,
                 cutover_format: if earlier { 0 } else { dm_proto::cutover::PLAN_FORMAT },

@@ -3,7 +3,7 @@ import { translateAdvice } from "../advice.js";
 import { h } from "../dom.js";
 import { formatDateTime } from "../format.js";
 import { t } from "../i18n.js";
-import { badge, copyableCommand, definitionList, errorBox, heading, taskLink } from "./basics.js";
+import { badge, copyableCommand, definitionList, errorBox, heading, renderAdvice, taskLink } from "./basics.js";
 
 /** Each stage's tone and name, and what the stage means for the side in charge. */
 const STAGES = {
@@ -112,4 +112,26 @@ export const cutoverStatus = (cutover, error) =>
     "div.editor",
     summaryCard(cutover, error),
     h("section.card", heading("h2", t("Timeline")), h("ol.timeline", cutover.timeline.map(timelineEntry))),
+  );
+
+const MARKED_SIDES = {
+  MARKED_SOURCE: () => t("The source is in charge."),
+  MARKED_TARGET: () => t("The target is in charge."),
+  MARKED_UNKNOWN: () => t("It is unknown which side is in charge."),
+};
+
+/** Renders the marks on the servers, which replace a record that the masters have restored. */
+export const cutoverMarks = ({ in_charge, marks, procedure }) =>
+  h(
+    "section.card.cutover-summary",
+    heading("h2", t("The masters were restored, and may have forgotten a switch")),
+    h("p.in-charge", { role: "status" }, h("strong", MARKED_SIDES[in_charge]())),
+    h(
+      "ul",
+      marks.map((mark) => h("li", mark)),
+    ),
+    h(
+      "ol",
+      procedure.map((step) => h("li", renderAdvice(step))),
+    ),
   );

@@ -68,6 +68,9 @@ const SUMMARIES = {
   "leader-unreachable": (f) => t("Master {member} cannot forward requests to the leader", f),
   "worker-storage": (f) => t("Worker {member} cannot write its data directory", f),
   "state-mismatch": () => t("The masters have different states"),
+  "restore-hold": (f) => t("Task {task} on source {source} is held after a restore", f),
+  "restore-paused": (f) => t("Task {task} on source {source} was paused after a restore", f),
+  "cutover-unconfirmed": (f) => t("The servers have not confirmed the restored cutover of task {task}", f),
   "history-lost": () => t("The masters have lost acknowledged changes"),
 };
 
@@ -108,6 +111,10 @@ function remedyControl(finding, remedy) {
       const request = { op: "Resume", name: task, sources: [source] };
       return button(t("Resume"), remedyHandler(t("Resume"), remedy, "OperateTask", request));
     }
+    case "stop":
+      return link(taskHref(task), t("Task {task}", finding));
+    case "cutover":
+      return link(cutoverHref(task), t("Cutover"));
     case "resume-relay": {
       const request = { op: "ResumeRelay", sources: [source] };
       return button(t("Resume"), remedyHandler(t("Resume"), remedy, "OperateWorkerRelayTask", request));

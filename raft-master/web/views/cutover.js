@@ -5,7 +5,7 @@ import { t } from "../i18n.js";
 import { button, emptyState, errorBox, heading, taskLink } from "../parts/basics.js";
 import { confirmFinish, undoSwitch } from "../parts/cutover_actions.js";
 import { switchPlanner } from "../parts/cutover_plan.js";
-import { canUndo, cutoverStatus, inStage, isSettled, isTargetInCharge } from "../parts/cutover_status.js";
+import { canUndo, cutoverMarks, cutoverStatus, inStage, isSettled, isTargetInCharge } from "../parts/cutover_status.js";
 import { findingList } from "../parts/findings.js";
 import { store } from "../store.js";
 
@@ -45,6 +45,7 @@ export function cutoverView(name) {
     const title = [taskExists() ? taskLink(taskName()) : taskName(), " / ", t("Cutover")];
     if (!response?.result)
       return [heading("h1", title), response ? errorBox({ message: response.msg }) : emptyState(t("Loading…"))];
+    if (response.marks) return h("div.cutover", heading("h1", title), cutoverMarks(response.marks));
     const { cutover, error } = response;
     const tasks = [taskName(), ...(cutover?.reverse_tasks ?? [])];
     // The status card already shows the stage and its error.

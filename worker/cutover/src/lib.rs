@@ -7,6 +7,7 @@ mod foreign_writes;
 mod gate;
 mod hook;
 pub mod journal;
+mod marks;
 mod parallel_ddl;
 mod plan;
 pub mod protocol;

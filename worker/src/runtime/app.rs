@@ -129,8 +129,8 @@ async fn flush_authority(process: &Arc<Process>) -> tokio::task::JoinError {
         let process = Arc::clone(process);
         // A simulation has only one thread.
         if dm_net::is_simulated() {
-            process.authority.flush();
-        } else if let Err(error) = tokio::task::spawn_blocking(move || process.authority.flush()).await {
+            process.flush_files();
+        } else if let Err(error) = tokio::task::spawn_blocking(move || process.flush_files()).await {
             return error;
         }
     }

@@ -203,6 +203,7 @@ async fn run_session(process: &Process, mut down: Streaming<Down>, out: &Outbox)
         runs_diffs: true,
         runs_cutovers: true,
         running: process.running_subtasks(),
+        last_assignments: process.last_assignments.list(),
         has_leader: !process.contact.is_silent(),
         cutover_format: dm_proto::cutover::PLAN_FORMAT,
     };
@@ -261,6 +262,9 @@ fn handle_message(
     match message.body {
         Some(down::Body::Ping(ping)) => {
             admit()?;
+            if let Some(authority) = &message.authority {
+                process.last_assignments.record_ping(authority);
+            }
             if !ping.masters.is_empty() {
                 process.authority.set_masters(ping.masters);
             }

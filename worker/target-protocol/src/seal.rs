@@ -40,10 +40,11 @@ impl SealSql {
         }
     }
 
-    /// Returns the statement that records that these quoted tables are ready for the application.
-    pub fn complete(&self, tables: &[String]) -> String {
+    /// Returns the statement that records that the switch `switch_id` has made these quoted tables ready for the
+    /// application. Earlier releases leave `position_proof` empty, and ignore it.
+    pub fn complete(&self, switch_id: u64, tables: &[String]) -> String {
         format!(
-            "UPDATE {} SET `generation` = 1, `windows` = {} {}",
+            "UPDATE {} SET `generation` = 1, `position_proof` = '{switch_id}', `windows` = {} {}",
             self.checkpoint,
             text_literal(&tables.join("\n")),
             self.row

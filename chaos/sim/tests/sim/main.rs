@@ -174,6 +174,7 @@ fn each_incident_needs_its_safeguard() {
         (Safeguard::RejectClones, "the copy to exit"),
         (Safeguard::SuccessorConsent, "follows the drill"),
         (Safeguard::Retirement, "to retire"),
+        (Safeguard::ConfirmRestored, "has written after the restore"),
     ] {
         assert_caught(Switch::Without(safeguard), 1, &[fragment]);
     }

@@ -59,6 +59,8 @@ pub struct OperatorState {
     next: u64,
     /// Set after the last fault. The operators then only resume the task.
     pub quiet: bool,
+    /// Set while an incident controls the task.
+    pub is_absent: bool,
 }
 
 /// Settings of one master.
@@ -148,7 +150,7 @@ async fn run_operator(node: Arc<Node>, operator_state: Arc<Mutex<OperatorState>>
     let lock = || operator_state.lock();
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        if node.leader().is_none() {
+        if node.leader().is_none() || lock().is_absent {
             continue;
         }
         let (missing, has_task) = node.state(|state, _| {
@@ -174,7 +176,9 @@ async fn run_operator(node: Arc<Node>, operator_state: Arc<Mutex<OperatorState>>
         let quiet = lock().quiet;
         if quiet {
             tokio::time::sleep(Duration::from_secs(3)).await;
-            set_stage(&node, Stage::Running, sources).await;
+            if !lock().is_absent {
+                set_stage(&node, Stage::Running, sources).await;
+            }
             continue;
         }
         match rand::random_range(0..10) {

@@ -24,7 +24,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 24] = [
+    pub const ALL: [(&'static str, Self); 25] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -47,6 +47,7 @@ impl Switch {
         ("clones_accepted", Self::Without(Safeguard::RejectClones)),
         ("no_consent", Self::Without(Safeguard::SuccessorConsent)),
         ("no_retirement", Self::Without(Safeguard::Retirement)),
+        ("restored_tasks_trusted", Self::Without(Safeguard::ConfirmRestored)),
         ("lease_ignored", Self::LeaseIgnored),
         ("clocks_wrong", Self::ClocksWrong),
     ];

@@ -7,6 +7,7 @@ mod status;
 pub use plan::{render_checklist, render_cleanup, render_finish_plan, render_switch_plan};
 pub use status::{
     describe_switch, render_foreign_writes, render_outcome, render_status, render_update, summarise,
+    summarise_marks,
 };
 
 use super::pages::paragraph;

@@ -9,7 +9,10 @@ use crate::view::findings::render_finding;
 use crate::view::pages::{join_blocks, paragraph};
 use dm_proto::error::{Code, with_task};
 use dm_proto::pb::CutoverStage::*;
-use dm_proto::pb::{Cutover, CutoverEvent, CutoverOptions, Finding, ForeignWrite, ProcessError, Severity};
+use dm_proto::pb::{
+    Cutover, CutoverEvent, CutoverMarks, CutoverOptions, Finding, ForeignWrite, MarkedSide, ProcessError,
+    Severity,
+};
 
 /// Renders a change of the running cutover of `task`.
 pub fn render_update(update: &CutoverUpdate<'_>, task: &str, screen: &Screen) -> Vec<Line> {
@@ -60,7 +63,9 @@ pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
         let age = format_age(last.at_ms, report.now_ms);
         timeline.push(Line::styled(Tone::Faint, format!("The last event was {age} ago.")));
     }
-    let errors = [("The switch failed", &cutover.failure), ("Retrying", &report.error)];
+    // With marks, the error only repeats them.
+    let stall = if report.marks.is_some() { &None } else { &report.error };
+    let errors = [("The switch failed", &cutover.failure), ("Retrying", stall)];
     let errors = errors
         .into_iter()
         .filter_map(|(title, error)| Some(render_error(title, error.as_ref()?, &cutover.task, screen)));
@@ -118,9 +123,32 @@ pub fn summarise(task: &str, cutover: &Cutover) -> String {
     format!("{stage} {}{caveat}", describe_stage(cutover))
 }
 
+/// Returns the side in charge according to the servers, whose marks do not confirm the record of restored masters.
+pub fn summarise_marks(task: &str, marks: &CutoverMarks) -> String {
+    let side = match marks.in_charge() {
+        MarkedSide::MarkedSource => "According to the marks on the servers, the source is in charge.",
+        MarkedSide::MarkedTarget => "According to the marks on the servers, the target is in charge.",
+        MarkedSide::MarkedUnknown => "It is unknown which side is in charge.",
+    };
+    format!("The masters were restored, and may have forgotten a switch of task {task}. {side}")
+}
+
+fn render_marks(task: &str, marks: &CutoverMarks, screen: &Screen) -> Vec<Line> {
+    let item = |label: String, text: &String| render_hanging(Line::plain(label), Tone::Plain, text, screen);
+    let mut found = vec![Line::plain("Marks:")];
+    found.extend(marks.marks.iter().flat_map(|mark| item("  - ".to_owned(), mark)));
+
+    let mut steps = vec![Line::plain("The cutover changes no server. Continue by hand:")];
+    steps.extend(marks.procedure.iter().zip(1..).flat_map(|(step, n)| item(format!("  {n}. "), step)));
+    join_blocks([paragraph(Tone::Strong, &summarise_marks(task, marks), screen), found, steps])
+}
+
 /// Renders the side in charge, the pause, the positions, foreign writes and the next commands.
 pub fn render_outcome(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
     let Some(cutover) = &report.cutover else { return Vec::new() };
+    if let Some(marks) = &report.marks {
+        return render_marks(&report.task, marks, screen);
+    }
     let mut lines = paragraph(Tone::Strong, &summarise(&report.task, cutover), screen);
     if let Some(ms) = cutover.pause_ms.filter(|_| cutover.stage() != CutoverFinished) {
         lines.push(Line::plain(format!("Writes were paused for {:.3} s.", ms as f64 / 1000.0)));

@@ -21,6 +21,8 @@ pub async fn check_finish(
     let cutover = ctx.state(|state| state.cutovers.get(task).cloned());
     let mut checks = match cutover.filter(|cutover| cutover.stage() != CutoverStage::CutoverFinished) {
         None => Vec::new(),
+        // The SQL of an outdated plan may unlock the wrong accounts.
+        Some(_) if ctx.state(|state| state.has_held_cutover(task)) => Vec::new(),
         Some(cutover) if forced => describe_leftovers(ctx, &cutover)?,
         Some(cutover) => request_check(ctx, &cutover, |request| request.for_finish = true).await?.checks,
     };

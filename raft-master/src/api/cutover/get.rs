@@ -3,11 +3,12 @@ use std::time::Duration;
 
 use dm_proto::{
     error::{Code, Error},
-    pb::{Cutover, GetCutoverRequest, GetCutoverResponse},
+    pb::{Cutover, CutoverStage, GetCutoverRequest, GetCutoverResponse},
 };
 use dm_state::State;
 use tokio::time::{Instant, sleep_until};
 
+use super::marks::{unconfirmed_error, unconfirmed_marks};
 use crate::{context::LeaderContext, handler_error::HandlerError, leader::cutover_stall, node::now_ms};
 
 /// Limits `wait_ms`, so that a call ends well within its timeout.
@@ -26,14 +27,25 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
             () = sleep_until(deadline) => {}
         }
     }
+    let marks = unconfirmed_marks(&ctx, task).await?;
     let proposed = ctx.leader.proposed_switches.lock().get(task).cloned();
     Ok(ctx.state(|state| {
         let (cutover, now_ms) = (state.cutover_of(task), now_ms());
-        let error = cutover.and_then(|cutover| cutover_stall(state, &ctx.leader.workers, cutover, now_ms));
-        let cutover = cutover.map(|cutover| Cutover {
+        let error = match &marks {
+            Some(marks) => Some(unconfirmed_error(task, marks)),
+            None => cutover.and_then(|cutover| cutover_stall(state, &ctx.leader.workers, cutover, now_ms)),
+        };
+        let mut cutover = cutover.map(|cutover| Cutover {
             foreign_writes: cutover.unresolved_writes(state).into_iter().cloned().collect(),
             ..cutover.status.clone()
         });
+        // The SQL of an outdated plan may unlock the wrong accounts. Only an interrupted switch still needs its own.
+        if let Some(cutover) = &mut cutover
+            && marks.is_some()
+            && cutover.stage() != CutoverStage::CutoverFinished
+        {
+            cutover.servers.clear();
+        }
         GetCutoverResponse {
             result: true,
             msg: String::new(),
@@ -41,6 +53,7 @@ pub async fn get(ctx: LeaderContext, request: GetCutoverRequest) -> Result<GetCu
             error: error.map(Into::into),
             now_ms,
             proposed,
+            marks,
         }
     }))
 }

@@ -12,6 +12,7 @@ use super::{
     checklist::{check_replication, is_loading, obstacle_line},
     cleanup::check_finish,
     get::check_task_known,
+    marks::{unconfirmed_error, unconfirmed_marks},
     workers::{check_databases, check_queries, check_workers},
 };
 use crate::{
@@ -40,6 +41,12 @@ pub async fn operate(
         options.force || !options.allow.is_empty() || options.stop_writes() == StopWrites::Databases;
     ctx.require_cluster_version(if has_overrides { SWITCH_OVERRIDES_SINCE } else { CUTOVERS_SINCE })?;
     ctx.state(|state| check_task_known(state, &task))?;
+    // `--finish --force` changes no server, and is the way out.
+    let needs_record =
+        !request.force && !matches!(request.op(), CutoverOp::Propose | CutoverOp::CheckQueries);
+    if needs_record && let Some(marks) = unconfirmed_marks(&ctx, &task).await? {
+        return Err(unconfirmed_error(&task, &marks).into());
+    }
     let command = match request.op() {
         CutoverOp::Invalid => return Err(invalid_request_error(&task, "the operation is unknown").into()),
         CutoverOp::Check => return run_checklist(&ctx, &task, &options, true).await,

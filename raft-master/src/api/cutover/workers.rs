@@ -158,7 +158,8 @@ pub async fn request_check(
     send_check(ctx, &owner.map(|owner| owner.binding.worker).unwrap_or_default(), request).await
 }
 
-async fn send_check(
+/// Sends a request to `worker`.
+pub async fn send_check(
     ctx: &LeaderContext,
     worker: &str,
     request: AssignedCutover,

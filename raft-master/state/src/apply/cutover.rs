@@ -261,7 +261,7 @@ pub(crate) fn set_desired(state: &mut State, channels: &[Channel], stage: Stage)
         if let Some(subtask) = state.subtask_mut(&channel.task, &channel.source_id)
             && subtask.desired != stage
         {
-            subtask.desired = stage;
+            subtask.set_desired(stage);
             subtask.resume_serial += u64::from(stage == Stage::Running);
         }
     }

@@ -43,6 +43,11 @@ pub fn cutover_conflict<'a>(state: &'a State, body: &Body) -> Option<(&'a Cutove
                 "task {task} has been switched, and running it again could overwrite the application's data"
             )
         }
+        _ if writes && state.has_held_cutover(task) => {
+            format!(
+                "the masters were restored, and the servers have not confirmed the cutover of task {owner}"
+            )
+        }
         Body::StartTask(c) if cutover.is_active() && !c.sources.iter().all(is_own_source) => {
             format!("task {task} cannot get another source before the cutover of task {owner} is finished")
         }

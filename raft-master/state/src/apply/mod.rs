@@ -21,7 +21,7 @@ pub use validation::MAX_VERDICTS;
 use dm_proto::raft::{self, Command, Outcome, command::Body};
 
 use crate::{
-    history,
+    history, holds,
     incompatible::Incompatible,
     outcome::{code, done, refused},
     reencryption::reencrypt,
@@ -98,7 +98,9 @@ fn execute_command(state: &mut State, command: &Command) -> Result<Outcome, Inco
         Body::UndoSwitch(c) => Ok(cutover::undo_switch(state, c, at)),
         Body::FinishCutover(c) => Ok(cutover::finish_cutover(state, c, at)),
         Body::ReportLostEntry(c) => Ok(history::report_lost_entry(state, c)),
-        Body::AcceptHistory(c) => Ok(history::accept_history(state, c)),
+        Body::AcceptHistory(c) => history::accept_history(state, c),
+        Body::ResolveHolds(c) => holds::resolve_holds(state, &c.verdicts),
+        Body::ConfirmCutover(c) => Ok(done(state.unconfirmed_cutovers.remove(&c.task), 0)),
         Body::SetRetired(c) => {
             Ok(done(std::mem::replace(&mut state.retirement, c.reason.clone()) != c.reason, 0))
         }

@@ -51,7 +51,7 @@ pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Ou
         return Ok(refused(code::OPERATION_INVALID, message));
     }
     // Resume the subtask even if the operator is already pending.
-    subtask.desired = Stage::Running;
+    subtask.set_desired(Stage::Running);
     subtask.resume_serial += 1;
     if !same {
         subtask.operators.put(ErrorOperator { id, ..requested.clone() });

@@ -77,6 +77,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, proposed_at_ms: u64) -
             shards: None,
             validation: None,
             checkpoint_format: 0,
+            hold: raft::Hold::None,
         };
         if let Some(previous) = previous.remove(source) {
             subtask.inherit_from(previous);
@@ -120,8 +121,8 @@ pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incom
             continue;
         }
         // A running subtask is resumed too: it may have stopped with an error.
-        changed |= subtask.desired != stage || stage == Stage::Running;
-        subtask.desired = stage;
+        changed |= subtask.desired != stage || stage == Stage::Running || subtask.hold != raft::Hold::None;
+        subtask.set_desired(stage);
         if stage == Stage::Running {
             subtask.resume_serial += 1;
             subtask.safe_mode_until = subtask.safe_mode_until.max(c.safe_mode_until);
@@ -167,6 +168,9 @@ pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
     if task.subtasks.is_empty() {
         state.tasks.remove(&c.task);
         state.cutovers.retain(|task, cutover| *task != c.task || cutover.record.ever_switched);
+        if !state.cutovers.contains_key(&c.task) {
+            state.unconfirmed_cutovers.remove(&c.task);
+        }
     }
     done(changed, 0)
 }

@@ -12,6 +12,8 @@ use dm_state::{
 };
 use proptest::prelude::*;
 
+use crate::holds::confirm_subtasks;
+
 const WORKERS: [&str; 3] = ["w1", "w2", "w3"];
 const SOURCES: [&str; 4] = ["s1", "s2", "s3", "s4"];
 
@@ -199,7 +201,12 @@ impl Cluster {
                     assert!(!may_move || count(from) <= count(to) + 1, "{from} has more than {to}");
                 }
             }
-            Step::Recover => self.state = recovered(self.state.clone(), "next"),
+            Step::Recover => {
+                // The test needs its cluster version, and the workers confirm every subtask.
+                let cluster_version = self.state.cluster_version;
+                self.state = State { cluster_version, ..recovered(self.state.clone(), "next") };
+                self.expect_success(confirm_subtasks(&self.state));
+            }
             Step::StartTask(..) | Step::NextMetaStage(..) | Step::Transfer(..) => {}
         }
         self.settle();

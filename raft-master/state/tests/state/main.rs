@@ -6,6 +6,7 @@ mod commands;
 mod cutovers;
 mod diffs;
 mod formats;
+mod holds;
 mod operators;
 mod properties;
 mod shards;

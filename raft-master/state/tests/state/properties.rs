@@ -83,7 +83,10 @@ fn body() -> impl Strategy<Value = Body> {
             Body::ReportLostEntry(raft::WitnessedEntry { worker, seen: Some(seen) })
         }),
         1 => (task(), source()).prop_map(|(task, source_id)|
-            Body::AcceptHistory(raft::AcceptHistory { pause: vec![SubtaskKey { task, source_id }] })),
+            Body::AcceptHistory(raft::AcceptHistory { pause: vec![SubtaskKey { task, source_id }], verdicts: Vec::new() })),
+        1 => (task(), source(), 0..7i32).prop_map(|(task, source_id, hold)|
+            Body::ResolveHolds(raft::ResolveHolds { verdicts: vec![raft::HoldVerdict { task, source_id, hold }] })),
+        1 => task().prop_map(|task| Body::ConfirmCutover(raft::ConfirmCutover { task })),
         1 => ("[ab]", "[ab]").prop_map(|(previous, config)| {
             let file = raft::ReencryptedConfig { previous_hash: dm_state::config_hash(&previous), config };
             Body::Reencrypt(raft::Reencrypt { configs: vec![file] })

@@ -8,11 +8,16 @@ mod key_rotation;
 mod masters;
 mod recovery_as_root;
 mod rejected_members;
+mod restored_cutovers;
+mod restored_tasks;
 mod separated_masters;
 mod standby_workers;
 mod workers;
 
-use std::time::Duration;
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, Member, wait_until, wait_until_value};
@@ -58,6 +63,26 @@ pub async fn roles(cluster: &Cluster) -> Result<[String; 3]> {
     let mut masters = cluster.names(true);
     masters.sort_by_key(|name| *name != leader);
     masters.try_into().ok().context("three masters")
+}
+
+/// Saves the masters' state, and returns the file.
+async fn save_snapshot(cluster: &Cluster, name: &str) -> Result<PathBuf> {
+    let file = cluster.dir().join(name);
+    run(cluster, &["snapshot", "save", &file.display().to_string()]).await?;
+    Ok(file)
+}
+
+/// Replaces the only master by one that is recovered from `snapshot`.
+async fn restore_snapshot(cluster: &mut Cluster, snapshot: &Path) -> Result<()> {
+    cluster.lose_disk("m1")?;
+    cluster.member("m1")?.recover(snapshot).await?;
+    cluster.restart("m1")
+}
+
+/// Runs a command line that dmctl has printed.
+async fn run_printed(cluster: &Cluster, line: &str) -> Result<String> {
+    let arguments = line.strip_prefix("dmctl ").with_context(|| format!("not a dmctl command: {line}"))?;
+    run(cluster, &Vec::from_iter(arguments.split(' '))).await
 }
 
 /// Runs a dmctl command that prints text and must succeed.

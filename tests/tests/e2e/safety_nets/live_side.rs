@@ -5,7 +5,7 @@ use dm_tests::{FixtureOptions, call_api, pairs};
 use serde_json::json;
 
 use super::{TASK, prepare, wait_for_status, wait_for_text, with_holds};
-use crate::migrate::user::run_in_client;
+use crate::{migrate::user::run_in_client, operations::wait_for_finding};
 
 const SWITCH: [&str; 5] = ["cutover", TASK, "--stop-writes", "manual", "--yes"];
 /// The checkpoint's row with which a switch puts the target in charge.
@@ -29,6 +29,9 @@ async fn masters_that_have_forgotten_a_switch_cannot_repair_the_live_side() -> R
             m.cluster.member("m1")?.recover(&snapshot).await?;
             m.cluster.restart("m1")?;
             m.cluster.wait_ready().await?;
+            wait_for_finding(&m.cluster, "restore-paused", "dmctl cutover shop --status").await?;
+            // The seal protects the target even from an operator who ignores the finding.
+            m.cluster.dmctl(&["resume-task", TASK]).await?;
             wait_for_text(m, "has been switched according to its checkpoint").await?;
 
             let diff = m.cluster.dmctl(&["diff", TASK]).await?;

@@ -187,6 +187,8 @@ async fn check_saved_snapshot(cluster: &mut Cluster, unpacked: &Path, cluster_ve
     cluster.member("m1")?.recover(&snapshot).await?;
     cluster.restart("m1")?;
     cluster.wait_ready().await?;
+    // A state from before the holds existed is held too.
+    crate::operations::wait_for_finding(cluster, "restore-hold", "task running1 on source source1").await?;
     assert_export_unchanged(cluster, unpacked).await
 }
 

@@ -68,6 +68,11 @@ impl AuthorityStore {
         Ok(Self { data_dir: data_dir.to_owned(), state, stored: Mutex::new(stored) })
     }
 
+    /// Returns the directory of the file.
+    pub(super) fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
     /// Returns the highest accepted authority, or `None` before the first one.
     pub fn highest(&self) -> Option<Authority> {
         let accepted = &self.state.lock().accepted;
@@ -77,6 +82,7 @@ impl AuthorityStore {
             revision: accepted.revision,
             former_clusters: accepted.former_clusters.clone(),
             history: accepted.last_entry.map(SeenEntry::to_history),
+            epoch_counter: 0,
         })
     }
 

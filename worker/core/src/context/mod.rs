@@ -3,6 +3,7 @@ mod apply_gate;
 mod authority;
 mod authority_file;
 mod backoff;
+mod last_assignments;
 mod leader_contact;
 mod process;
 mod profile_cache;

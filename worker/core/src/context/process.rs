@@ -17,7 +17,10 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::{AuthorityError, AuthorityStore, LeaderContact, ProfileCache, recent_servers::RecentServers};
+use super::{
+    AuthorityError, AuthorityStore, LeaderContact, ProfileCache, last_assignments::LastAssignments,
+    recent_servers::RecentServers,
+};
 use crate::{metrics::Metrics, status::StatusRegistry};
 
 /// The reason why an assignment was rejected.
@@ -38,6 +41,7 @@ pub struct Process {
     /// A random id for this run of the process. A binding names both the worker and its incarnation.
     pub incarnation: u64,
     pub authority: AuthorityStore,
+    pub last_assignments: LastAssignments,
     /// The certificates and access rules.
     pub security: Security,
     pub statuses: StatusRegistry,
@@ -75,6 +79,7 @@ impl Process {
         Self {
             settings,
             incarnation: rand::random::<u64>().max(1),
+            last_assignments: LastAssignments::open(authority.data_dir(), authority.highest().as_ref()),
             authority,
             security,
             statuses: StatusRegistry::default(),
@@ -119,7 +124,13 @@ impl Process {
         self.assignment.subscribe()
     }
 
-    /// Returns the subtasks that the last assignment has told this worker to run.
+    /// Stores what the leaders have told this worker. It blocks on the disk.
+    pub fn flush_files(&self) {
+        self.authority.flush();
+        self.last_assignments.flush(self.contact.is_silent());
+    }
+
+    /// Returns the subtasks that the last assignment has told this worker to run. Only masters of earlier versions use it.
     pub fn running_subtasks(&self) -> Vec<SubtaskKey> {
         let mut keys = Vec::new();
         for source in self.assignment.borrow().iter().flat_map(|assignment| &assignment.sources) {
@@ -202,6 +213,9 @@ impl Process {
             }
             differs
         });
+        if let Some(applied) = self.assignment.borrow().clone() {
+            self.last_assignments.record_assignment(&authority, applied);
+        }
         self.statuses.set_applied_authority(Authority { history: None, ..authority });
         Ok(())
     }

@@ -39,6 +39,7 @@ pub use self::{
 };
 use super::{
     hook::locate_hook,
+    marks::read_marks,
     plan::Plan,
     topology::{Side, Topology},
 };
@@ -72,6 +73,10 @@ pub fn check_cutover<'a>(
     Box::pin(async move {
         let record = assigned.record.clone().unwrap_or_default();
         let mut response = CheckCutoverResponse::default();
+        if assigned.for_marks {
+            response.marks = Some(Box::pin(read_marks(assigned)).await);
+            return response;
+        }
         let checked = TIMEOUT.run_while_progressing("cannot check the servers", async {
             let topology = Topology::parse(assigned)?;
             if let Some(request) = &assigned.queries {

@@ -68,7 +68,8 @@ async fn seal_server(steps: &Steps, gate: &Gate, plan: ServerPlan) -> Result<Opt
     gate.main.execute("fence the task", &fences).await?;
     create_triggers(gate, steps.triggers.get(gate.key()).map_or(&[], Vec::as_slice)).await?;
     let tables = Vec::from_iter(steps.survey(gate.key())?.tables.iter().map(TableName::quoted));
-    let completions = seals(steps, gate).into_iter().map(|seal| seal.complete(&tables)).collect();
+    let completions =
+        seals(steps, gate).into_iter().map(|seal| seal.complete(steps.plan.switch_id, &tables)).collect();
     gate.main.execute("mark the task as switched", &plan.durably(completions)).await?;
     if gate.info.has_binlog() && gate.info.can(Capability::ReadBinlogPosition) {
         gate.binlog_end().await.map(Some)

@@ -6,6 +6,7 @@ use dm_consensus::{MemoryLog, create_recovered};
 use dm_failpoints::Safeguard;
 use dm_master::{leader::LinkState, machine::ClusterMachine, node::Node};
 use dm_proto::raft::{AcceptHistory, command::Body};
+use dm_state::State;
 
 use super::{SPARE, WORKERS, World};
 use crate::{
@@ -36,7 +37,7 @@ const INCIDENTS: [(Incident, &[Safeguard]); 12] = [
     (World::make_worker_read_only, &[Safeguard::AuthorityInMemory]),
     (World::fork_history, &[Safeguard::Witness, Safeguard::CompareStates]),
     (World::run_restore_drill, &[Safeguard::SuccessorConsent]),
-    (World::recover_and_start_lost_masters, &[Safeguard::Retirement]),
+    (World::recover_and_start_lost_masters, &[Safeguard::Retirement, Safeguard::ConfirmRestored]),
 ];
 
 impl World {
@@ -175,7 +176,8 @@ impl World {
 
     /// The workers know the drill's address, and restart during an election.
     fn run_restore_drill(&mut self, leader: usize) -> Outcome {
-        let drill = self.start_recovered_master(leader);
+        let snapshot = self.save_snapshot(leader);
+        let drill = self.start_recovered_master(leader, snapshot);
         for host in (self.masters.len()..).take(WORKERS - 1).chain([leader]) {
             self.kill(host, true, 1000);
         }
@@ -192,21 +194,29 @@ impl World {
         }
     }
 
+    /// The snapshot lacks a command that ends one subtask.
     fn recover_and_start_lost_masters(&mut self, leader: usize) -> Outcome {
+        let snapshot = self.save_snapshot_and_end_subtask(leader)?;
         self.oracle.history_is_broken = true;
-        let recovered = self.start_recovered_master(leader);
-        (0..self.masters.len()).for_each(|at| self.kill(at, true, REACTION_TIMEOUT_MS * 2));
+        let recovered = self.start_recovered_master(leader, snapshot);
+        (0..self.masters.len()).for_each(|at| self.kill(at, true, REACTION_TIMEOUT_MS * 4));
         self.wait_for("the workers to follow", |_| {
             recovered.node().is_some_and(|node| leads_all_workers(&node))
         })?;
+        self.check_restored_subtasks(&recovered)?;
         (0..self.masters.len()).for_each(|at| self.start(at));
         self.wait_for("the lost cluster to retire", |world| {
             world.leader().is_some_and(|at| world.node(at).state(|state, _| !state.retirement.is_empty()))
         })
     }
 
-    /// Starts a new cluster on the spare host, with the leader's state.
-    fn start_recovered_master(&mut self, leader: usize) -> MasterHandle {
+    /// Returns the leader's state with its log index.
+    pub(super) fn save_snapshot(&self, leader: usize) -> (State, u64) {
+        self.node(leader).state(|state, index| (state.clone(), index))
+    }
+
+    /// Starts a new cluster on the spare host, with a snapshot of the leader.
+    fn start_recovered_master(&mut self, leader: usize, (state, index): (State, u64)) -> MasterHandle {
         let handle = MasterHandle::default();
         let master = Master {
             name: SPARE.to_owned(),
@@ -217,7 +227,6 @@ impl World {
             handle: handle.clone(),
             ..self.master(leader)
         };
-        let (state, index) = self.node(leader).state(|state, index| (state.clone(), index));
         let machine = ClusterMachine::from_state(dm_state::recovered(state, "recovered"));
         create_recovered(&master.consensus_config(), "recovered", index, &machine, None).unwrap();
         self.spare.start(master.run());

@@ -2,6 +2,7 @@
 mod excluded_worker;
 mod faults;
 mod incidents;
+mod old_snapshot;
 mod promises;
 
 use std::{path::Path, sync::Arc, time::Duration};

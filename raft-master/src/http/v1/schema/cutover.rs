@@ -116,6 +116,8 @@ pub struct CutoverPosition {
 pub enum CutoverSide {
     Source,
     Target,
+    /// The masters were restored, and the marks on the servers do not show the side.
+    Unknown,
 }
 
 /// The running or the last switch of a task.
@@ -145,6 +147,12 @@ pub struct Cutover {
     pub error: Option<ErrorWithMessage>,
     pub reverse_tasks: Vec<String>,
     pub foreign_writes: Vec<ForeignWrite>,
+    /// The marks on the servers, if the masters were restored and these do not confirm the switch. They decide `in_charge`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<String>,
+    /// With `marks`: the steps for the operator.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub procedure: Vec<String>,
 }
 
 /// An entry of the timeline.

@@ -38,11 +38,19 @@ pub fn cutover_plan_json(plan: pb::OperateCutoverResponse) -> CutoverPlan {
 /// Converts the running or the last switch.
 pub fn cutover_json(response: pb::GetCutoverResponse) -> Cutover {
     let cutover = response.cutover.unwrap_or_default();
+    let in_charge = match cutover.side_in_charge(response.marks.as_ref()) {
+        pb::MarkedSide::MarkedSource => CutoverSide::Source,
+        pb::MarkedSide::MarkedTarget => CutoverSide::Target,
+        pb::MarkedSide::MarkedUnknown => CutoverSide::Unknown,
+    };
+    let pb::CutoverMarks { marks, procedure, .. } = response.marks.unwrap_or_default();
     Cutover {
         id: cutover.id,
         stage: cutover.stage().label().to_owned(),
         settled: cutover.stage().is_settled(),
-        in_charge: if cutover.target_in_charge() { CutoverSide::Target } else { CutoverSide::Source },
+        in_charge,
+        marks,
+        procedure,
         back: cutover.is_back(),
         stop_writes: match cutover.options.unwrap_or_default().stop_writes() {
             pb::StopWrites::Accounts => StopWrites::Accounts,

@@ -134,6 +134,16 @@ fn recovery_keeps_a_complete_switch_and_abandons_a_running_one() {
         cluster.switch(false, CutoverSwitched);
         cluster.switch(true, stage);
         cluster.state = recovered(cluster.state.clone(), "next");
+        assert_eq!(cluster.state.has_held_cutover("t_reverse"), stage == CutoverSwitched);
+        if stage == CutoverSwitched {
+            assert!(
+                cluster.run(set_stage("t", Stage::Running)).is_err(),
+                "the servers have not confirmed the switch"
+            );
+        }
+        cluster.run(crate::holds::confirm_subtasks(&cluster.state)).unwrap();
+        let confirmation = dm_proto::raft::ConfirmCutover { task: "t".into() };
+        cluster.run(dm_proto::raft::command::Body::ConfirmCutover(confirmation)).unwrap();
         cluster.bind_sources();
         assert!(!cluster.advance() && !cluster.is_running("t_reverse"));
         assert_eq!(cluster.stage(), if stage == CutoverSwitched { stage } else { CutoverFinished });
