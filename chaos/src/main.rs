@@ -5,9 +5,8 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use dm_chaos::{
-    attack::{self, AttackOutcome},
-    bench,
-    run::{Options, Scenario, Sources, Target},
+    attack, bench,
+    run::{Options, Scenario, Sources, Target, Verdict},
 };
 
 #[derive(Parser)]
@@ -64,9 +63,9 @@ enum Command {
         #[arg(long)]
         target_distance: Option<u64>,
         /// The two sources: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8. One
-        /// name applies to both.
-        #[arg(long, value_name = "FIRST,SECOND", default_value_t)]
-        sources: Sources,
+        /// name applies to both. By default, mariadb, with mysql-8.0 as the second source if that is installed.
+        #[arg(long, value_name = "FIRST,SECOND")]
+        sources: Option<Sources>,
         /// The target: a server as for `--sources`, where mysql means 8.4, or tidb-stand-in.
         #[arg(long, default_value = "mariadb")]
         target: Target,
@@ -90,6 +89,12 @@ enum Command {
         /// How long to inject faults.
         #[arg(long, default_value_t = 5.0)]
         minutes: f64,
+        /// Continue past `--minutes` until each fault has run once.
+        #[arg(long)]
+        each_once: bool,
+        /// The time in seconds for which a fault waits for a successor of the leader or of a source's worker.
+        #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..))]
+        failover_timeout: u32,
         /// Transactions per second to write on each source.
         #[arg(long, default_value_t = 100)]
         tps: u32,
@@ -250,7 +255,7 @@ async fn main() -> ExitCode {
                         distances,
                         target_distance,
                         force_duplicate,
-                        sources,
+                        sources: sources.unwrap_or_else(Sources::installed),
                         target,
                         out,
                     })
@@ -259,7 +264,16 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),
             }
         }
-        Command::Attack { file, seed, minutes, tps, patience: recovery_timeout, out } => {
+        Command::Attack {
+            file,
+            seed,
+            minutes,
+            each_once,
+            failover_timeout,
+            tps,
+            patience: recovery_timeout,
+            out,
+        } => {
             let seed = seed.unwrap_or_else(rand::random);
             match Duration::try_from_secs_f64(minutes * 60.0) {
                 Ok(time) => {
@@ -268,19 +282,21 @@ async fn main() -> ExitCode {
                         file,
                         seed,
                         time,
+                        each_once,
+                        failover_timeout: Duration::from_secs(failover_timeout.into()),
                         tps,
                         recovery_timeout,
                         out,
                     }))
                     .await
                     {
-                        Ok(AttackOutcome::PartlyUnconfirmed) => {
+                        Ok(Verdict::Unconfirmed) => {
                             println!(
-                                "UNCONFIRMED: nothing failed, but some faults were not tested; see above"
+                                "UNCONFIRMED: nothing failed, but some faults are not shown to be survived; see above"
                             );
                             return ExitCode::SUCCESS;
                         }
-                        outcome => outcome.map(|outcome| outcome == AttackOutcome::Passed),
+                        outcome => outcome.map(|verdict| verdict == Verdict::Ok),
                     }
                 }
                 Err(error) => Err(anyhow::anyhow!("invalid --minutes {minutes}: {error}")),

@@ -95,6 +95,14 @@ impl Probe {
         lock(&self.observed).longest_gap(from, to)
     }
 
+    /// Returns the start and the length of the longest gap between the arrival of the first row and now.
+    pub fn longest_pause(&self) -> Option<(Instant, Duration)> {
+        let observed = lock(&self.observed);
+        let arrivals = observed.seen.iter().map(|(_, at)| *at);
+        let ends = arrivals.clone().skip(1).chain([Instant::now()]);
+        arrivals.zip(ends).map(|(start, end)| (start, end - start)).max_by_key(|(_, length)| *length)
+    }
+
     /// Stops the probe and returns the number of rows written.
     pub async fn stop(self) -> Result<u64> {
         self.stop.cancel();

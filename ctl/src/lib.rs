@@ -21,7 +21,7 @@ mod output;
 mod parse_error;
 mod passwords;
 mod private_cluster;
-mod profile;
+pub mod profile;
 mod query_log;
 mod retry;
 mod shell_words;

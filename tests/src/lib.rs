@@ -33,12 +33,13 @@ pub use background::{BACKGROUND_REST, BackgroundLog};
 pub use certificates::{Authority, Certificate, replace_file};
 pub use cluster::{
     Cluster, ClusterOptions, DmctlOutput, Hold, Member, SourceFile, SpareHost, TaskFile, bin_dir,
-    clocks_can_move,
+    clocks_can_move, isolated_command,
 };
 pub use compare::{Diff, TableDiff, compare, compare_databases};
 pub use database::{
     DataCopy, Database, DatabaseOptions, Flavor, Flush, SOURCE_GLOBAL_PRIVILEGES, SOURCE_PRIVILEGES,
-    SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER, copy_tree,
+    SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER, copy_tree, find_program,
+    is_in_checkout,
 };
 pub use disk::Disk;
 pub use earlier_release::{InstalledPrograms, Release};

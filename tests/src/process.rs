@@ -11,6 +11,17 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
+/// The variables that connect `dmctl` to a cluster. The demo and dm-chaos may run in a shell that is set up for production.
+pub(crate) const CONNECTION_VARIABLES: [&str; 7] = [
+    "DM_PROFILE",
+    "DM_MASTER_ADDR",
+    "DM_DATA_DIR",
+    "DM_SSL_CA",
+    "DM_SSL_CERT",
+    "DM_SSL_KEY",
+    "DM_JOIN_TOKEN_PATH",
+];
+
 /// How long the kernel may take to start a process, or to terminate it after SIGKILL.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -98,6 +109,9 @@ impl Program {
         command.args(["--pdeathsig", "KILL", "--"]).arg(&self.program).args(&self.args);
         // A pass of the background verification would otherwise begin at some point of any test that is slow enough.
         command.env(crate::BACKGROUND_REST, "86400000");
+        for variable in CONNECTION_VARIABLES {
+            command.env_remove(variable);
+        }
         command.envs(self.env.iter().map(|(k, v)| (k, v))).stdin(Stdio::null());
         match &self.output {
             Some(file) => {

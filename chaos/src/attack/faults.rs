@@ -2,26 +2,28 @@
 
 use std::{
     process::Stdio,
+    sync::OnceLock,
     time::{Duration, Instant},
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::GetOverviewResponse;
 use dm_tests::{wait_until_value, within};
-use rand::{RngExt as _, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt as _, rngs::StdRng, seq::SliceRandom as _};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{Ledger, OPERATION_TIMEOUT, Options, observer::Observer, plan::Plan};
-use crate::run::{checks::HealthChecks, nemesis::Injected, timeline::Timeline};
+use super::{
+    Ledger, OPERATION_TIMEOUT, Options,
+    attempt::Attempt,
+    observer::Observer,
+    plan::Plan,
+    watch::{FaultWatch, Hold, longest_pause},
+};
+use crate::run::{checks::HealthChecks, nemesis::Injected, report::Verdict, timeline::Timeline};
 
 const FAULT_DURATION_MS: std::ops::Range<u64> = 200..7000;
 const FAULT_INTERVAL_MS: std::ops::Range<u64> = 500..3000;
-/// A fault without a visible effect lasts this long, which exceeds the default leases.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// A pause of replication of this length is the effect of a fault, such as a frozen database.
-const STALL: Duration = Duration::from_secs(3);
 
 pub struct Attacker<'a> {
     pub plan: &'a Plan,
@@ -32,132 +34,125 @@ pub struct Attacker<'a> {
     pub stop: &'a CancellationToken,
 }
 
-/// The effects of a fault that were observed so far.
-#[derive(Default)]
-struct Effects {
-    first: Option<String>,
-    /// The time from the start of the command until another master responded as the leader.
-    successor: Option<Duration>,
-}
-
 impl Attacker<'_> {
-    /// Injects and heals faults until the time is up or `stop` is cancelled.
+    /// Injects and heals faults until the time is up, `stop` is cancelled, or a fault has failed. Each fault runs once
+    /// before any is repeated.
     pub async fn run(
         &self,
         random: &mut StdRng,
-        injected: &mut Vec<Injected>,
+        attempts: &mut Vec<Attempt>,
         checks: &mut HealthChecks,
     ) -> Result<()> {
         self.wait_for_replication(Instant::now()).await.context(
             "no rows reached the target before the first fault; check that the task migrates the schemas \
              listed in [[sources]]",
         )?;
+
         let end = Instant::now() + self.options.time;
-        while Instant::now() < end && !self.stop.is_cancelled() {
-            let fault = self.plan.faults.keys().choose(random).context("the [faults] section is empty")?;
+        let mut round = Vec::new();
+        loop {
+            let must_continue = self.options.each_once && attempts.len() < self.plan.faults.len();
+            if self.stop.is_cancelled() || (Instant::now() >= end && !must_continue) {
+                return Ok(());
+            }
+            if round.is_empty() {
+                round.extend(self.plan.faults.keys());
+                round.shuffle(random);
+            }
+            let fault = round.pop().context("the [faults] section is empty")?;
             let before =
                 wait_healthy(self.observer, &Default::default(), self.options.recovery_timeout).await?;
+
             let begun = Instant::now();
-            let mut entry = self.inject_and_heal(fault, &before, random).await?;
-            let resumed = self.wait_for_replication(Instant::now()).await;
-            if resumed.is_ok() && entry.effect.is_some() {
-                // Rows still arrive while a command such as ssh is starting, so the pause marks the fault.
-                entry.first_row = Some(self.longest_pause(begun).as_secs_f64());
+            let (mut attempt, commands) = self.inject_and_heal(fault, &before, random).await?;
+            let recovery = match commands {
+                Ok(()) => self.wait_for_recovery(&mut attempt, &before, begun).await,
+                Err(error) => Err(error),
+            };
+            match recovery {
+                Ok(()) => {
+                    checks.members_returned += 1;
+                    // Earlier versions have no alarms.
+                    checks.no_false_alarm += u64::from(before.failure_tolerance.is_some());
+                    self.timeline.record("recovered".to_owned());
+                }
+                Err(error) => attempt.fail(&error),
             }
-            injected.push(entry);
-            resumed.with_context(|| format!("after {fault}"))?;
-            wait_healthy(self.observer, &before, self.options.recovery_timeout)
-                .await
-                .with_context(|| format!("{fault} has not ended; check its command in [heal]"))?;
-            checks.members_returned += 1;
-            // Earlier versions have no alarms.
-            checks.no_false_alarm += u64::from(before.failure_tolerance.is_some());
-            self.timeline.record("recovered".to_owned());
+
+            // Further faults would only add to the damage, and hide its cause.
+            let failure = (attempt.outcome.verdict == Verdict::Failed).then(|| attempt.outcome.text.clone());
+            attempts.push(attempt);
+            if let Some(failure) = failure {
+                bail!("{fault}: {failure}");
+            }
             let rest = Duration::from_millis(random.random_range(FAULT_INTERVAL_MS));
             self.stop.run_until_cancelled(sleep(rest)).await;
         }
-        Ok(())
     }
 
+    /// Returns what the fault has shown, and whether its commands have succeeded. Fails only before the injection.
     async fn inject_and_heal(
         &self,
         fault: &str,
         before: &GetOverviewResponse,
         random: &mut StdRng,
-    ) -> Result<Injected> {
-        let hold = Duration::from_millis(random.random_range(FAULT_DURATION_MS));
+    ) -> Result<(Attempt, Result<()>)> {
+        let is_outage = self.plan.outages.contains(fault);
+        let hold = Hold {
+            at_least: Duration::from_millis(random.random_range(FAULT_DURATION_MS)),
+            failover_timeout: if is_outage { None } else { Some(self.options.failover_timeout) },
+        };
         let variables = self.observer.role_variables(before, random);
+        let direct = self.observer.find_direct_masters(before).await?;
+
         self.timeline.record(fault.to_owned());
         let begun = Instant::now();
-        let confirmed = CancellationToken::new();
-        let inject = async {
+        let mut watch = FaultWatch::new(self.observer, self.ledgers, self.timeline, before, begun);
+        let command_ended = OnceLock::new();
+        let inject_until_stopped = async {
             run_shell_command(fault, &self.plan.faults[fault], &variables).await?;
-            let lasting =
-                futures::future::join(sleep(hold), confirmed.run_until_cancelled(sleep(EFFECT_TIMEOUT)));
-            self.stop.run_until_cancelled(lasting).await;
+            command_ended.get_or_init(Instant::now);
+            self.stop.cancelled().await;
             anyhow::Ok(())
         };
-        let mut effects = Effects::default();
         let injection = tokio::select! {
-            injection = inject => injection,
-            never = self.watch(before, begun, &mut effects, &confirmed) => match never {},
+            injection = inject_until_stopped => injection,
+            () = watch.run(&direct, hold, || command_ended.get().copied()) => Ok(()),
         };
-        // Heal even if the command failed, because it may have taken partial effect.
-        if let Some(command) = self.plan.heal.get(fault) {
-            run_shell_command(&format!("heal {fault}"), command, &variables).await?;
+        let injected = Injected::from_command(fault, self.timeline.seconds(begun), 0.0);
+        let mut attempt = Attempt::new(injected, watch.finish(), is_outage);
+        if injection.is_ok() {
+            self.timeline.record(attempt.describe());
         }
-        injection?;
-        self.timeline.record(match effects.first {
-            Some(_) => format!("healed: {fault}"),
-            None => format!("unconfirmed: {fault} has had no visible effect"),
-        });
-        Ok(Injected {
-            effect: effects.first,
-            successor: effects.successor.map(|time| time.as_secs_f64()),
-            counted_from: "injection",
-            ..Injected::from_command(
-                fault,
-                self.timeline.seconds(begun),
-                self.timeline.seconds(Instant::now()),
-            )
-        })
+
+        // Heal even if the command failed, because it may have taken partial effect.
+        let mut healing = Ok(());
+        if let Some(command) = self.plan.heal.get(fault) {
+            healing = run_shell_command(&format!("heal {fault}"), command, &variables).await;
+        }
+        attempt.injected.healed = self.timeline.seconds(Instant::now());
+        if healing.is_ok() {
+            self.timeline.record(format!("healed: {fault}"));
+        }
+        Ok((attempt, healing.and(injection)))
     }
 
-    /// Records the `effects` of a fault, and cancels `confirmed` at the first one.
-    async fn watch(
+    /// Waits until rows arrive again and all members are back, and records the pause since `begun`.
+    async fn wait_for_recovery(
         &self,
+        attempt: &mut Attempt,
         before: &GetOverviewResponse,
         begun: Instant,
-        effects: &mut Effects,
-        confirmed: &CancellationToken,
-    ) -> std::convert::Infallible {
-        loop {
-            if effects.first.is_none() {
-                let stall = (self.longest_pause(begun) >= STALL).then(|| "replication has paused".to_owned());
-                effects.first = self.observer.find_effect(before).await.or(stall);
-                if let Some(effect) = &effects.first {
-                    self.timeline.record(format!("confirmed: {effect}"));
-                }
-            }
-            if effects.first.is_some() {
-                if effects.successor.is_none()
-                    && self.observer.overview().await.is_ok_and(|now| now.leader != before.leader)
-                {
-                    effects.successor = Some(begun.elapsed());
-                }
-                confirmed.cancel();
-            }
-            sleep(POLL_INTERVAL).await;
+    ) -> Result<()> {
+        self.wait_for_replication(Instant::now()).await.context("replication has not resumed")?;
+        if attempt.injected.effect.is_some() {
+            // Rows still arrive while a command such as ssh is starting, so the pause marks the fault.
+            attempt.injected.first_row = Some(longest_pause(self.ledgers, begun).as_secs_f64());
         }
-    }
-
-    /// Returns the longest time since `from` in which no new row of some source has reached the target.
-    fn longest_pause(&self, from: Instant) -> Duration {
-        self.ledgers
-            .iter()
-            .map(|ledger| ledger.probe.longest_gap(from, Instant::now()))
-            .max()
-            .unwrap_or_default()
+        wait_healthy(self.observer, before, self.options.recovery_timeout)
+            .await
+            .context("the fault has not ended; check its command in [heal]")?;
+        Ok(())
     }
 
     /// Waits until a row inserted after `from` has reached the target from every source.

@@ -1,8 +1,11 @@
 //! `dm-chaos attack` injects faults into the user's cluster with the user's commands, while it writes and
 //! checks a set of test tables (the ledger).
+mod attempt;
+mod failover;
 mod faults;
 mod observer;
 mod plan;
+mod watch;
 
 use std::{
     path::PathBuf,
@@ -12,7 +15,7 @@ use std::{
 use anyhow::{Result, bail};
 use dm_proto::{
     CHAOS_DOCUMENT_KIND,
-    pb::{DocumentOp, OperateDocumentRequest},
+    pb::{DocumentOp, GetOverviewResponse, OperateDocumentRequest},
 };
 use dm_tests::{Workload, WorkloadOptions, compare, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
@@ -20,6 +23,7 @@ use rand::{SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{
+    attempt::{Attempt, describe_unconfirmed, failover_properties, never_run},
     faults::{Attacker, wait_healthy},
     observer::Observer,
     plan::{Plan, Source},
@@ -29,10 +33,9 @@ use crate::{
     run::{
         checks::{self, Summary},
         history::{OperatorGate, Operators, Register},
+        inventory::Inventory,
         masters, members,
-        nemesis::Injected,
-        page::page,
-        report::{Report, RunIdentity},
+        report::{Report, RunIdentity, Verdict},
         samples,
         timeline::Timeline,
     },
@@ -53,6 +56,10 @@ pub struct Options {
     pub seed: u64,
     /// How long to inject faults.
     pub time: Duration,
+    /// Whether the attack continues past `time` until each fault has run.
+    pub each_once: bool,
+    /// How long a fault waits for a successor of the leader or of an owner.
+    pub failover_timeout: Duration,
     /// Transactions per second on each source.
     pub tps: u32,
     /// The timeout for replication to resume after a fault, and for the tables to match at the end.
@@ -61,13 +68,20 @@ pub struct Options {
     pub out: PathBuf,
 }
 
-/// The result of an attack.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AttackOutcome {
-    Passed,
-    /// Nothing has failed, but some commands have had no visible effect.
-    PartlyUnconfirmed,
-    Failed,
+impl Options {
+    /// Returns the command line that repeats the attack.
+    fn command(&self) -> String {
+        format!(
+            "dm-chaos attack {} --seed {} --minutes {}{} --tps {} --failover-timeout {} --patience {}",
+            self.file.display(),
+            self.seed,
+            self.time.as_secs_f64() / 60.0,
+            if self.each_once { " --each-once" } else { "" },
+            self.tps,
+            self.failover_timeout.as_secs(),
+            self.recovery_timeout.as_secs()
+        )
+    }
 }
 
 /// The writers and the failover probe of one source.
@@ -78,24 +92,22 @@ struct Ledger<'a> {
 }
 
 /// Injects faults, checks the ledger and writes the report. After a signal, the active fault is healed first.
-pub async fn run(options: Options) -> Result<AttackOutcome> {
+pub async fn run(options: Options) -> Result<Verdict> {
     let plan = Plan::read(&options.file)?;
-    let command = format!(
-        "dm-chaos attack {} --seed {} --minutes {} --tps {} --patience {}",
-        options.file.display(),
-        options.seed,
-        options.time.as_secs_f64() / 60.0,
-        options.tps,
-        options.recovery_timeout.as_secs()
-    );
+    let command = options.command();
     println!("==> {command}");
+    Report::remove_previous(&options.out)?;
     for source in &plan.sources {
         within(OPERATION_TIMEOUT, &source.id, check_schema_is_dedicated(source)).await?;
     }
-    let target = within(OPERATION_TIMEOUT, "connect to the target", Conn::new(plan.target()?)).await?;
-    within(OPERATION_TIMEOUT, "close a connection", target.disconnect()).await?;
     let observer = Observer::new(&plan)?;
     let overview = wait_healthy(&observer, &Default::default(), options.recovery_timeout).await?;
+    let inventory = describe_cluster(&plan, &overview).await?;
+    println!("==> cluster {}, with the masters at {}", inventory.cluster_id, plan.masters);
+    let mut warnings = Observer::spare_warnings(&overview);
+    for warning in &warnings {
+        println!("==> WARNING: {warning}");
+    }
 
     let timeline = Timeline::start();
     let mut ledgers = Vec::new();
@@ -130,11 +142,18 @@ pub async fn run(options: Options) -> Result<AttackOutcome> {
     let members = members::watch(plan.security()?, plan.masters.clone(), timeline.clone(), watched.clone());
     let members = AbortOnDropHandle::new(tokio::spawn(members));
 
-    let mut injected = Vec::new();
+    let mut attempts = Vec::new();
     let mut findings = Vec::new();
     let mut summary = Summary::default();
     let mut random = StdRng::seed_from_u64(options.seed);
-    let operators = start_operators(&plan, overview.failure_tolerance.is_some(), &mut random).await?;
+    let operators = match start_operators(&plan, overview.failure_tolerance.is_some(), &mut random).await? {
+        Ok(operators) => Some(operators),
+        Err(reason) => {
+            println!("==> NOT TESTED: the masters' responses, because {reason}");
+            warnings.push(format!("the masters' responses were not tested, because {reason}"));
+            None
+        }
+    };
     let attacker = Attacker {
         plan: &plan,
         options: &options,
@@ -143,9 +162,10 @@ pub async fn run(options: Options) -> Result<AttackOutcome> {
         timeline: &timeline,
         stop: &stop,
     };
-    if let Err(error) = Box::pin(attacker.run(&mut random, &mut injected, &mut summary.health_checks)).await {
+    if let Err(error) = Box::pin(attacker.run(&mut random, &mut attempts, &mut summary.health_checks)).await {
         findings.push(format!("{error:#}"));
     }
+    summary.longest_pause = samples::longest_pause(ledgers.iter().map(|ledger| &ledger.probe), &timeline);
     watched.cancel();
     let samples = within(OPERATION_TIMEOUT, "stop the sampler", samples).await?;
     within(OPERATION_TIMEOUT, "stop the member monitor", members).await??;
@@ -170,25 +190,48 @@ pub async fn run(options: Options) -> Result<AttackOutcome> {
     }
     summary.converged = stopped.elapsed().as_secs_f64();
     findings.append(&mut summary.findings);
-    if !injected.is_empty() && injected.iter().all(|fault| fault.effect.is_none()) {
+    if !attempts.is_empty() && attempts.iter().all(|attempt| attempt.injected.effect.is_none()) {
         findings
             .push("no command in [faults] has had a visible effect, so no failover was tested".to_owned());
     }
-    let unconfirmed = describe_unconfirmed(&plan, &injected);
-    let title = RunIdentity { command, scenario: "attack".to_owned(), seed: options.seed };
-    let report = Report::new(title, &timeline, injected, samples, summary, findings);
-    let written = report.write(&options.out, &page(&report));
+
+    let title = RunIdentity { command, scenario: "attack".to_owned(), seed: options.seed, inventory };
+    let injected = attempts.iter().map(|attempt| attempt.injected.clone()).collect();
+    let mut report = Report::new(title, &timeline, injected, samples, summary, findings);
+    report.warnings = warnings;
+    add_attempts(&mut report, &plan, attempts);
+    // Write first, because printing fails if the reader of the output has exited.
+    let written = report.write(&options.out);
     report.print();
-    for line in &unconfirmed {
-        println!("UNCONFIRMED: {line}");
-    }
     println!("==> {}", written?.display());
     println!("==> the ledger tables were kept; to remove them, drop their schema on each source");
-    Ok(match (report.findings.is_empty(), unconfirmed.is_empty()) {
-        (false, _) => AttackOutcome::Failed,
-        (true, false) => AttackOutcome::PartlyUnconfirmed,
-        (true, true) => AttackOutcome::Passed,
-    })
+    Ok(report.verdict())
+}
+
+/// Adds what the faults have confirmed, and what they have not.
+fn add_attempts(report: &mut Report, plan: &Plan, attempts: Vec<Attempt>) {
+    report.add_properties(failover_properties(&attempts));
+    report.unconfirmed = describe_unconfirmed(plan, &attempts);
+    report.never_run = never_run(plan, &attempts);
+    if !report.never_run.is_empty() {
+        let reason = if report.findings.is_empty() {
+            "To run every fault, add --each-once or raise --minutes"
+        } else {
+            "An attack stops at its first failure"
+        };
+        report.unconfirmed.push(format!("{} never ran. {reason}", report.never_run.join(", ")));
+    }
+    report.outcomes = attempts.into_iter().map(|attempt| attempt.outcome).collect();
+}
+
+/// Lists the members and the database servers for the report.
+async fn describe_cluster(plan: &Plan, overview: &GetOverviewResponse) -> Result<Inventory> {
+    let mut inventory = Inventory::of_cluster(&plan.security()?, overview).await;
+    for source in &plan.sources {
+        inventory.add_server("source", &source.id, source.opts()?).await?;
+    }
+    inventory.add_server("target", "", plan.target()?).await?;
+    Ok(inventory)
 }
 
 /// Fails if the source's schema contains a table that is not part of the ledger, to avoid writing into real
@@ -213,13 +256,15 @@ async fn check_schema_is_dedicated(source: &Source) -> Result<()> {
     Ok(())
 }
 
-/// Starts the clients that check the masters' responses, unless the user's role or the masters' version prevents it.
-async fn start_operators(plan: &Plan, is_supported: bool, random: &mut StdRng) -> Result<Option<Operators>> {
+/// Starts the clients that check the masters' responses. The inner error says why the user's role or the masters' version
+/// prevents that.
+async fn start_operators(
+    plan: &Plan,
+    is_supported: bool,
+    random: &mut StdRng,
+) -> Result<Result<Operators, String>> {
     if !is_supported {
-        println!(
-            "==> NOT TESTED: the masters' responses, because the requests would fill the audit log of this version"
-        );
-        return Ok(None);
+        return Ok(Err("the requests would fill the audit log of this version".to_owned()));
     }
     let security = plan.security()?;
     // The documents of an interrupted or concurrent attack must not look like this one's.
@@ -241,25 +286,12 @@ async fn start_operators(plan: &Plan, is_supported: bool, random: &mut StdRng) -
                     &OperatorGate::default(),
                     random,
                 )
-                .map(Some);
+                .map(Ok);
             }
             Err(status) => status.message().clone_into(&mut rejection),
         }
     }
-    println!("==> NOT TESTED: the masters' responses, because they reject changes: {rejection}");
-    Ok(None)
-}
-
-/// Returns a line for each fault that has sometimes had no effect.
-fn describe_unconfirmed(plan: &Plan, injected: &[Injected]) -> Vec<String> {
-    let describe = |name: &String| {
-        let attempts = injected.iter().filter(|entry| entry.fault == *name);
-        let unconfirmed = attempts.clone().filter(|entry| entry.effect.is_none()).count();
-        (unconfirmed > 0).then(|| {
-            format!("{name} has had no visible effect in {unconfirmed} of {} attempts", attempts.count())
-        })
-    };
-    plan.faults.keys().filter_map(describe).collect()
+    Ok(Err(format!("they reject changes: {rejection}")))
 }
 
 /// Stops a source's writers, then checks that its ledger is complete and identical on the source and the

@@ -1,36 +1,88 @@
 //! Observes a user's cluster from outside, to confirm that a fault has taken effect and has ended.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Result, bail, ensure};
+use dm_net::Security;
 use dm_proto::{
     FindingKind,
-    pb::{GetOverviewRequest, GetOverviewResponse, SubtaskState, master_client::MasterClient},
+    pb::{
+        GetMasterStatusRequest, GetOverviewRequest, GetOverviewResponse, SubtaskState,
+        master_client::MasterClient,
+    },
 };
-use futures::future::select_ok;
+use futures::future::{join_all, select_ok};
 use rand::{rngs::StdRng, seq::IteratorRandom};
 use tonic::transport::Channel;
 
-use super::plan::Plan;
+use super::{
+    failover::{MasterProbe, OverviewPoll, has_restarted, voters},
+    plan::Plan,
+};
 use crate::run::masters;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A worker's start time is derived from its uptime, so it varies slightly.
-const START_TIME_TOLERANCE_MS: u64 = 1000;
 
 /// Reads the overview of the attacked task.
 pub struct Observer<'a> {
     plan: &'a Plan,
+    security: Security,
     masters: Vec<MasterClient<Channel>>,
+}
+
+/// A client for each online master, by name. Empty if this host cannot reach them all, as behind a load balancer.
+pub struct DirectMasters(BTreeMap<String, MasterClient<Channel>>);
+
+impl DirectMasters {
+    pub fn is_complete(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Finds the masters that respond, with or without a leader.
+    pub async fn probe(&self) -> MasterProbe {
+        let requested = Instant::now();
+        let names = join_all(self.0.values().cloned().map(query_name)).await;
+        MasterProbe { requested, finished: Instant::now(), responding: names.into_iter().flatten().collect() }
+    }
+}
+
+/// Returns the name of the master, if it responds.
+async fn query_name(mut master: MasterClient<Channel>) -> Option<String> {
+    let request = master.get_master_status(GetMasterStatusRequest::default());
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, request).await.ok()?.ok()?;
+    Some(response.into_inner().name)
 }
 
 impl<'a> Observer<'a> {
     pub fn new(plan: &'a Plan) -> Result<Self> {
-        Ok(Self { plan, masters: masters::clients(&plan.security()?, &plan.masters, REQUEST_TIMEOUT)? })
+        let security = plan.security()?;
+        let masters = masters::clients(&security, &plan.masters, REQUEST_TIMEOUT)?;
+        Ok(Self { plan, security, masters })
     }
 
     /// Returns the overview from the first master that responds.
     pub async fn overview(&self) -> Result<GetOverviewResponse> {
+        self.first_overview(self.masters.iter()).await
+    }
+
+    /// Requests the overview during a fault, which may have taken all masters that the file names.
+    pub async fn poll_overview(&self, direct: &DirectMasters) -> OverviewPoll {
+        let requested = Instant::now();
+        let overview = if direct.is_complete() {
+            self.first_overview(direct.0.values()).await
+        } else {
+            self.overview().await
+        };
+        OverviewPoll { requested, finished: Instant::now(), overview: overview.ok() }
+    }
+
+    async fn first_overview(
+        &self,
+        masters: impl Iterator<Item = &MasterClient<Channel>>,
+    ) -> Result<GetOverviewResponse> {
         let query = async |mut master: MasterClient<Channel>| {
             let request = GetOverviewRequest { task: self.plan.task.clone(), sources: Vec::new() };
             let response =
@@ -38,7 +90,27 @@ impl<'a> Observer<'a> {
             ensure!(response.result, "{}", response.msg);
             Ok(response)
         };
-        Ok(select_ok(self.masters.iter().map(|master| Box::pin(query(master.clone())))).await?.0)
+        Ok(select_ok(masters.map(|master| Box::pin(query(master.clone())))).await?.0)
+    }
+
+    /// Connects to each online master, at its advertised address or else at one that the file names.
+    pub async fn find_direct_masters(&self, overview: &GetOverviewResponse) -> Result<DirectMasters> {
+        let online = Vec::from_iter(voters(overview).filter(|master| master.online));
+        let mut addresses = Vec::from_iter(online.iter().map(|master| master.address.as_str()));
+        addresses.push(&self.plan.masters);
+        let clients = masters::clients(&self.security, &addresses.join(","), REQUEST_TIMEOUT)?;
+
+        let names = join_all(clients.iter().cloned().map(query_name)).await;
+        let mut direct = BTreeMap::new();
+        for (name, client) in names.into_iter().zip(clients) {
+            if let Some(name) = name {
+                direct.entry(name).or_insert(client);
+            }
+        }
+        if !online.iter().all(|master| direct.contains_key(&master.name)) {
+            direct.clear();
+        }
+        Ok(DirectMasters(direct))
     }
 
     /// Fails unless the task runs on every source, every member that was online `before` is online, and no alarm is
@@ -81,20 +153,42 @@ impl<'a> Observer<'a> {
     }
 
     /// Describes how the cluster differs from its healthy state `before`, if it does.
-    pub async fn find_effect(&self, before: &GetOverviewResponse) -> Option<String> {
-        let now = match self.overview().await {
-            Ok(now) => now,
-            Err(_) => return Some("no master responds".to_owned()),
-        };
+    pub fn find_effect(&self, before: &GetOverviewResponse, now: &GetOverviewResponse) -> Option<String> {
         if now.leader != before.leader {
             return Some(format!("{} has replaced the leader {}", now.leader, before.leader));
         }
         for (worker, previous) in now.workers.iter().zip(&before.workers) {
-            if previous.started_ms > 0 && worker.started_ms > previous.started_ms + START_TIME_TOLERANCE_MS {
+            if has_restarted(previous, worker) {
                 return Some(format!("worker {} has restarted", worker.name));
             }
         }
-        self.check_healthy(before, &now).err().map(|symptom| symptom.to_string())
+        if let Err(symptom) = self.check_healthy(before, now) {
+            return Some(symptom.to_string());
+        }
+        let (moved, _) =
+            now.subtasks.iter().zip(&before.subtasks).find(|(now, before)| now.worker != before.worker)?;
+        Some(format!("{} has moved to {}", moved.source, moved.worker))
+    }
+
+    /// Returns a warning for each role in which the cluster has no spare member.
+    pub fn spare_warnings(overview: &GetOverviewResponse) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let masters = voters(overview).count();
+        let online = voters(overview).filter(|master| master.online).count();
+        // Earlier versions report no tolerance.
+        if overview.failure_tolerance == Some(0) || online <= masters / 2 + 1 {
+            warnings.push(format!(
+                "the cluster has no spare master, so it may not survive the loss of its leader ({online} of \
+                 {masters} online). `dmctl doctor` names the cause"
+            ));
+        }
+        if let [only] = Vec::from_iter(overview.workers.iter().filter(|worker| worker.online)).as_slice() {
+            warnings.push(format!(
+                "the cluster has no spare worker, so no source can leave {}. Start a dm-worker on another host",
+                only.name
+            ));
+        }
+        warnings
     }
 
     /// Returns the variables that name the current leader, a follower and an owner for the user's commands.

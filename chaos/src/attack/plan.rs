@@ -1,9 +1,13 @@
 //! The configuration file of `dm-chaos attack`.
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_net::Security;
 use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys};
+use dmctl::{args::ConnectionArgs, profile::Profile};
 use mysql_async::Opts;
 use serde::Deserialize;
 
@@ -11,7 +15,8 @@ use serde::Deserialize;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Plan {
-    /// Client addresses of the masters, comma-separated.
+    /// Client addresses of the masters, comma-separated. Without them, the connection is that of `dmctl`.
+    #[serde(default)]
     pub masters: String,
     /// The TLS files for connections to the masters, as in `dmctl`.
     ssl_ca: Option<String>,
@@ -29,6 +34,9 @@ pub struct Plan {
     /// The shell commands that heal the faults that do not end by themselves.
     #[serde(default)]
     pub heal: BTreeMap<String, String>,
+    /// The faults that leave no member to take over, such as the loss of the majority. Only the recovery is checked.
+    #[serde(default)]
+    pub outages: BTreeSet<String>,
 }
 
 /// A source on which a ledger is written.
@@ -49,7 +57,29 @@ impl Plan {
     pub fn read(file: &Path) -> Result<Self> {
         let text =
             std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        Self::parse(&text).with_context(|| file.display().to_string())
+        let mut plan = Self::parse(&text).with_context(|| file.display().to_string())?;
+        // A file that names its masters must not get the credentials of another cluster.
+        if plan.masters.is_empty() {
+            plan.use_profile().with_context(|| format!("{} names no `masters`", file.display()))?;
+        }
+        Ok(plan)
+    }
+
+    /// Takes the masters, and the credentials that the file lacks, from where `dmctl` takes them.
+    fn use_profile(&mut self) -> Result<()> {
+        let profile = Profile::resolve(&ConnectionArgs::default())?;
+        let addresses = profile.master_addr.unwrap_or_default();
+        let addresses = addresses.split(',').map(str::trim).filter(|address| !address.is_empty());
+        let addresses = addresses.map(|address| address.split_once("://").map_or(address, |(_, rest)| rest));
+        self.masters = Vec::from_iter(addresses).join(",");
+        ensure!(!self.masters.is_empty(), "add that key, or set DM_PROFILE to a profile of dmctl");
+
+        self.ssl_ca = self.ssl_ca.take().or(profile.ssl_ca);
+        self.ssl_cert = self.ssl_cert.take().or(profile.ssl_cert);
+        self.ssl_key = self.ssl_key.take().or(profile.ssl_key);
+        let token_path = profile.join_token_path.filter(|path| !path.is_empty());
+        self.join_token_path = self.join_token_path.take().or(token_path);
+        Ok(())
     }
 
     fn parse(text: &str) -> Result<Self> {
@@ -65,6 +95,9 @@ impl Plan {
         ensure!(!plan.faults.is_empty(), "no [faults]: add at least one command that injects a fault");
         if let Some(name) = plan.heal.keys().find(|name| !plan.faults.contains_key(*name)) {
             bail!("`{name}` is listed in [heal] but not in [faults]");
+        }
+        if let Some(name) = plan.outages.iter().find(|name| !plan.faults.contains_key(*name)) {
+            bail!("`{name}` is listed in `outages` but not in [faults]");
         }
         for (n, source) in plan.sources.iter().enumerate() {
             let schema = &source.schema;
@@ -128,6 +161,7 @@ mod tests {
         let broken = [
             (GOOD.replace("[faults]\nkill = 'ssh w1 reboot'\n", "[faults]\n"), "no [faults]"),
             (format!("{GOOD}[heal]\nstart = 'x'\n"), "`start`"),
+            (format!("outages = ['flood']\n{GOOD}"), "`flood`"),
             (GOOD.replace("mysql://u:secret@t", "u:secret@t"), "target"),
             (
                 GOOD.replace("target = 'mysql://u:secret@t:4000'", "target = 'mysql://u:secret@t:4000"),

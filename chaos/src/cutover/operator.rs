@@ -5,11 +5,12 @@ use anyhow::{Result, ensure};
 use dm_net::Security;
 use dm_proto::pb::{Cutover, GetCutoverRequest, GetCutoverResponse, master_client::MasterClient};
 use dm_tests::{
-    Database, DmctlOutput, SOURCE_USER, SourceFile, TARGET_USER, TaskFile, bin_dir, wait_until_value, within,
+    Database, DmctlOutput, SOURCE_USER, SourceFile, TARGET_USER, TaskFile, bin_dir, isolated_command,
+    wait_until_value, within,
 };
 use futures::future::select_ok;
 use mysql_async::prelude::Queryable;
-use tokio::{process::Command, task::JoinHandle};
+use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 
 use crate::{
@@ -130,7 +131,7 @@ impl Operator {
     }
 
     pub fn start_command(&self, args: &[&str]) -> Result<RunningCommand> {
-        let mut command = Command::new(bin_dir()?.join("dmctl"));
+        let mut command = isolated_command(bin_dir()?.join("dmctl"));
         command.args(["--master-addr", &self.addresses, "cutover", TASK, "--yes", "--output=json"]);
         command.args(args).stdin(Stdio::null()).kill_on_drop(true);
         Ok(RunningCommand(tokio::spawn(command.output())))

@@ -161,7 +161,7 @@ impl DiffCommand {
     }
 
     async fn execute(&self, args: &[&str]) -> Result<Output> {
-        let mut command = tokio::process::Command::new(&self.program);
+        let mut command = dm_tests::isolated_command(&self.program);
         command.arg(format!("--master-addr={}", self.masters)).arg("diff").args(args);
         command.stdin(Stdio::null()).kill_on_drop(true);
         within(self.timeout, format!("dmctl diff {}", args.join(" ")), command.output()).await

@@ -10,7 +10,7 @@ use super::{
     audit,
     diffs::{DiffHistory, DiffSummary},
     history::{Operators, SIDE_TASK, TaskOperators},
-    leaks, shards,
+    leaks, samples::Pause, shards,
     system::{System, TASK, WriteLoad},
     timeline::Timeline,
     timeouts::HEALTHY_TIMEOUT,
@@ -29,6 +29,17 @@ pub struct HealthChecks {
     pub maintenance_survived: u64,
 }
 
+/// The result of the final comparison of the sources with the target.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+pub struct Comparison {
+    /// The sources whose comparison was completed.
+    pub sources: usize,
+    pub rows_only_on_source: u64,
+    pub rows_only_on_target: u64,
+    /// Whether anything is wrong with the data, which includes missing tables and wrong sums.
+    pub is_damaged: bool,
+}
+
 /// What the checks counted and found.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Summary {
@@ -38,6 +49,8 @@ pub struct Summary {
     pub ddls: u64,
     /// Rows compared between the sources and the target.
     pub rows: u64,
+    pub comparison: Comparison,
+    pub longest_pause: Option<Pause>,
     /// Requests to the masters with a response, and without one.
     pub operations: (usize, usize),
     /// How many times a paused or stopped task was checked for writes.
@@ -126,7 +139,9 @@ impl Checks<'_> {
         })
         .await;
         if merged.is_err() {
-            summary.findings.extend(differences().await?);
+            let differences = differences().await?;
+            summary.comparison.is_damaged |= !differences.is_empty();
+            summary.findings.extend(differences);
         }
         for origin in &self.system.sources {
             let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.sources[0].id {
@@ -188,13 +203,20 @@ pub async fn check_ledger(
     )
     .await?;
     summary.rows += diff.rows_compared;
+    for table in &diff.tables {
+        summary.comparison.rows_only_on_source += table.only_in_source;
+        summary.comparison.rows_only_on_target += table.only_in_target;
+    }
     if !diff.is_equal() {
+        summary.comparison.is_damaged = true;
         summary.findings.push(format!("{source}: {diff}"));
     }
     let schema = schemas.first().context("no schema")?;
     for (side, opts) in [("source", &servers.0), ("target", &servers.1)] {
         let violations = check_workload(opts.clone(), schema).await?;
+        summary.comparison.is_damaged |= !violations.is_empty();
         summary.findings.extend(violations.into_iter().map(|w| format!("{source} on the {side}: {w}")));
     }
+    summary.comparison.sources += 1;
     Ok(())
 }

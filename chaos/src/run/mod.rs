@@ -11,6 +11,7 @@ mod fault;
 mod forced_duplicate;
 pub(crate) mod history;
 mod inject;
+pub(crate) mod inventory;
 mod leaders;
 mod leaks;
 mod maintenance;
@@ -18,9 +19,9 @@ pub(crate) mod masters;
 pub(crate) mod members;
 pub(crate) mod nemesis;
 mod options;
-pub(crate) mod page;
+mod page;
 mod promises;
-mod properties;
+pub(crate) mod properties;
 pub(crate) mod report;
 pub(crate) mod samples;
 mod shards;
@@ -36,6 +37,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_net::Security;
+use dm_proto::pb::GetOverviewRequest;
 use dm_tests::{SourceFile, within};
 use rand::{SeedableRng, rngs::StdRng, seq::SliceRandom};
 
@@ -43,6 +45,7 @@ use self::{
     checks::Checks,
     diffs::DiffMonitor,
     history::{Operators, Register},
+    inventory::Inventory,
     nemesis::Nemesis,
     promises::Promises,
     report::{Report, RunIdentity},
@@ -54,6 +57,7 @@ use self::{
 
 pub use fault::{Fault, Scenario};
 pub use options::{Options, Sources, Target};
+pub use report::Verdict;
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(300);
 const CHECKS_TIMEOUT: Duration = Duration::from_secs(1500);
@@ -64,7 +68,10 @@ const STUCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// findings.
 pub async fn run(mut options: Options) -> Result<bool> {
     println!("==> {}", options.command());
-    let (mut network, mut skip_notice) = (None, None);
+    options.check_servers_are_installed()?;
+    Report::remove_previous(&options.out)?;
+    let mut warnings = Vec::from_iter(options.skip_faults_without_tools());
+    let mut network = None;
     if options.target == Target::TidbStandIn {
         options.scenario = options.scenario.behind_stand_in()?;
     }
@@ -77,15 +84,15 @@ pub async fn run(mut options: Options) -> Result<bool> {
             Err(error) => {
                 options.scenario =
                     options.scenario.without_network().with_context(|| format!("{error:#}"))?;
-                skip_notice = Some(format!(
+                warnings.push(format!(
                     "skipping faults between masters: cannot create network namespaces: {error:#}"
                 ));
             }
         }
     }
     let mut system = within(SETUP_TIMEOUT, "start everything", System::start(network, &options)).await?;
-    let outcome = Box::pin(inject_and_check(&options, &mut system, skip_notice)).await;
-    if !matches!(outcome, Ok(true)) {
+    let outcome = Box::pin(inject_and_check(&options, &mut system, warnings)).await;
+    if !outcome.as_ref().is_ok_and(|report| report.verdict() == Verdict::Ok) {
         system.cluster.keep();
         // Only the binlogs and error logs show whether a server itself has lost a transaction.
         system.sources.iter().for_each(|source| source.database.keep());
@@ -95,20 +102,34 @@ pub async fn run(mut options: Options) -> Result<bool> {
     let dir = system.cluster.dir().to_owned();
     drop(system);
     let leaked = leaks::find_after_shutdown(&dir).await;
-    for leaked in &leaked {
-        println!("FOUND: {leaked}");
-    }
-    outcome.map(|fine| fine && leaked.is_empty())
+
+    let mut report = outcome.inspect_err(|_| leaked.iter().for_each(|leak| println!("FOUND: {leak}")))?;
+    report.findings.extend(leaked);
+    report.print();
+    println!("==> {}", report.write(&options.out)?.display());
+    Ok(report.verdict() == Verdict::Ok)
 }
 
-async fn inject_and_check(
-    options: &Options,
-    system: &mut System,
-    skip_notice: Option<String>,
-) -> Result<bool> {
+/// Lists the members and the database servers for the report.
+async fn describe_cluster(system: &System) -> Result<Inventory> {
+    let security = Security::default();
+    let leader = system.cluster.member(&system.cluster.leader().await?)?.addr();
+    let mut master = masters::clients(&security, &leader, HEALTHY_TIMEOUT)?.pop().context("no leader")?;
+    let overview = master.get_overview(GetOverviewRequest::default()).await?.into_inner();
+
+    let mut inventory = Inventory::of_cluster(&security, &overview).await;
+    for source in &system.sources {
+        inventory.add_server("source", &source.id, source.database.opts()).await?;
+    }
+    inventory.add_server("target", "", system.target.opts()).await?;
+    Ok(inventory)
+}
+
+async fn inject_and_check(options: &Options, system: &mut System, mut warnings: Vec<String>) -> Result<Report> {
+    let inventory = describe_cluster(system).await?;
     let timeline = Timeline::start();
-    if let Some(skip_notice) = skip_notice {
-        timeline.record(skip_notice);
+    for warning in &warnings {
+        timeline.record(warning.clone());
     }
     if options.force_duplicate {
         forced_duplicate::force_duplicate(system).await?;
@@ -144,7 +165,11 @@ async fn inject_and_check(
         "ops" => system.reports_digests && (system.disks || *fault != Fault::OpsWorkerReadOnly),
         _ => true,
     };
-    let faults: Vec<Fault> = faults.filter(possible).collect();
+    let (faults, impossible): (Vec<Fault>, Vec<Fault>) = faults.partition(possible);
+    if !impossible.is_empty() {
+        let names = Vec::from_iter(impossible.iter().map(|fault| fault.name()));
+        warnings.push(format!("skipping faults that this machine or release lacks: {}", names.join(", ")));
+    }
     if options.each_once {
         nemesis.scheduled.clone_from(&faults);
         nemesis.scheduled.shuffle(&mut nemesis.random);
@@ -169,6 +194,7 @@ async fn inject_and_check(
             break;
         }
     }
+    let longest_pause = samples::longest_pause(load.probes.iter(), &timeline);
     let (series, leaders) = watch.stop().await?;
     nemesis.record_successors(&leaders);
     nemesis.health_checks.promises_kept = nemesis.promises.kept;
@@ -178,7 +204,7 @@ async fn inject_and_check(
         None => None,
     };
     let checks = Checks { system, timeline: &timeline, timeout, diffs };
-    let mut summary = checks::Summary { health_checks: nemesis.health_checks, ..Default::default() };
+    let mut summary = checks::Summary { health_checks: nemesis.health_checks, longest_pause, ..Default::default() };
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS_TIMEOUT, "the checks", checking)).await {
         findings.push(format!("cannot complete the checks: {error:#}"));
@@ -188,12 +214,7 @@ async fn inject_and_check(
         command: options.command(),
         scenario: options.scenario.name.clone(),
         seed: options.seed,
+        inventory,
     };
-    let report = Report::new(title, &timeline, nemesis.injected, series, summary, findings);
-    report.print();
-    let written = report
-        .write(&options.out, &page::page(&report))
-        .with_context(|| format!("cannot write the report to {}", options.out.display()))?;
-    println!("==> {}", written.display());
-    Ok(report.findings.is_empty())
+    Ok(Report { warnings, ..Report::new(title, &timeline, nemesis.injected, series, summary, findings) })
 }

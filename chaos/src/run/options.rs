@@ -1,18 +1,23 @@
 //! The options of `dm-chaos run`.
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
-use anyhow::{Error, Result};
-use dm_tests::Server;
+use anyhow::{Error, Result, bail};
+use dm_tests::{Server, find_program};
 
-use super::fault::Scenario;
+use super::{
+    fault::{Fault, Scenario},
+    maintenance::schema_change,
+};
 
 /// The servers of the two sources.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sources(pub [Server; 2]);
 
-impl Default for Sources {
-    fn default() -> Self {
-        Self([Server::MariaDb, Server::MySql80])
+impl Sources {
+    /// Returns MariaDB and MySQL 8.0, or two MariaDB servers if MySQL 8.0 is not installed.
+    pub fn installed() -> Self {
+        let has_mysql = Server::MySql80.check_installed().is_ok();
+        Self([Server::MariaDb, if has_mysql { Server::MySql80 } else { Server::MariaDb }])
     }
 }
 
@@ -127,6 +132,31 @@ impl Options {
             command += " --force-duplicate";
         }
         command
+    }
+
+    /// Fails, before anything is started, unless the sources and the target are installed.
+    pub fn check_servers_are_installed(&self) -> Result<()> {
+        let [first, second] = self.sources.0;
+        for (flag, server) in
+            [("--sources", first), ("--sources", second), ("--target", self.target.server())]
+        {
+            match server.check_installed() {
+                Ok(()) => {}
+                Err(error) if server == Server::MariaDb => return Err(error),
+                Err(error) => bail!("{error:#}. To use this machine's MariaDB, pass `{flag} mariadb`"),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the fault that needs pt-online-schema-change from `mixed` if that is missing, and returns a notice.
+    pub fn skip_faults_without_tools(&mut self) -> Option<String> {
+        if self.scenario.name != "mixed" {
+            return None;
+        }
+        let missing = find_program(schema_change::TOOL).err()?;
+        self.scenario.faults.retain(|fault| *fault != Fault::MaintenanceSchemaChange);
+        Some(format!("skipping {}: {missing:#}", Fault::MaintenanceSchemaChange.name()))
     }
 
     /// Returns the round-trip time between the masters at this point of the run. A run ends when it has

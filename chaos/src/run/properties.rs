@@ -12,8 +12,8 @@ pub struct Property {
     pub unit: &'static str,
 }
 
-/// Returns the properties that were checked at least once.
-pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Property> {
+/// Returns all properties. Those that were not checked have the count 0.
+pub fn count_properties(summary: &Summary, injected: &[Injected]) -> Vec<Property> {
     let health = summary.health_checks;
     let faults = |holds: fn(&Injected) -> bool| injected.iter().filter(|fault| holds(fault)).count() as u64;
     let all = [
@@ -44,8 +44,5 @@ pub fn checked_properties(summary: &Summary, injected: &[Injected]) -> Vec<Prope
         ("an incident ends as documented", health.incidents_survived, "incidents"),
         ("maintenance needs no user", health.maintenance_survived, "procedures"),
     ];
-    all.into_iter()
-        .filter(|(_, count, _)| *count > 0)
-        .map(|(name, count, unit)| Property { name, count, unit })
-        .collect()
+    all.into_iter().map(|(name, count, unit)| Property { name, count, unit }).collect()
 }

@@ -4,16 +4,39 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
+use chrono::SecondsFormat;
 use serde::Serialize;
 
 use super::{
     checks::Summary,
+    inventory::Inventory,
     nemesis::Injected,
-    properties::{Property, checked_properties},
+    page::page,
+    properties::{Property, count_properties},
     samples::Sample,
     timeline::{Event, Timeline},
 };
+
+const JSON_FILE: &str = "report.json";
+const HTML_FILE: &str = "report.html";
+
+/// The result of a run or of one fault, from the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum Verdict {
+    Ok,
+    /// Nothing has failed, but some faults have not shown that the cluster survives them.
+    Unconfirmed,
+    Failed,
+}
+
+/// What one fault of `dm-chaos attack` has shown.
+#[derive(Debug, Serialize)]
+pub struct Outcome {
+    pub verdict: Verdict,
+    pub text: String,
+}
 
 /// The failover times in milliseconds for one kind of fault, excluding overlapping faults.
 #[derive(Debug, Clone, Serialize)]
@@ -33,23 +56,36 @@ pub struct RunIdentity {
     pub command: String,
     pub scenario: String,
     pub seed: u64,
+    pub inventory: Inventory,
 }
 
-/// The content of `report.json`.
+/// The content of `report.json`, apart from its `verdict` and its `conclusion`.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub command: String,
     pub version: String,
     pub scenario: String,
     pub seed: u64,
+    /// The start of the run in RFC 3339, in UTC.
+    pub date: String,
+    pub inventory: Inventory,
     pub findings: Vec<String>,
+    /// Why faults do not count as survived.
+    pub unconfirmed: Vec<String>,
+    pub warnings: Vec<String>,
+    /// The properties that were checked at least once.
     pub properties: Vec<Property>,
+    pub not_checked: Vec<&'static str>,
     pub summary: Summary,
     /// The times until the first new row reached the target.
     pub figures: Vec<Figures>,
     /// The times until a new leader was elected.
     pub successors: Vec<Figures>,
     pub injected: Vec<Injected>,
+    /// For `dm-chaos attack`, one element for each of `injected`.
+    pub outcomes: Vec<Outcome>,
+    /// The faults of the user's file that were never injected.
+    pub never_run: Vec<String>,
     pub events: Vec<Event>,
     /// Per source.
     pub samples: Vec<Vec<Sample>>,
@@ -64,20 +100,85 @@ impl Report {
         summary: Summary,
         findings: Vec<String>,
     ) -> Self {
-        Self {
+        let properties = count_properties(&summary, &injected);
+        let mut report = Self {
             command: title.command,
             version: version(),
             scenario: title.scenario,
             seed: title.seed,
+            date: timeline.date.to_rfc3339_opts(SecondsFormat::Secs, true),
+            inventory: title.inventory,
             findings,
-            properties: checked_properties(&summary, &injected),
+            unconfirmed: Vec::new(),
+            warnings: Vec::new(),
+            properties: Vec::new(),
+            not_checked: Vec::new(),
+            outcomes: Vec::new(),
+            never_run: Vec::new(),
             summary,
             figures: figures(&injected, |i| i.first_row.map(|seconds| (seconds, i.counted_from))),
             successors: figures(&injected, |i| i.successor.map(|seconds| (seconds, "injection"))),
             injected,
             events: timeline.events(),
             samples,
+        };
+        report.add_properties(properties);
+        report
+    }
+
+    /// Lists each property as checked or as not checked, according to its count.
+    pub fn add_properties(&mut self, properties: impl IntoIterator<Item = Property>) {
+        for property in properties {
+            if property.count > 0 {
+                self.properties.push(property);
+            } else {
+                self.not_checked.push(property.name);
+            }
         }
+    }
+
+    /// Returns the verdict of the terminal, the exit code and both files.
+    pub fn verdict(&self) -> Verdict {
+        if !self.findings.is_empty() {
+            Verdict::Failed
+        } else if !self.unconfirmed.is_empty() {
+            Verdict::Unconfirmed
+        } else {
+            Verdict::Ok
+        }
+    }
+
+    /// Returns one sentence on what was lost and on the longest pause.
+    pub fn conclusion(&self) -> String {
+        let comparison = self.summary.comparison;
+        let missing = comparison.rows_only_on_source;
+        let surplus = comparison.rows_only_on_target;
+        let loss = if missing > 0 || surplus > 0 {
+            format!(
+                "The target lacks {} of the source and has {} that the source lacks",
+                format_count(missing, "row"),
+                format_count(surplus, "row")
+            )
+        } else if comparison.is_damaged {
+            "The test tables are damaged or incomplete".to_owned()
+        } else if comparison.sources < self.samples.len() {
+            "The comparison was not completed, so it is unknown whether rows were lost".to_owned()
+        } else {
+            format!(
+                "Nothing was lost or duplicated in {}",
+                format_count(self.summary.transactions, "transaction")
+            )
+        };
+
+        let Some(pause) = self.summary.longest_pause else {
+            return format!("{loss}, and no test row has arrived.");
+        };
+        // The last row before a pause arrives slightly before its fault begins, so the middle of the pause decides.
+        let middle = pause.at + pause.seconds / 2.0;
+        let cause =
+            self.injected.iter().rev().find(|fault| fault.injected <= middle && fault.healed >= pause.at);
+        let cause = cause.map_or_else(String::new, |fault| format!(", during {}", fault.fault));
+        format!("{loss}, and the longest pause of replication was {}{cause}.", format_seconds(pause.seconds))
     }
 
     /// Prints the totals, the failover times and the findings.
@@ -112,34 +213,81 @@ impl Report {
         for Property { name, count, unit } in &self.properties {
             println!("  {name:<48} {count:>9} {unit}");
         }
+        if !self.not_checked.is_empty() {
+            println!("not checked: {} other properties, which the report lists", self.not_checked.len());
+        }
+        println!("{}", self.conclusion());
         for finding in &self.findings {
             println!("FOUND: {finding}");
+        }
+        for line in &self.unconfirmed {
+            println!("UNCONFIRMED: {line}");
         }
     }
 
     /// Writes `report.json` and `report.html` into the directory `out`, and returns the path of the HTML
     /// file.
-    pub fn write(&self, out: &Path, page: &str) -> Result<PathBuf> {
-        std::fs::create_dir_all(out)?;
-        std::fs::write(out.join("report.json"), serde_json::to_vec_pretty(self)?)?;
-        let path = out.join("report.html");
-        std::fs::write(&path, page)?;
+    pub fn write(&self, out: &Path) -> Result<PathBuf> {
+        #[derive(Serialize)]
+        struct JsonFile<'a> {
+            verdict: Verdict,
+            conclusion: String,
+            #[serde(flatten)]
+            report: &'a Report,
+        }
+        let json = JsonFile { verdict: self.verdict(), conclusion: self.conclusion(), report: self };
+        let json = serde_json::to_vec_pretty(&json)?;
+
+        let path = out.join(HTML_FILE);
+        std::fs::create_dir_all(out)
+            .and_then(|()| std::fs::write(out.join(JSON_FILE), json))
+            .and_then(|()| std::fs::write(&path, page(self)))
+            .with_context(|| format!("cannot write the report to {}", out.display()))?;
         Ok(path)
+    }
+
+    /// Removes the report of an earlier run, which would pass for that of a run that fails before it writes one.
+    pub fn remove_previous(out: &Path) -> Result<()> {
+        for file in [JSON_FILE, HTML_FILE].map(|name| out.join(name)) {
+            if file.exists() {
+                std::fs::remove_file(&file)
+                    .with_context(|| format!("cannot replace {}; choose another --out", file.display()))?;
+            }
+        }
+        Ok(())
     }
 }
 
-/// Returns the package version, with the working directory's git commit if there is one.
+/// Formats a number with thousands separators.
+pub fn format_number(number: u64) -> String {
+    match number {
+        ..1000 => number.to_string(),
+        _ => format!("{},{:03}", format_number(number / 1000), number % 1000),
+    }
+}
+
+/// Formats a number with a noun, such as `1 row` or `1,200 rows`.
+pub fn format_count(count: u64, noun: &str) -> String {
+    format!("{} {noun}{}", format_number(count), if count == 1 { "" } else { "s" })
+}
+
+/// Formats a time as milliseconds below one second, and otherwise as seconds.
+pub fn format_seconds(seconds: f64) -> String {
+    if seconds < 1.0 { format!("{:.0} ms", seconds * 1000.0) } else { format!("{seconds:.1} s") }
+}
+
+/// Returns the package version, with the git commit if the program runs in a checkout of raft-dm.
 fn version() -> String {
-    let output = std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output();
-    let commit = output
-        .ok()
-        .filter(|o| o.status.success())
-        .map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned());
-    let commit = commit.filter(|c| !c.is_empty());
-    commit.map_or_else(
-        || env!("CARGO_PKG_VERSION").to_owned(),
-        |c| format!("{} ({c})", env!("CARGO_PKG_VERSION")),
-    )
+    let version = env!("CARGO_PKG_VERSION");
+    if !dm_tests::is_in_checkout() {
+        return version.to_owned();
+    }
+    match std::process::Command::new("git").args(["describe", "--always", "--dirty"]).output() {
+        Ok(output) if output.status.success() => {
+            format!("{version} ({})", String::from_utf8_lossy(&output.stdout).trim())
+        }
+        _ => version.to_owned(),
+    }
 }
 
 /// Computes percentiles for each kind of fault, excluding overlapping faults. `measure` returns a fault's

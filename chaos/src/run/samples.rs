@@ -5,7 +5,7 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
 use super::timeline::Timeline;
-use crate::probe::Gauge;
+use crate::probe::{Gauge, Probe};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -19,6 +19,20 @@ pub struct Sample {
     pub written: f64,
     /// Rows of the probe that arrived per second.
     pub arrived: f64,
+}
+
+/// A time in which no new row of some source reached the target.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Pause {
+    /// Seconds from the run's beginning.
+    pub at: f64,
+    pub seconds: f64,
+}
+
+/// Returns the longest pause of any probe so far, or `None` if no row has arrived.
+pub fn longest_pause<'a>(probes: impl Iterator<Item = &'a Probe>, timeline: &Timeline) -> Option<Pause> {
+    let (began, length) = probes.filter_map(Probe::longest_pause).max_by_key(|(_, length)| *length)?;
+    Some(Pause { at: timeline.seconds(began), seconds: length.as_secs_f64() })
 }
 
 /// Samples the probes until `stop` is cancelled, and returns one series per probe.

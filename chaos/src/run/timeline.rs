@@ -1,6 +1,7 @@
 //! The timestamped events of a run.
 use std::{io::Write as _, sync::Arc, time::Instant};
 
+use chrono::{DateTime, Utc};
 use parking_lot::Mutex;
 use serde::Serialize;
 
@@ -30,12 +31,13 @@ pub struct Event {
 #[derive(Debug, Clone)]
 pub struct Timeline {
     began: Instant,
+    pub date: DateTime<Utc>,
     events: Arc<Mutex<Vec<Event>>>,
 }
 
 impl Timeline {
     pub fn start() -> Self {
-        Self { began: Instant::now(), events: Arc::default() }
+        Self { began: Instant::now(), date: Utc::now(), events: Arc::default() }
     }
 
     /// Returns the seconds from the start of the run to `at`.

@@ -57,6 +57,8 @@ pub async fn run_with_variable(
     let page = std::fs::read_to_string(out.join("report.html"))?;
     ensure!(page.contains("<svg") && page.contains(scenario), "the page is empty");
     let report: Json = serde_json::from_slice(&report)?;
+    let verdict = if ended.success() { "OK" } else { "FAILED" };
+    ensure!(report["verdict"] == verdict && page.contains(&format!("<strong>{verdict}<")), "{text}");
     if ended.success() {
         let count = |what: &str| report["summary"]["diffs"][what].as_u64().unwrap_or(0);
         ensure!(
@@ -91,6 +93,39 @@ async fn duplicate_rows_are_found_without_the_fence() -> Result<()> {
     // The checker itself must find the damage, and `dmctl diff` must agree with it.
     ensure!(code == Some(1) && report["findings"].to_string().contains("duplicated"), "{text}");
     ensure!(report["summary"]["diffs"]["disagreements"] == Json::Array(Vec::new()), "{text}");
+    Ok(())
+}
+
+/// Imitates a package's user: no checkout, no servers but the machine's MariaDB, and a shell that is set up for production.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_outside_a_checkout_uses_the_installed_server_and_no_profile() -> Result<()> {
+    let scratch = Scratch::new("packaged")?;
+    let run_packaged = async |name: &str, args: &[&str]| {
+        let printed = scratch.path().join(name);
+        let mut process = Program::new("env")
+            .arg("--chdir")
+            .arg(scratch.path())
+            .arg(dm_chaos())
+            .args(["run", "--scenario=leader-kill", "--seed=1", "--minutes=0", "--faults=1"])
+            .args(args)
+            .env("RAFT_DM_CACHE", scratch.path().join("cache"))
+            // Every dmctl that reads one of these files fails.
+            .env("DM_PROFILE", "/nonexistent/profile.toml")
+            .env("DM_JOIN_TOKEN_PATH", scratch.path())
+            .output_to(&printed)
+            .start()?;
+        let ended = process.wait_for_exit(RUN_TIMEOUT).await;
+        let text = std::fs::read_to_string(&printed)?;
+        anyhow::Ok((ended.with_context(|| text.clone())?.code(), text))
+    };
+
+    let (code, text) = run_packaged("missing", &["--target=mysql-8.4"]).await?;
+    ensure!(code == Some(1) && text.contains("`--target mariadb`") && !text.contains("deploy/"), "{text}");
+
+    let (code, text) = run_packaged("default", &[]).await?;
+    println!("{text}");
+    ensure!(code == Some(0) && text.contains("--sources mariadb,mariadb"), "{text}");
+    ensure!(text.contains("`dmctl diff` agrees with the checker"), "{text}");
     Ok(())
 }
 

@@ -88,7 +88,7 @@ impl OutputFormat {
 }
 
 /// Flags for the connection to the masters.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub struct ConnectionArgs {
     /// Comma-separated addresses of the masters. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]

@@ -43,6 +43,15 @@ impl DmctlOutput {
     }
 }
 
+/// Returns a command whose `dmctl` ignores the connection settings in the environment.
+pub fn isolated_command(program: impl AsRef<std::ffi::OsStr>) -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(program);
+    for variable in crate::process::CONNECTION_VARIABLES {
+        command.env_remove(variable);
+    }
+    command
+}
+
 impl Cluster {
     /// Runs `dmctl --master-addr=<all masters> ARGS...` and waits until it exits. With TLS, `dmctl` presents
     /// the members' certificate.
@@ -100,12 +109,8 @@ impl Cluster {
         args: &[S],
     ) -> Result<DmctlOutput> {
         let (program, prefix) = words.split_first().context("no command")?;
-        let mut command = tokio::process::Command::new(program);
+        let mut command = isolated_command(program);
         command.args(prefix).arg(format!("--master-addr={masters}"));
-        // The demo and dm-chaos may run in a shell that is set up for a production cluster.
-        for variable in ["DM_PROFILE", "DM_SSL_CA", "DM_SSL_CERT", "DM_SSL_KEY"] {
-            command.env_remove(variable);
-        }
         command.args(args.iter().map(AsRef::as_ref)).stdin(Stdio::null()).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIMEOUT, command.output()).await;
         let output = output.context("dmctl timed out")?.context("cannot run dmctl")?;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 use serde_json::Value as Json;
 
-pub use dmctl::DmctlOutput;
+pub use dmctl::{DmctlOutput, isolated_command};
 pub use files::{SourceFile, TaskFile};
 pub use hold::Hold;
 pub use member::Member;

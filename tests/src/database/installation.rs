@@ -19,17 +19,15 @@ pub(super) enum Installation {
 }
 
 impl Installation {
-    /// Finds the installation, or returns an error that names the script that creates it.
+    /// Finds the installation, or returns an error that says how to create it.
     pub(super) fn locate(server: Server) -> Result<Self> {
         let name = match server {
             Server::MariaDb => return Ok(Self::System),
             Server::MySql57 | Server::MySql80 | Server::MySql84 => {
                 let prefix = std::path::absolute(cache_dir().join("conda").join(server.name()))?;
-                let installed = prefix.join("installed").exists();
                 ensure!(
-                    installed,
-                    "no {server} in {}: run deploy/conda-install.sh {server}",
-                    prefix.display()
+                    prefix.join("installed").exists(),
+                    not_installed(server, &format!("conda-install.sh {server}"))
                 );
                 return Ok(Self::Conda(prefix));
             }
@@ -37,7 +35,7 @@ impl Installation {
             Server::MariaDb105 | Server::MariaDb118 => server.name(),
         };
         let root = cache_dir().join(format!("{name}-root"));
-        ensure!(root.exists(), "no {server} in {}: run deploy/server-root.sh {name}", root.display());
+        ensure!(root.exists(), not_installed(server, &format!("server-root.sh {name}")));
         Ok(Self::Chroot(root))
     }
 
@@ -106,8 +104,29 @@ impl Installation {
     }
 }
 
+impl Server {
+    /// Fails with advice unless this version can be started.
+    pub fn check_installed(self) -> Result<()> {
+        Installation::locate(self)?.server_file(super::template::daemon_name(self)).map(drop)
+    }
+}
+
+/// Returns whether the working directory is in a checkout of raft-dm. A package has none of its scripts.
+pub fn is_in_checkout() -> bool {
+    let is_root = |dir: &Path| dir.join("deploy/conda-install.sh").is_file();
+    std::env::current_dir().is_ok_and(|dir| dir.ancestors().any(is_root))
+}
+
+fn not_installed(server: Server, script: &str) -> String {
+    if is_in_checkout() {
+        format!("no {server} in {}: run deploy/{script}", cache_dir().display())
+    } else {
+        format!("{server} is not installed for dm-chaos; only a checkout of raft-dm can install it")
+    }
+}
+
 /// Finds a program on `PATH` or in the `sbin` directories, which a user's `PATH` may lack.
-fn find_program(program: &str) -> Result<String> {
+pub fn find_program(program: &str) -> Result<String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
     for dir in dirs {
@@ -116,5 +135,10 @@ fn find_program(program: &str) -> Result<String> {
             return Ok(file.display().to_string());
         }
     }
-    bail!("{program} is not installed: run deploy/install-deps.sh")
+    let package = match program {
+        "pt-online-schema-change" => "percona-toolkit",
+        "chroot" => "coreutils",
+        _ => "mariadb-server",
+    };
+    bail!("{program} is not installed: install the package {package}")
 }

@@ -26,6 +26,7 @@ pub use accounts::{
 };
 pub use config::{DatabaseOptions, Flush};
 pub use datadir::DataCopy;
+pub use installation::{find_program, is_in_checkout};
 pub use server::{Flavor, Server, ServerChoice};
 pub use template::copy_tree;
 

@@ -40,7 +40,7 @@ pub(super) fn server_program(server: Server, dir: &Path) -> Result<Program> {
     Ok(Program::new(&command[0]).args(&command[1..]).args([&config, "--user=root"]).env("TZ", TIME_ZONE))
 }
 
-fn daemon_name(server: Server) -> &'static str {
+pub(super) fn daemon_name(server: Server) -> &'static str {
     match server.flavor() {
         Flavor::MySql => "mysqld",
         Flavor::MariaDb => "mariadbd",

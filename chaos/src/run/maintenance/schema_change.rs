@@ -13,7 +13,7 @@ use crate::run::{system::SourceServer, timeouts::HEALTHY_TIMEOUT};
 
 pub const TABLE: &str = "products";
 
-const TOOL: &str = "pt-online-schema-change";
+pub const TOOL: &str = "pt-online-schema-change";
 const OUTPUT_FILE: &str = "output";
 const ROWS: u32 = 1000;
 const MAX_INTERRUPTIONS: usize = 2;

@@ -101,8 +101,10 @@ async fn the_chart_scales_and_survives_lost_volumes_lost_pods_and_an_attack() ->
     cluster.assert_members(3, 2).await?;
 
     cluster.disturb("deletion of all pods", "kubectl delete pods --all --wait=false").await?;
-    let verdict =
-        cluster.node.run("dm-chaos attack samples/chaos-kubernetes.toml --minutes 2 --seed 1").await?;
+    let verdict = cluster
+        .node
+        .run("dm-chaos attack samples/chaos-kubernetes.toml --minutes 2 --each-once --seed 1")
+        .await?;
     println!("{verdict}");
     assert_contains_all(&verdict, &["confirmed: ", "are linearizable", "\nOK"]);
     cluster.finish().await
