@@ -47,7 +47,14 @@ impl Nemesis {
             .await?;
         self.timeline.record(format!("a transfer to {excluded} is refused, and doctor names the worker"));
 
-        others.iter().try_for_each(|worker| system.cluster.kill9(worker))?;
+        for (killed, worker) in (1..).zip(&others) {
+            if let Err(broken_promise) = self.kill_worker(system, load, worker).await {
+                // The final checks need a working cluster.
+                system.to_target.heal();
+                others[..killed].iter().try_for_each(|worker| system.cluster.restart(worker))?;
+                return Err(broken_promise);
+            }
+        }
         wait_for_errors_on(system, &excluded).await?;
         others.iter().try_for_each(|worker| system.cluster.restart(worker))?;
         let restarted = Instant::now();
@@ -61,12 +68,23 @@ impl Nemesis {
         self.health_checks.incidents_survived += 1;
         Ok(())
     }
+
+    /// Kills a worker. If the status has promised a standby worker, that one must take over.
+    async fn kill_worker(&mut self, system: &mut System, load: &WriteLoad, worker: &str) -> Result<()> {
+        let is_promised = self.promises.is_standby_promised().await?;
+        self.timeline.record(format!("killing {worker}"));
+        system.cluster.kill9(worker)?;
+        if is_promised {
+            self.promises.require_takeover(system, load, worker).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Waits until every source replicates on another worker than `excluded`.
-async fn wait_for_other_workers(system: &System, load: &WriteLoad, excluded: &str) -> Result<()> {
+pub(super) async fn wait_for_other_workers(system: &System, load: &WriteLoad, excluded: &str) -> Result<()> {
     for source in &system.sources {
-        let expectation = format!("{} to leave the worker without access", source.id);
+        let expectation = format!("{} to leave {excluded}", source.id);
         wait_until(HEALTHY_TIMEOUT, &expectation, async || {
             Ok(system.cluster.bound_worker(&source.id).await?.is_some_and(|worker| worker != excluded))
         })

@@ -125,9 +125,9 @@ pub enum Fault {
     OpsMembersCloned,
     OpsRestoreDrill,
     OpsLostMastersReturn,
+    OpsOldSnapshot,
     /// One worker cannot use the target. A transfer to it must be refused, and a failover must end on another worker.
     OpsWorkerWithoutTarget,
-    OpsOldSnapshot,
     /// Each source restarts on another port, to which its address then leads.
     MaintenanceSourcePort,
     /// Each source restarts with another `log-bin`.

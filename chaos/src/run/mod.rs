@@ -125,7 +125,11 @@ async fn describe_cluster(system: &System) -> Result<Inventory> {
     Ok(inventory)
 }
 
-async fn inject_and_check(options: &Options, system: &mut System, mut warnings: Vec<String>) -> Result<Report> {
+async fn inject_and_check(
+    options: &Options,
+    system: &mut System,
+    mut warnings: Vec<String>,
+) -> Result<Report> {
     let inventory = describe_cluster(system).await?;
     let timeline = Timeline::start();
     for warning in &warnings {
@@ -197,14 +201,16 @@ async fn inject_and_check(options: &Options, system: &mut System, mut warnings: 
     let longest_pause = samples::longest_pause(load.probes.iter(), &timeline);
     let (series, leaders) = watch.stop().await?;
     nemesis.record_successors(&leaders);
-    nemesis.health_checks.promises_kept = nemesis.promises.kept;
+    nemesis.health_checks.spare_masters_tested = nemesis.promises.kept_by_masters;
+    nemesis.health_checks.standby_workers_tested = nemesis.promises.kept_by_workers;
     drop(nemesis.promises);
     let diffs = match diffs {
         Some(monitor) => Some(monitor.stop().await?),
         None => None,
     };
     let checks = Checks { system, timeline: &timeline, timeout, diffs };
-    let mut summary = checks::Summary { health_checks: nemesis.health_checks, longest_pause, ..Default::default() };
+    let mut summary =
+        checks::Summary { health_checks: nemesis.health_checks, longest_pause, ..Default::default() };
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS_TIMEOUT, "the checks", checking)).await {
         findings.push(format!("cannot complete the checks: {error:#}"));

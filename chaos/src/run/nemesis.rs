@@ -268,25 +268,30 @@ impl Nemesis {
                 health::wait_for_finding(&system.cluster, HEALTHY_TIMEOUT, kind, &affected_member).await?;
                 self.health_checks.doctor_named_fault += 1;
             }
-            let was_tested = match trial {
-                Some(trial) => self.promises.run_trial(system, trial, begun, &separated).await,
+            let has_added_failure = match trial {
+                Some(Trial::MasterFault) => self.promises.require_commit("this fault").await.map(|()| false),
+                Some(Trial::WorkerFault) => {
+                    self.promises.require_takeover(system, load, &affected_member).await.map(|()| false)
+                }
+                Some(Trial::AddedFailure { delay }) => {
+                    self.promises.add_master_failure(system, begun + delay, &separated).await
+                }
                 None => Ok(false),
             };
-            let has_added_failure = trial != Some(Trial::OwnFault) && matches!(was_tested, Ok(true));
-            if was_tested.is_ok() && !separated.is_empty() {
+            if has_added_failure.is_ok() && !separated.is_empty() {
                 health::wait_for_separation(&system.cluster, HEALTHY_TIMEOUT, &separated).await?;
                 self.health_checks.doctor_named_fault += 1;
             }
             for (n, _, action) in open {
                 heal(system, action).await?;
                 if let Some(entry) = injected.get_mut(n) {
-                    entry.mixed |= has_added_failure;
+                    entry.mixed |= matches!(has_added_failure, Ok(true));
                     entry.healed = timeline.seconds(Instant::now());
                     timeline.record(format!("healed: {} of {}", entry.fault, entry.whom));
                 }
             }
             // A broken promise is reported only now, so that the final checks find a working cluster.
-            was_tested?;
+            has_added_failure?;
             anyhow::Ok(Instant::now())
         };
         let first_row = if alone {

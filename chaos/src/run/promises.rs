@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_net::Security;
 use dm_proto::{
     CHAOS_DOCUMENT_KIND, FindingKind,
-    pb::{DocumentOp, GetOverviewRequest, OperateDocumentRequest, master_client::MasterClient},
+    pb::{DocumentOp, GetOverviewRequest, OperateDocumentRequest, StandbyState, master_client::MasterClient},
 };
 use dm_tests::{wait_until, within};
 use futures::future::select_ok;
@@ -18,10 +18,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::Channel;
 
 use super::{
+    excluded_worker::wait_for_other_workers,
     fault::Fault,
     inject::{Victim, heal, inject},
     masters::clients,
-    system::System,
+    system::{System, WriteLoad},
     timeline::Timeline,
     timeouts::HEALTHY_TIMEOUT,
 };
@@ -34,20 +35,41 @@ const PROMISE_AGE: Duration = Duration::from_secs(5);
 const NOTICE_TIME: Duration = Duration::from_secs(25);
 const SURVIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// What the status can promise.
+#[derive(Clone, Copy, Debug)]
+enum Promise {
+    /// Another master can fail.
+    SpareMaster,
+    /// Every source has a worker that could take over.
+    StandbyWorker,
+}
+
 /// The latest response to a request for the status. A failed request promises nothing.
 #[derive(Clone, Debug)]
 struct Sample {
     requested_at: Instant,
     leader: String,
-    /// Since when every sample has promised to tolerate the failure of a master.
-    promised_since: Option<Instant>,
+    spare_master_since: Option<Instant>,
+    standby_worker_since: Option<Instant>,
+}
+
+impl Sample {
+    /// Returns since when every sample has contained `promise`.
+    fn promised_since(&self, promise: Promise) -> Option<Instant> {
+        match promise {
+            Promise::SpareMaster => self.spare_master_since,
+            Promise::StandbyWorker => self.standby_worker_since,
+        }
+    }
 }
 
 /// How a fault cycle tests the promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
-    /// The cycle's own fault is the failure that the status has promised to tolerate.
-    OwnFault,
+    /// The cycle's own fault takes a master out of service, which the status has promised to tolerate.
+    MasterFault,
+    /// The cycle's own fault takes a worker out of service, and the status has promised a standby worker.
+    WorkerFault,
     /// A master fails on top of the cycle's faults, if the status still promises to tolerate that after this delay.
     AddedFailure { delay: Duration },
 }
@@ -61,15 +83,22 @@ pub struct Promises {
     timeline: Timeline,
     /// A scenario without faults of masters gets none from the trials either.
     may_disturb_masters: bool,
-    /// The number of trials that the cluster has survived.
-    pub kept: u64,
+    /// The number of trials that the masters have survived.
+    pub kept_by_masters: u64,
+    /// The number of trials in which a standby worker has taken over.
+    pub kept_by_workers: u64,
 }
 
 impl Promises {
     /// Starts to sample the status. `faults` are those of the scenario.
     pub fn start(system: &System, faults: &[Fault], seed: u64, timeline: Timeline) -> Result<Self> {
         let masters = clients(&Security::default(), &system.cluster.master_addrs(), REQUEST_TIMEOUT)?;
-        let first = Sample { requested_at: Instant::now(), leader: String::new(), promised_since: None };
+        let first = Sample {
+            requested_at: Instant::now(),
+            leader: String::new(),
+            spare_master_since: None,
+            standby_worker_since: None,
+        };
         let (sender, samples) = watch::channel(first);
         Ok(Self {
             samples,
@@ -78,18 +107,30 @@ impl Promises {
             random: StdRng::seed_from_u64(seed),
             timeline,
             may_disturb_masters: faults.iter().any(|fault| !fault.can_overlap(Fault::LeaderKill)),
-            kept: 0,
+            kept_by_masters: 0,
+            kept_by_workers: 0,
         })
     }
 
     /// Decides whether the cycle that is about to inject `faults` includes a trial.
     pub async fn plan_trial(&mut self, faults: &[Fault]) -> Result<Option<Trial>> {
-        // A trial prolongs the faults, and the short ones find other bugs. Even a short run should have one trial.
-        let is_chosen = self.random.random_ratio(1, 3) || self.kept == 0;
+        // A trial prolongs the faults, and the short ones find other bugs. Even a short run should have one of each kind.
+        let is_drawn = self.random.random_ratio(1, 3);
 
+        // A second fault could keep the successor from its servers.
+        if let [fault] = faults
+            && fault.expected_finding() == Some(FindingKind::WorkerOffline)
+            && (is_drawn || self.kept_by_workers == 0)
+            && self.is_standby_promised().await?
+        {
+            return Ok(Some(Trial::WorkerFault));
+        }
+
+        let is_chosen = is_drawn || self.kept_by_masters == 0;
         if faults.iter().any(|fault| fault.expected_finding() == Some(FindingKind::MasterOffline)) {
-            let is_promised = is_chosen && self.lasting_promise(Instant::now()).await?.is_some();
-            return Ok(is_promised.then_some(Trial::OwnFault));
+            let is_promised =
+                is_chosen && self.lasting_promise(Promise::SpareMaster, Instant::now()).await?.is_some();
+            return Ok(is_promised.then_some(Trial::MasterFault));
         }
 
         let delay = match faults {
@@ -104,20 +145,33 @@ impl Promises {
         Ok(self.may_disturb_masters.then_some(Trial::AddedFailure { delay }))
     }
 
-    /// Runs a trial while the faults that began at `injected_at` last. `pair` has the masters that they separate, if any.
-    /// Returns false if the status has promised nothing, and fails if the promise is broken.
-    pub async fn run_trial(
+    /// Returns whether the status has promised for some seconds that every source has a worker that could take over.
+    pub async fn is_standby_promised(&mut self) -> Result<bool> {
+        Ok(self.lasting_promise(Promise::StandbyWorker, Instant::now()).await?.is_some())
+    }
+
+    /// Waits until every source has left the `failed` worker and delivers rows. Fails if the promise is broken.
+    pub async fn require_takeover(&mut self, system: &System, load: &WriteLoad, failed: &str) -> Result<()> {
+        let taking_over = wait_for_other_workers(system, load, failed);
+        within(SURVIVAL_TIMEOUT, "wait for the rows of a successor", taking_over).await.with_context(
+            || format!("the status promised a standby worker, but none has taken over from {failed}"),
+        )?;
+        self.kept_by_workers += 1;
+        self.timeline.record(format!("the promise is kept: other workers deliver the rows of {failed}"));
+        Ok(())
+    }
+
+    /// Kills or freezes a master on top of the active faults, if the status promises to tolerate that after `earliest`.
+    /// `pair` has the masters that these faults separate, if any. Returns false if the status has promised nothing, and
+    /// fails if the promise is broken.
+    pub async fn add_master_failure(
         &mut self,
         system: &mut System,
-        trial: Trial,
-        injected_at: Instant,
+        earliest: Instant,
         pair: &[String],
     ) -> Result<bool> {
-        let Trial::AddedFailure { delay } = trial else {
-            self.require_commit("this fault").await?;
-            return Ok(true);
-        };
-        let Some(sample) = self.lasting_promise(Instant::now().max(injected_at + delay)).await? else {
+        let Some(sample) = self.lasting_promise(Promise::SpareMaster, Instant::now().max(earliest)).await?
+        else {
             self.timeline.record("the status promises to tolerate no master failure".to_owned());
             return Ok(false);
         };
@@ -142,12 +196,12 @@ impl Promises {
         survived.map(|()| true)
     }
 
-    /// Returns a sample from after `earliest` whose promise has held for [`PROMISE_AGE`], unless the status has no
-    /// promise at that time or withdraws it.
-    async fn lasting_promise(&mut self, earliest: Instant) -> Result<Option<Sample>> {
-        let Some(since) = self.sample_after(earliest).await?.promised_since else { return Ok(None) };
+    /// Returns a sample from after `earliest` in which `promise` has held for [`PROMISE_AGE`], unless the status lacks it
+    /// at that time or withdraws it.
+    async fn lasting_promise(&mut self, promise: Promise, earliest: Instant) -> Result<Option<Sample>> {
+        let Some(since) = self.sample_after(earliest).await?.promised_since(promise) else { return Ok(None) };
         let sample = self.sample_after(since + PROMISE_AGE).await?;
-        Ok((sample.promised_since == Some(since)).then_some(sample))
+        Ok((sample.promised_since(promise) == Some(since)).then_some(sample))
     }
 
     async fn sample_after(&mut self, earliest: Instant) -> Result<Sample> {
@@ -158,8 +212,8 @@ impl Promises {
         within(HEALTHY_TIMEOUT, "sample the status", sampled).await
     }
 
-    /// Waits until a leader has committed a change.
-    async fn require_commit(&mut self, failure: &str) -> Result<()> {
+    /// Waits until a leader has committed a change in spite of `failure`. Fails if the promise is broken.
+    pub async fn require_commit(&mut self, failure: &str) -> Result<()> {
         let request = OperateDocumentRequest {
             op: DocumentOp::PutDocument.into(),
             kind: CHAOS_DOCUMENT_KIND.to_owned(),
@@ -179,7 +233,7 @@ impl Promises {
                 "the status promised to tolerate a master failure, but the cluster did not survive {failure}"
             )
         })?;
-        self.kept += 1;
+        self.kept_by_masters += 1;
         self.timeline.record("the promise is kept: a leader has committed a change".to_owned());
         Ok(())
     }
@@ -203,12 +257,16 @@ async fn sample_status(mut masters: Vec<MasterClient<Channel>>, samples: watch::
             masters.rotate_left(1);
         }
 
-        let is_promised = overview.failure_tolerance.is_some_and(|failures| failures > 0);
-        let since = samples.borrow().promised_since.unwrap_or_else(Instant::now);
+        let has_spare_master = overview.failure_tolerance.is_some_and(|failures| failures > 0);
+        let has_standby =
+            overview.standby.is_some_and(|standby| standby.state() == StandbyState::StandbyReady);
+        let previous = samples.borrow().clone();
+        let since = |promise| previous.promised_since(promise).unwrap_or_else(Instant::now);
         samples.send_replace(Sample {
             requested_at,
             leader: overview.leader,
-            promised_since: is_promised.then_some(since),
+            spare_master_since: has_spare_master.then(|| since(Promise::SpareMaster)),
+            standby_worker_since: has_standby.then(|| since(Promise::StandbyWorker)),
         });
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }

@@ -40,7 +40,8 @@ pub fn count_properties(summary: &Summary, injected: &[Injected]) -> Vec<Propert
         ("no false alarm is raised", health.no_false_alarm, "checks"),
         ("`dmctl doctor` names a lasting fault", health.doctor_named_fault, "faults"),
         ("`dmctl doctor` is quiet afterwards", health.doctor_quiet, "checks"),
-        ("a failure that the status promises to tolerate is survived", health.promises_kept, "failures"),
+        ("the masters survive what the status promises", health.spare_masters_tested, "failures"),
+        ("a promised standby worker takes over", health.standby_workers_tested, "failures"),
         ("an incident ends as documented", health.incidents_survived, "incidents"),
         ("maintenance needs no user", health.maintenance_survived, "procedures"),
     ];

@@ -14,7 +14,29 @@ mod extended {
         let (code, text, report) = run(scenario, 1, 0, &["--each-once"], "").await?;
         println!("{text}");
         ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
-        ensure!(text.contains("a failure that the status promises to tolerate is survived"), "{text}");
+        ensure!(report["summary"]["health_checks"]["spare_masters_tested"].as_u64() > Some(0), "{text}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_promised_standby_worker_takes_over() -> Result<()> {
+        let scenario = "ops-worker-without-target,worker-kill,worker-freeze,worker-alone";
+        let (code, text, report) = run(scenario, 1, 0, &["--each-once"], "").await?;
+        println!("{text}");
+        ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+        ensure!(report["summary"]["health_checks"]["standby_workers_tested"].as_u64() > Some(0), "{text}");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_status_that_only_counts_the_workers_is_caught() -> Result<()> {
+        let disabled = format!("{:?}", Safeguard::StandbyLogins);
+        let (code, text, report) =
+            run_with_variable("ops-worker-without-target", 1, 3, &[], (Safeguard::VARIABLE, &disabled))
+                .await?;
+        println!("{text}");
+        let findings = report["findings"].to_string();
+        ensure!(code == Some(1) && findings.contains("the status promised a standby worker"), "{text}");
         Ok(())
     }
 

@@ -18,6 +18,8 @@ pub enum Safeguard {
     TargetCheck,
     /// A source leaves a worker that alone cannot use one of its servers.
     Relocation,
+    /// The status counts a worker as a standby only if it has logged in to the servers.
+    StandbyLogins,
     /// A worker remembers the masters' addresses.
     LearnMasters,
     /// A worker continues if it cannot write `authority.json`.

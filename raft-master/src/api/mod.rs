@@ -67,6 +67,7 @@ mod wait;
 pub use binlog_ends::BinlogEnds;
 pub use cutover::unconfirmed_marks;
 pub use diff::{check_diff_workers, normalise_tables};
+pub use doctor_standbys::check_standbys;
 pub use etcd_stub::EtcdStub;
 pub use forward::MAX_MESSAGE_BYTES;
 pub use service::MasterService;

@@ -1,6 +1,7 @@
 //! Whether every source has a worker that could take over. It uses the results of earlier probes, and starts none.
 use std::{collections::BTreeMap, time::Instant};
 
+use dm_failpoints::Safeguard;
 use dm_proto::{
     FindingKind,
     error::Error,
@@ -53,11 +54,17 @@ pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -
         let mut latest_check = None;
         let mut has_unchecked = false;
         for (worker, incarnation) in standby_workers(state, source_id, format, &live) {
-            if let Some(at) = logins.granted_at(servers, (&worker, incarnation)) {
+            let granted_at = if Safeguard::StandbyLogins.is_enabled() {
+                logins.granted_at(servers, (&worker, incarnation))
+            } else {
+                Some(now)
+            };
+            if let Some(at) = granted_at {
                 latest_check = latest_check.max(Some(at));
                 all.workers.entry(source_id.clone()).or_default().push(worker);
                 continue;
             }
+
             let mut has_failed = false;
             for server in servers {
                 if let Some(error) = logins.confirmed_failure(server.login, (&worker, incarnation)) {

@@ -30,7 +30,8 @@ use dm_failpoints::Safeguard;
 use runner::{Outcome, replay_line, run_all, run_one};
 use switch::Switch;
 
-const DEFAULT_SEEDS: u64 = 12;
+/// One seed for each incident.
+const DEFAULT_SEEDS: u64 = 13;
 
 fn env_number(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().unwrap())
@@ -166,6 +167,7 @@ fn each_incident_needs_its_safeguard() {
         (Safeguard::Handover, "the leader to hand over"),
         (Safeguard::TargetCheck, "a planned move was allowed"),
         (Safeguard::Relocation, "to leave the worker without access"),
+        (Safeguard::StandbyLogins, "the status promised a standby worker"),
         (Safeguard::LearnMasters, "to find the masters"),
         (Safeguard::AuthorityInMemory, "to report its disk"),
         (Safeguard::CatchUp, "follower log reversion"),

@@ -31,7 +31,7 @@ pub struct Oracle {
     steps: u64,
     commits: u64,
     epochs: u64,
-    /// How often the masters have survived the failures that their status promised to tolerate.
+    /// How often the cluster has survived a failure that its status promised to tolerate.
     pub promises_kept: u64,
     /// Set by an incident that loses entries or replaces the cluster. The target's invariants still hold.
     pub history_is_broken: bool,

@@ -24,7 +24,7 @@ pub enum Switch {
 }
 
 impl Switch {
-    pub const ALL: [(&'static str, Self); 25] = [
+    pub const ALL: [(&'static str, Self); 26] = [
         ("none", Self::None),
         ("no_epoch", Self::NoEpoch),
         ("no_seq", Self::NoSeq),
@@ -39,6 +39,7 @@ impl Switch {
         ("masters_only_counted", Self::Without(Safeguard::AllPairs)),
         ("targets_not_checked", Self::Without(Safeguard::TargetCheck)),
         ("no_relocation", Self::Without(Safeguard::Relocation)),
+        ("workers_only_counted", Self::Without(Safeguard::StandbyLogins)),
         ("masters_not_learnt", Self::Without(Safeguard::LearnMasters)),
         ("authority_on_disk_only", Self::Without(Safeguard::AuthorityInMemory)),
         ("no_catch_up", Self::Without(Safeguard::CatchUp)),

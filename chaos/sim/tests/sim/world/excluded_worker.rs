@@ -1,4 +1,4 @@
-//! The incident in which one worker cannot reach the target.
+//! The incidents in which one worker cannot reach the target.
 
 use std::{
     sync::Arc,
@@ -6,22 +6,30 @@ use std::{
 };
 
 use dm_master::{
-    api::check_destination_worker, context::LeaderContext, handler_error::HandlerError, leader::Trigger,
+    api::{check_destination_worker, check_standbys},
+    context::LeaderContext,
+    handler_error::HandlerError,
+    leader::Trigger,
 };
 use dm_proto::{
     CheckState,
     error::{Code, Scope},
+    pb::StandbyState,
     worker::{CheckItem, CheckResponse, Stage},
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
-use super::{TARGET, WORKERS, World, incidents::Outcome};
+use super::{
+    TARGET, WORKERS, World, incidents::Outcome, old_snapshot::count_applied, promises::PROMISE_SAMPLES,
+};
 use crate::{net, processes::SOURCES, source, target_server::database};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The target is down for longer than a search for another worker takes.
 const OUTAGE_MS: u64 = 10_000;
+/// A killed worker stays down until the incident starts it.
+const UNTIL_HEALED_MS: u64 = 600_000;
 
 /// Replaces a worker's check of a login by a connection through the simulated network.
 pub fn check_login(server: Scope) -> BoxFuture<'static, CheckResponse> {
@@ -39,19 +47,15 @@ pub fn check_login(server: Scope) -> BoxFuture<'static, CheckResponse> {
 
 impl World {
     pub(super) fn exclude_worker_from_target(&mut self, leader: usize) -> Outcome {
-        self.wait_for_commits("the task to run")?;
-        let owners = self.owners();
-        let idle = (0..WORKERS)
-            .find(|n| !owners.iter().flatten().any(|(worker, _)| *worker == format!("w{}", n + 1)));
-        let idle = idle.ok_or("every worker has a source of the task")?;
-        let excluded = format!("w{}", idle + 1);
-        net::cut(&excluded, "target");
+        let excluded = self.exclude_idle_worker()?;
         self.expect_refused_move(leader, &excluded)?;
 
         // The only worker that is left takes the sources, and has to give them up when the others return.
-        let others: Vec<usize> =
-            (0..WORKERS).filter(|n| *n != idle).map(|n| self.masters.len() + n).collect();
-        others.iter().for_each(|host| self.kill(*host, false, 8000));
+        for host in (self.masters.len()..).take(WORKERS) {
+            if self.hosts[host].name != excluded {
+                self.kill(host, false, 8000);
+            }
+        }
         let is_excluded =
             |owner: &Option<(String, u64)>| owner.as_ref().map(|(worker, _)| *worker == excluded);
         self.wait_for("a failover", |world| {
@@ -76,6 +80,80 @@ impl World {
         } else {
             Err("an outage of the target has moved a source".to_owned())
         }
+    }
+
+    /// Kills one owner after the other for as long as the status promises a standby worker, and requires new rows each time.
+    pub(super) fn kill_owners_while_promised(&mut self, leader: usize) -> Outcome {
+        self.exclude_idle_worker()?;
+        self.check_all_standbys(leader)?;
+        if !self.is_standby_promised()? {
+            return Err("the status promises no standby worker, although two workers have access".to_owned());
+        }
+
+        while self.is_standby_promised()? {
+            let (owner, _) = self.owners()[0].clone().ok_or("a source has no owner")?;
+            let host =
+                self.hosts.iter().position(|host| host.name == owner).ok_or("the owner has no host")?;
+            self.kill(host, false, UNTIL_HEALED_MS);
+
+            let committed = SOURCES.map(|id| {
+                source::sources().commit(id, None);
+                (id, source::sources().committed[id].len())
+            });
+            let have_arrived = |_: &Self| committed.iter().all(|(id, count)| count_applied(id) >= *count);
+            self.wait_for("new rows", have_arrived)
+                .map_err(|error| format!("the status promised a standby worker for {owner}, but {error}"))?;
+            self.oracle.promises_kept += 1;
+        }
+        self.heal_all();
+        Ok(())
+    }
+
+    /// Cuts a worker without a source of the task off from the target, and returns its name.
+    fn exclude_idle_worker(&mut self) -> Result<String, String> {
+        self.wait_for_commits("the task to run")?;
+        let owners = self.owners();
+        let is_idle = |name: &String| !owners.iter().flatten().any(|(worker, _)| worker == name);
+        let idle = (1..=WORKERS).map(|n| format!("w{n}")).find(is_idle);
+        let idle = idle.ok_or("every worker has a source of the task")?;
+        net::cut(&idle, "target");
+        Ok(idle)
+    }
+
+    /// Runs the checks of the standby workers, as `doctor` does.
+    fn check_all_standbys(&mut self, leader: usize) -> Outcome {
+        let outcome = Arc::new(Mutex::new(None));
+        let reported = Arc::clone(&outcome);
+        let node = self.node(leader);
+        self.hosts[leader].spawn(async move {
+            let checking = async {
+                let ctx = LeaderContext::open(&node).await?;
+                let started = Instant::now();
+                for (source_id, servers) in ctx.servers() {
+                    check_standbys(&ctx, &source_id, &servers, started).await?;
+                }
+                Ok::<(), HandlerError>(())
+            };
+            let checked = Box::pin(checking).await;
+            *reported.lock() = Some(checked);
+        });
+
+        self.wait_for("the checks of the standby workers", |_| outcome.lock().is_some())?;
+        match outcome.lock().take() {
+            Some(Ok(())) => Ok(()),
+            other => Err(format!("the checks of the standby workers have failed: {other:?}")),
+        }
+    }
+
+    /// Returns whether several samples in a row say that every source has a worker that could take over.
+    fn is_standby_promised(&mut self) -> Result<bool, String> {
+        for _ in 0..PROMISE_SAMPLES {
+            let standby = self.sample_status()?.standby.unwrap_or_default();
+            if standby.state() != StandbyState::StandbyReady {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Runs the check that precedes every planned move.

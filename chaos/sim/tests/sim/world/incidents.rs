@@ -25,11 +25,12 @@ pub(super) type Outcome = Result<(), String>;
 type Incident = fn(&mut World, usize) -> Outcome;
 
 /// Each incident with the safeguards that it needs. The length is prime, so each meets every other trait of a seed.
-const INCIDENTS: [(Incident, &[Safeguard]); 12] = [
+const INCIDENTS: [(Incident, &[Safeguard]); 13] = [
     (|_, _| Ok(()), &[Safeguard::AllPairs]),
     (World::swap_addresses, &[Safeguard::Reconnect]),
     (World::firewall_workers, &[Safeguard::Handover]),
     (World::exclude_worker_from_target, &[Safeguard::TargetCheck, Safeguard::Relocation]),
+    (World::kill_owners_while_promised, &[Safeguard::StandbyLogins]),
     (World::restore_follower, &[Safeguard::CatchUp]),
     (World::restart_with_outdated_join, &[Safeguard::LearnMasters]),
     (World::clone_master, &[Safeguard::RejectClones]),

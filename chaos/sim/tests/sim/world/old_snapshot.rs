@@ -70,7 +70,7 @@ fn set_stage(stage: Stage, sources: Vec<String>) -> Body {
 }
 
 /// Counts the transactions of a source that the target has.
-fn count_applied(source: &str) -> usize {
+pub(super) fn count_applied(source: &str) -> usize {
     let source = Value::Text(source.as_bytes().to_vec());
     database().tables.committed("db.ledger").filter(|row| row.get("source") == Some(&source)).count()
 }

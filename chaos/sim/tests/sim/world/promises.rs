@@ -19,7 +19,7 @@ use crate::net;
 const SAMPLE_INTERVAL_MS: u64 = 500;
 /// The status has this long to take the partition into account. Its last [`PROMISE_SAMPLES`] are the promise.
 const PARTITION_MS: u64 = 13_000;
-const PROMISE_SAMPLES: usize = 4;
+pub(super) const PROMISE_SAMPLES: usize = 4;
 const SURVIVAL_TIMEOUT_MS: u64 = 30_000;
 
 impl World {
@@ -92,7 +92,7 @@ impl World {
     }
 
     /// Returns the leader's overview, which is empty if there is no leader.
-    fn sample_status(&mut self) -> Result<GetOverviewResponse, String> {
+    pub(super) fn sample_status(&mut self) -> Result<GetOverviewResponse, String> {
         let status = Arc::new(Mutex::new(GetOverviewResponse::default()));
         if let Some(at) = self.leader() {
             let node = self.node(at);
