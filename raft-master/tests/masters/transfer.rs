@@ -112,6 +112,28 @@ async fn a_source_stays_if_it_becomes_reachable_during_the_search_for_a_worker()
     assert_eq!((one.epoch("s1"), two.epoch("s1")), (epoch, None));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shutdown_and_a_failover_do_not_wait_for_a_probe() {
+    let ends: [fn(&mut FakeWorker); 2] = [|owner| owner.with(|s| s.leaving = true), FakeWorker::kill];
+    for end_owner in ends {
+        let cluster = Cluster::start(1).await;
+        let mut one = FakeWorker::join(&cluster, "w1", 101).await;
+        cluster.run_task().await;
+        let two = FakeWorker::join(&cluster, "w2", 102).await;
+        two.with(|s| s.holds_checks = true);
+
+        let taking_over = async {
+            until("w2 to be asked", || async { two.with(|s| (!s.checks.is_empty()).then_some(())) }).await;
+            end_owner(&mut one);
+            two.wait_epoch_above("s1", 0).await;
+        };
+        tokio::select! {
+            response = transfer(&cluster, "s1", "w2") => panic!("the probe has ended first: {response:?}"),
+            () = taking_over => {}
+        }
+    }
+}
+
 fn target_failure(server_error: u32) -> Vec<CheckItem> {
     vec![CheckItem { name: "target_connection".into(), server_error, ..failing_check() }]
 }
