@@ -204,6 +204,22 @@ pub(crate) fn engine_queries(spec: &TargetSpec) -> [String; 5] {
     })
 }
 
+/// Fails if the account may not read a required meta table. `information_schema` hides such a table as if it were
+/// missing, and the advice for a missing one would destroy the progress.
+pub(crate) async fn check_meta_privileges(
+    link: &mut Link,
+    spec: &TargetSpec,
+    names: &MetaNames,
+) -> Result<(), TargetError> {
+    let [required @ .., _] = MetaNames::unquoted(spec);
+    let reads =
+        required.map(|table| format!("SELECT 1 FROM {}.{} LIMIT 0", names.schema, quote_identifier(&table)));
+    match link.query_many(&reads, spec.limits.statement).await.map_err(meta_rows::map_missing_table) {
+        Ok(_) | Err(TargetError::MetaMissing { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 /// Checks from the results of [`engine_queries`] that the required meta tables exist and that all use InnoDB.
 /// Returns whether the definition table exists.
 pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut ResultSets) -> Result<bool, TargetError> {

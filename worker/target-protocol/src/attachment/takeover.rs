@@ -20,7 +20,7 @@ use crate::{
     lane_progress::LaneProgress,
     link::Link,
     literal::text_literal,
-    meta::{check_engines, create_definition_table, engine_queries},
+    meta::{check_engines, check_meta_privileges, create_definition_table, engine_queries},
     meta_rows::{self, LaneRow, StoredMeta},
     names::{CONTROL_LANE, MetaNames},
     profile::DdlTracking,
@@ -217,7 +217,12 @@ async fn inspect_meta(
     let (mut control, mut engines) =
         open_identified(spec, ConnectionRole::Control, Some((CONTROL_LANE, attempt)), &engine_queries(spec))
             .await?;
-    let has_definitions = check_engines(spec, &mut engines)?;
+    let checked = check_engines(spec, &mut engines);
+    if matches!(checked, Err(TargetError::MetaMissing { .. })) {
+        check_meta_privileges(&mut control.link, spec, names).await?;
+    }
+    let has_definitions = checked?;
+
     let queries = [meta_rows::lanes_query(spec, names, false), meta_rows::checkpoint_query(spec, names)];
     let mut results = control
         .link
