@@ -320,6 +320,7 @@ pub fn undo_switch(state: &mut State, c: &raft::UndoSwitch, at_ms: u64) -> Outco
 /// Makes the coordinator finish a cutover, or with `force` ends the cutover immediately.
 pub fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) -> Outcome {
     let not_switched = || rejected(format!("task {} has not been switched", c.task));
+    let is_held = state.has_held_cutover(&c.task);
     let Some(cutover) = state.cutovers.get_mut(&c.task) else { return not_switched() };
     match cutover.stage() {
         CutoverFinished => return done(false, 0),
@@ -331,6 +332,10 @@ pub fn finish_cutover(state: &mut State, c: &raft::FinishCutover, at_ms: u64) ->
                 at_ms,
                 "The cutover was ended by force. The databases were left as they were.",
             );
+            // The SQL of a plan that the servers contradict may unlock the wrong accounts.
+            if is_held {
+                cutover.status.servers.clear();
+            }
             let cutover = cutover.clone();
             if cutover.record.ever_switched {
                 remove_tasks(state, &cutover);
