@@ -11,6 +11,7 @@ use crate::run::{
 pub struct Attempt {
     pub injected: Injected,
     pub outcome: Outcome,
+    /// The failovers that have succeeded or failed. An unconfirmed one has checked nothing.
     leader_failovers: u64,
     owner_failovers: u64,
 }
@@ -18,9 +19,10 @@ pub struct Attempt {
 impl Attempt {
     /// Judges a fault by its worst failover. `is_outage` says that the user expects none.
     pub fn new(injected: Injected, observed: Observed, is_outage: bool) -> Self {
-        let is_success = |failover: &&Failover| matches!(failover, Failover::Succeeded(_));
-        let leader_failovers = u64::from(is_success(&&observed.leader));
-        let owner_failovers = observed.owners.iter().filter(is_success).count() as u64;
+        let is_decided =
+            |failover: &Failover| matches!(failover, Failover::Succeeded(_) | Failover::Failed(_));
+        let leader_failovers = u64::from(is_decided(&observed.leader));
+        let owner_failovers = observed.owners.iter().filter(|owner| is_decided(owner)).count() as u64;
 
         let has_no_majority = matches!(observed.leader, Failover::Outage(_));
         let mut results = Vec::new();
@@ -91,12 +93,12 @@ pub fn failover_properties(attempts: &[Attempt]) -> [Property; 2] {
         Property {
             name: "a successor leads while the leader is down",
             count: attempts.iter().map(|attempt| attempt.leader_failovers).sum(),
-            unit: "failovers",
+            unit: "checks",
         },
         Property {
             name: "a successor delivers rows while a worker is down",
             count: attempts.iter().map(|attempt| attempt.owner_failovers).sum(),
-            unit: "failovers",
+            unit: "checks",
         },
     ]
 }

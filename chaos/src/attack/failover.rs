@@ -285,8 +285,8 @@ impl OwnerWatch {
             return;
         }
         let threshold = self.rows_before_successor.get_or_insert(rows.written);
-        let is_taken_over =
-            !is_owner && matches!(subtask.state(), SubtaskState::Replicating | SubtaskState::Loading);
+        let is_running = matches!(subtask.state(), SubtaskState::Replicating | SubtaskState::Loading);
+        let is_taken_over = !is_owner && !subtask.worker.is_empty() && is_running;
         if self.successor.is_none() && is_taken_over {
             // An owner that has lost only the masters delivers rows until the takeover.
             *threshold = rows.arrived.max(*threshold);

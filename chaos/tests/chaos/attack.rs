@@ -188,7 +188,8 @@ async fn a_cluster_that_cannot_replace_its_leader_is_never_ok() -> Result<()> {
     network.heal();
     let failure =
         format!("FOUND: kill-leader: no master replaced the leader {leader} within 8 s, although a majority");
-    attack.expect("FAILED", &[&failure, "Nothing was lost"]).await?;
+    let finished = attack.expect("FAILED", &[&failure, "Nothing was lost"]).await?;
+    ensure!(finished.report["properties"].to_string().contains("a successor leads"), "{}", finished.report);
     Ok(())
 }
 

@@ -54,12 +54,10 @@ pub fn standbys(ctx: &LeaderContext, state: &State, servers: &ServersBySource) -
         let mut latest_check = None;
         let mut has_unchecked = false;
         for (worker, incarnation) in standby_workers(state, source_id, format, &live) {
-            let granted_at = if Safeguard::StandbyLogins.is_enabled() {
-                logins.granted_at(servers, (&worker, incarnation))
-            } else {
-                Some(now)
-            };
-            if let Some(at) = granted_at {
+            if !Safeguard::StandbyLogins.is_enabled() {
+                latest_check = Some(now);
+            }
+            if let Some(at) = logins.granted_at(servers, (&worker, incarnation)) {
                 latest_check = latest_check.max(Some(at));
                 all.workers.entry(source_id.clone()).or_default().push(worker);
                 continue;

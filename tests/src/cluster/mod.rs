@@ -172,9 +172,11 @@ impl Cluster {
         Ok(())
     }
 
-    /// Kills a member with SIGKILL and empties its data directory.
+    /// Kills a member with SIGKILL if it is running, and empties its data directory.
     pub fn lose_disk(&mut self, name: &str) -> Result<()> {
-        self.kill9(name)?;
+        if self.member(name)?.was_started() {
+            self.kill9(name)?;
+        }
         spare_host::empty_directory(self.member(name)?.data_dir())
     }
 

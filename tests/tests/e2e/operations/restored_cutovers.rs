@@ -7,12 +7,13 @@ use serde_json::Value as Json;
 use super::{TIMEOUT, restore_snapshot, run_printed, save_snapshot, wait_for_finding};
 
 const TASK: &str = "shop";
-const SWITCH: [&str; 4] = ["cutover", TASK, "--yes", "--reverse"];
+const SWITCH: [&str; 5] = ["cutover", TASK, "--yes", "--reverse", "--admin=root"];
 const LOCKED: &str =
     "SELECT user FROM mysql.global_priv WHERE user = 'app' AND priv LIKE '%\"account_locked\":true%'";
 
 async fn prepare() -> Result<Migration> {
-    let options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+    let mut options = FixtureOptions::between(pairs::MARIADB_TO_MARIADB, 1);
+    options.cluster.master_args.push("--openapi".to_owned());
     let migration = Migration::prepare(options, TASK, &["s1"], &["shop"]).await?;
     migration.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
     for server in [&migration.source, &migration.target] {
@@ -96,7 +97,7 @@ async fn a_restored_cutover_continues_only_if_the_marks_confirm_it() -> Result<(
 
         // These masters would close the source's new tables, and `--finish` would remove the live checkpoint.
         let snapshot = save_snapshot(&m.cluster, "switched-again").await?;
-        m.command(&["cutover", TASK, "--back", "--yes"]).await?;
+        m.command(&["cutover", TASK, "--back", "--yes", "--admin=root"]).await?;
         m.source.run(&["INSERT INTO shop.t VALUES (3)"]).await?;
         m.target.wait_for_row("SELECT 1 FROM shop.t WHERE id = 3").await?;
         restore_snapshot(&mut m.cluster, &snapshot).await?;

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    ClusterOptions, FixtureOptions, Migration, Proxy, Route, Scratch, SourceFile, TaskFile, wait_until,
+    ClusterOptions, FixtureOptions, Migration, Proxy, Route, Scratch, SourceFile, TaskFile, pairs, wait_until,
 };
 use serde_json::Value as Json;
 
@@ -22,11 +22,15 @@ async fn start_migration(files: &Scratch, balance_after: &str) -> Result<(Migrat
     let master_args =
         vec![format!("--balance-after={balance_after}"), format!("--config={}", config.display())];
     let cluster = ClusterOptions { masters: 1, workers: 1, master_args, ..Default::default() };
-    let mut m = Migration::prepare(FixtureOptions::new(cluster), "shop", &["s1"], &["shop"]).await?;
+    let options = FixtureOptions { cluster, ..FixtureOptions::between(pairs::MYSQL_80_TO_84, 1) };
+    let mut m = Migration::prepare(options, "shop", &["s1"], &["shop"]).await?;
     m.source
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT AUTO_INCREMENT PRIMARY KEY)"])
         .await?;
-    m.target.run(&["RENAME USER dm_target TO dm_target@'127.0.0.1'", "DROP USER dm_source"]).await?;
+    // Only FLUSH PRIVILEGES makes the server notice that no account is left for other hosts.
+    m.target
+        .run(&["RENAME USER dm_target TO dm_target@'127.0.0.1'", "DROP USER dm_source", "FLUSH PRIVILEGES"])
+        .await?;
 
     let proxy = Proxy::start(m.target.port()).await?;
     m.task.target_port = proxy.port();
@@ -132,15 +136,21 @@ async fn a_source_leaves_a_worker_without_access_but_stays_while_the_target_is_d
             ensure!(!m.cluster.member("m1")?.log_text()?.contains(RELOCATED));
             ensure!(standby(m).await?["state"] == "StandbyUnchecked", "the outage was not the fault of w2");
 
-            // The first error stops the task, and the second is retried. Each failover follows a relocation closely.
-            for route in [OTHER_HOST, Route::Dropped] {
+            // Some of these errors stop the task, and others are retried. Each failover follows a relocation closely.
+            for (route, statement, cause) in [
+                (OTHER_HOST, "DO 0", "is not allowed to connect"),
+                (Route::Dropped, "DO 0", "timed out"),
+                // For an unknown account, MySQL 8.4 returns 1045 or 1524 at random.
+                (OTHER_HOST, "CREATE USER application", "Error 1"),
+                // This account cannot see the meta tables, which must not be reported as missing.
+                (OTHER_HOST, "CREATE USER dm_target@'127.0.0.2' IDENTIFIED BY 'raft-dm-test'", "denied"),
+            ] {
+                m.target.run(&[statement]).await?;
                 proxy.route_process(m.cluster.member("w2")?.pid()?, route);
                 m.cluster.kill9("w1")?;
                 m.wait_for_takeover_from("w1").await?;
                 wait_for_status(m, "no other dm-worker is available").await?;
-                if route == OTHER_HOST {
-                    wait_for_status(m, "is not allowed to connect").await?;
-                }
+                wait_for_status(m, cause).await?;
 
                 m.cluster.restart("w1")?;
                 wait_for_new_row(m).await?;
