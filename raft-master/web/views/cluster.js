@@ -81,7 +81,8 @@ const toleranceBadge = (n) => n !== undefined && badge(n ? "ok" : "warn", t("Fur
 function standbyBadge(standby) {
   if (!standby) return false;
   if (standby.state === "StandbyReady") return badge("ok", t("Every source has a standby worker"));
-  if (standby.state === "StandbyMissing") return badge("warn", t("Sources without a standby worker: {n}", { n: standby.missing.length }));
+  if (standby.state === "StandbyMissing")
+    return badge("warn", t("Sources without a standby worker: {n}", { n: standby.missing.length }));
   return badge("idle", t("Standby workers are not checked yet"));
 }
 
