@@ -169,7 +169,8 @@ async fn accepting_a_history_pauses_a_task_whose_file_has_changed() -> Result<()
         wait_for_finding(&cluster, "history-lost", "worker w1").await?;
 
         let accepted = run(&cluster, &["cluster", "accept-history"]).await?;
-        ensure!(accepted.contains("paused task changed") && !accepted.contains("task kept"), "{accepted}");
+        ensure!(accepted.contains("paused task changed"), "{accepted}");
+        ensure!(accepted.matches("paused task").count() == 1, "another task is paused: {accepted}");
         wait_until_paused(&cluster, "changed", "was changed").await?;
         servers.assert_replicates("kept", 2).await?;
         servers.assert_untouched(&cluster, "changed").await
