@@ -82,8 +82,10 @@ impl Site<'_> {
         drill.start()?;
         wait_until(self.timeout, "every worker to reject the drill", async || {
             let findings = doctor_findings(self.cluster, &drill.addr()).await?;
-            let rejections =
-                findings.iter().filter(|finding| finding["advice"].to_string().contains("restore drill"));
+            let rejections = findings.iter().filter(|finding| {
+                finding["kind"] == FindingKind::WorkerOffline.as_str()
+                    && finding["advice"].to_string().contains("restore drill")
+            });
             Ok(rejections.count() == self.cluster.names(false).len())
         })
         .await?;

@@ -83,7 +83,7 @@ fn the_founding_command_gives_the_same_state_on_every_version() {
         assert_eq!(encode(&state), golden);
     }
     let written = raft::InitCluster { cluster_id: "c1".into(), cluster_version: CLUSTER_VERSION };
-    let today: &[u8] = b"\x08\x07\x52\x06\x0a\x02c1\x10\x0d";
+    let today: &[u8] = b"\x08\x07\x52\x06\x0a\x02c1\x10\x0e";
     assert_eq!(command(7, Body::InitCluster(written)).encode_to_vec(), today);
     // A later version than this program's: the replica stops, as it would diverge.
     let mut state = State::default();
