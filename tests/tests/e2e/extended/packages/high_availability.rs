@@ -118,7 +118,7 @@ async fn every_command_of_the_cluster_guide_works() {
 
     for host in &hosts[..3] {
         let log = host.run_as_root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
-        assert_contains_all(&log, &["[address=[::]:8291]", "[address=[::]:8262]", "[tls=true]"]);
+        assert_contains_all(&log, &[r#"[address="[::]:8291"]"#, r#"[address="[::]:8262"]"#, "[tls=true]"]);
         assert!(!log.contains(EXPOSED_PORT_WARNING), "{log}");
     }
     // Shut down the host whose worker serves the source.
