@@ -20,7 +20,7 @@ const START_TIME_TOLERANCE_MS: u64 = 1000;
 /// A single probe may fail by chance, so a lost majority must show in this many.
 const PROBES_FOR_LOST_MAJORITY: u32 = 2;
 
-/// What a fault has shown about the failover of one role.
+/// The result of the failover of one role during a fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failover {
     /// The member has kept responding.

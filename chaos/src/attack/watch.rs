@@ -35,7 +35,7 @@ pub struct Hold {
     pub failover_timeout: Option<Duration>,
 }
 
-/// What was observed during one fault.
+/// The observations during one fault.
 pub struct Observed {
     /// The first visible effect.
     pub effect: Option<String>,

@@ -7,7 +7,7 @@ use dm_tests::{Member, SpareHost, wait_until, wait_until_value};
 use super::Site;
 use crate::health::doctor_findings;
 
-/// What the leader and the workers log when a source moves.
+/// The messages that the leader and the workers log when a source moves.
 const MOVE_MESSAGES: [&str; 3] = ["source is bound", "source bound", "source is no longer bound"];
 
 impl Site<'_> {

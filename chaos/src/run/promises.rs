@@ -35,7 +35,7 @@ const PROMISE_AGE: Duration = Duration::from_secs(5);
 const NOTICE_TIME: Duration = Duration::from_secs(25);
 const SURVIVAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What the status can promise.
+/// A kind of failure that the status can promise to tolerate.
 #[derive(Clone, Copy, Debug)]
 enum Promise {
     /// Another master can fail.

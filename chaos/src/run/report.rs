@@ -31,7 +31,7 @@ pub enum Verdict {
     Failed,
 }
 
-/// What one fault of `dm-chaos attack` has shown.
+/// The result of one fault of `dm-chaos attack`.
 #[derive(Debug, Serialize)]
 pub struct Outcome {
     pub verdict: Verdict,

@@ -21,7 +21,7 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(20);
 /// handshakes (`max_connect_errors`), and a year of failures then has fewer probes than that.
 const RETRY_DELAY_DIVISOR: u32 = 4;
 
-/// What has caused a probe. A result that is newer than the time is shared, so that many sources cost one login.
+/// The cause of a probe, with its time. A result that is newer is shared, so that many sources cost one login.
 #[derive(Clone, Copy, Debug)]
 pub enum Trigger {
     /// A command of the operator, who may just have repaired the access.

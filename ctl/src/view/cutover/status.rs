@@ -63,7 +63,7 @@ pub fn render_status(report: &CutoverReport, screen: &Screen) -> Vec<Line> {
         let age = format_age(last.at_ms, report.now_ms);
         timeline.push(Line::styled(Tone::Faint, format!("The last event was {age} ago.")));
     }
-    // With marks, the error only repeats them.
+    // If the report has marks, its error would only repeat them.
     let stall = if report.marks.is_some() { &None } else { &report.error };
     let errors = [("The switch failed", &cutover.failure), ("Retrying", stall)];
     let errors = errors
